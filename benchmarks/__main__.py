@@ -11,7 +11,7 @@ from typing import TypeAlias
 
 from rich.console import Console
 
-from . import batches, clients, failover, lifecycle, openloop, pages, unary
+from . import batches, bulk, clients, failover, fairness, lifecycle, openloop, pages, revocation, unary
 from .errors import BenchmarkFailed, InvalidRun
 from .load import require_h2load
 from .machine import describe_machine
@@ -24,9 +24,12 @@ RunTable: TypeAlias = Callable[[Report, Plan, Path, Progress], None]
 TABLES: Mapping[str, RunTable] = {
     "unary": unary.run_table,
     "batches": batches.run_table,
+    "bulk": bulk.run_table,
     "pages": pages.run_table,
     "openloop": openloop.run_table,
     "clients": clients.run_table,
+    "fairness": fairness.run_table,
+    "revocation": revocation.run_table,
     "lifecycle": lifecycle.run_table,
     "failover": failover.run_table,
 }

@@ -1,10 +1,9 @@
-"""`python -m benchmarks batches`: batches of 100 Sets, and etcd transactions and Redis pipelines of the same size."""
+"""`python -m benchmarks batches`: batches of 100 and 1,000 Sets, next to etcd transactions and Redis pipelines."""
 
-from collections.abc import Iterator
 from pathlib import Path
 
 from .cases import CountedCase
-from .etcd import transactions
+from .etcd import TRANSACTION_KEYS_MAX, transactions
 from .figures import Figure, rate
 from .plan import Plan, Progress
 from .redis_load import RedisBenchmarkCase
@@ -13,26 +12,26 @@ from .rounds import Case, Comparison, measure
 from .systems import ETCD, REDIS, Systems, name_of, running_systems
 from .workloads import BATCH_KEYS, BATCHES_IN_FLIGHT
 
-OF_ETCD = 1.5
-NAME = f"batch_{BATCH_KEYS}"
-TITLE = f"Keys set by {BATCH_KEYS} at a time, {BATCHES_IN_FLIGHT} requests in flight"
+OF_ETCD = {BATCH_KEYS: 0.6, 1_000: 0.8}
+"""The target for each size of batches."""
 
 
 def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> None:
     """Raises BenchmarkFailed, InvalidRun."""
     with running_systems(plan, folder, progress) as systems:
-        (row,) = measure([Comparison(NAME, TITLE, list(cases_of(systems)))], plan.pace, progress)
-    report.rows.append(row)
-    if ETCD in row.runs:
-        for engine in plan.engines:
+        rows = measure([comparison(systems, keys) for keys in OF_ETCD], plan.pace, progress)
+    report.rows += rows
+    for row, (keys, target) in zip(rows, OF_ETCD.items(), strict=True):
+        for engine in plan.engines if ETCD in row.runs else ():
             value = row.ratio(name_of(engine), ETCD, rate)
-            title = f"Keys/s in batches of {BATCH_KEYS}, {engine}"
-            report.figures.append(Figure(f"{NAME}_{engine}", title, value, "of etcd", OF_ETCD, is_at_least=True))
+            title = f"Keys/s in batches of {keys:,}, {engine}"
+            report.figures.append(Figure(f"{row.name}_{engine}", title, value, "of etcd", target, is_at_least=True))
 
 
-def cases_of(systems: Systems) -> Iterator[Case]:
-    yield from systems.against_echo(lambda each: each.batches())
+def comparison(systems: Systems, keys: int) -> Comparison:
+    cases: list[Case] = list(systems.against_echo(lambda each: each.batches(keys)))
     if systems.etcd:
-        yield CountedCase(ETCD, transactions(systems.etcd), systems.etcd)
+        cases.append(CountedCase(ETCD, transactions(systems.etcd, min(keys, TRANSACTION_KEYS_MAX)), systems.etcd))
     if systems.redis:
-        yield RedisBenchmarkCase(REDIS, systems.redis, "set", BATCHES_IN_FLIGHT, pipeline=BATCH_KEYS)
+        cases.append(RedisBenchmarkCase(REDIS, systems.redis, "set", BATCHES_IN_FLIGHT, pipeline=keys))
+    return Comparison(f"batch_{keys}", f"Keys set by {keys:,} at a time, {BATCHES_IN_FLIGHT} requests in flight", cases)

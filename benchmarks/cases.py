@@ -6,8 +6,9 @@ from dataclasses import replace
 
 from .echo import path_of
 from .errors import InvalidRun
-from .figures import Run, percentiles
+from .figures import Run, percentiles, rate
 from .load import Driver, LoadResult, Stream, send, send_at_rate
+from .rounds import Case
 from .servers import CountingServers, EchoServers
 from .workloads import Workload
 
@@ -16,7 +17,7 @@ ATTEMPTS_MAX = 5
 """Attempts at one run while leaders move."""
 
 FRAME_HEADER_BYTES = 5
-PROBE_REQUESTS_PER_SLOT = 25
+PROBE_REQUESTS_PER_SLOT = 10
 OPEN_LOOP_SHARE = 0.5
 """Share of the saturation rate."""
 
@@ -113,6 +114,18 @@ class EchoCase(H2loadCase):
 
     def _to_echo(self, stream: Stream) -> Stream:
         return replace(stream, address=self._echo_of[stream.address], path=path_of(self._workload.answer_bytes))
+
+
+class BestCase:
+    """Several ways to load one system. The one with the highest rate in a round counts."""
+
+    def __init__(self, cases: Sequence[Case]) -> None:
+        self.system = cases[0].system
+        self._cases = cases
+
+    def run(self, number: int, seconds: float) -> Run:
+        """Raises InvalidRun."""
+        return max((case.run(number, seconds) for case in self._cases), key=rate)
 
 
 class OpenLoopCase:

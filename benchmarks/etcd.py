@@ -24,6 +24,12 @@ from .workloads import BATCH_KEYS, BATCHES_IN_FLIGHT, KEYS_PER_NODE, Workload, s
 SERVICE = "etcdserverpb.KV"
 REQUEST_TIMEOUT_S = 1.0
 IMPORT_TIMEOUT_S = 30.0
+CONNECTIONS = NODES * KEYS_PER_NODE
+"""As many as Ringhold gets."""
+CONNECTIONS_FEW = 2
+"""With many requests in flight etcd is faster on few connections."""
+TRANSACTION_KEYS_MAX = 128
+"""The default of etcd's `--max-txn-ops`."""
 LENGTH_DELIMITED = 2
 """The protobuf wire type of bytes and of embedded messages."""
 
@@ -130,9 +136,11 @@ def member_command(name: str, folder: Path, client: str, peer: str, members: str
     return ["etcd", *(f"--{flag}={value}" for flag, value in flags.items())]
 
 
-def unary(method: str, servers: EtcdServers, request_of: Callable[[bytes], bytes], in_flight: int) -> Workload:
-    """As many streams as Ringhold gets, one per key, all to the leader."""
-    keys = unary_keys()
+def unary(
+    method: str, servers: EtcdServers, request_of: Callable[[bytes], bytes], in_flight: int, connections: int
+) -> Workload:
+    """One stream per connection, each with another key, all to the leader."""
+    keys = unary_keys()[:connections]
 
     def streams(number: int) -> list[Stream]:
         leader = servers.leader()
@@ -143,32 +151,31 @@ def unary(method: str, servers: EtcdServers, request_of: Callable[[bytes], bytes
 
 def unary_keys() -> list[bytes]:
     """As many keys as Ringhold gets."""
-    return [key_of(number) for number in range(NODES * KEYS_PER_NODE)]
+    return [key_of(number) for number in range(CONNECTIONS)]
 
 
-def puts(servers: EtcdServers, in_flight: int) -> Workload:
-    return unary("Put", servers, put_request, in_flight)
+def puts(servers: EtcdServers, in_flight: int, connections: int = CONNECTIONS) -> Workload:
+    return unary("Put", servers, put_request, in_flight, connections)
 
 
-def ranges(servers: EtcdServers, in_flight: int) -> Workload:
+def ranges(servers: EtcdServers, in_flight: int, connections: int = CONNECTIONS) -> Workload:
     """Write the keys before the first run."""
     call_leader(servers, "Put", map(put_request, unary_keys()))
-    return unary("Range", servers, range_request, in_flight)
+    return unary("Range", servers, range_request, in_flight, connections)
 
 
-def transactions(servers: EtcdServers) -> Workload:
+def transactions(servers: EtcdServers, keys: int) -> Workload:
     """Transactions with the keys of Ringhold's batches, as many in flight, to all members in turn."""
     bodies = [
-        transaction([key_of(BATCH_KEYS * slot + number) for number in range(BATCH_KEYS)])
-        for slot in range(BATCHES_IN_FLIGHT)
+        transaction([key_of(keys * slot + number) for number in range(keys)]) for slot in range(BATCHES_IN_FLIGHT)
     ]
 
     def streams(_: int) -> list[Stream]:
         addresses = servers.addresses
         return [stream("Txn", addresses[slot % len(addresses)], body, 1) for slot, body in enumerate(bodies)]
 
-    title = f"etcd's transactions of {BATCH_KEYS}"
-    return Workload(title, f"{SERVICE}/Txn", streams, answer_bytes=0, operations_per_request=BATCH_KEYS)
+    title = f"etcd's transactions of {keys}"
+    return Workload(title, f"{SERVICE}/Txn", streams, answer_bytes=0, operations_per_request=keys)
 
 
 def import_records(servers: EtcdServers, count: int) -> None:

@@ -46,5 +46,5 @@ def idle(cluster: Cluster, engine: str, seconds: float) -> Iterator[Figure]:
     shares = [(server.cpu_s() - cpu_s) / spent_s for server, cpu_s in zip(cluster.servers, before_s, strict=True)]
     resident = max(server.resident_bytes() for server in cluster.servers)
     title = f"CPU of an idle node over {seconds:.0f} s, {engine}"
-    yield Figure(f"idle_cpu_{engine}", title, 100 * max(shares), "% of a core", 3.0)
-    yield Figure(f"idle_memory_{engine}", f"Memory of an idle node (RSS), {engine}", resident / MEGABYTE, "MB", 90.0)
+    yield Figure(f"idle_cpu_{engine}", title, 100 * max(shares), "% of a core", 2.0)
+    yield Figure(f"idle_memory_{engine}", f"Memory of an idle node (RSS), {engine}", resident / MEGABYTE, "MB", 85.0)

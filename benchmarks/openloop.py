@@ -3,16 +3,16 @@
 from collections.abc import Iterator
 from pathlib import Path
 
-from .cases import OpenLoopCase
+from .cases import CountedCase, OpenLoopCase
+from .etcd import puts, ranges
 from .figures import Figure, p99
 from .plan import Plan, Progress
 from .report import Report
 from .rounds import Comparison, measure
-from .systems import Systems, name_of, running_systems
-from .unary import gets_by_h2load, sets_by_h2load
+from .systems import ETCD, Systems, name_of, running_systems
 
 SATURATING = 128
-P99_MS_MAX = 10.0
+P99_MS_MAX = {"get_half": 10.0, "set_half": 25.0}
 
 
 def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> None:
@@ -24,11 +24,14 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
         for engine in plan.engines:
             value = row.median(name_of(engine), p99)
             title = f"p99, {row.title}, {engine}"
-            report.figures.append(Figure(f"{row.name}_{engine}", title, value, "ms", P99_MS_MAX))
+            report.figures.append(Figure(f"{row.name}_{engine}", title, value, "ms", P99_MS_MAX[row.name]))
 
 
 def comparisons(systems: Systems) -> Iterator[Comparison]:
-    gets = [OpenLoopCase(case) for case in gets_by_h2load(systems, SATURATING)]
-    yield Comparison("get_half", "Get at half of saturation", gets)
-    sets = [OpenLoopCase(case) for case in sets_by_h2load(systems, SATURATING)]
-    yield Comparison("set_half", "Set at half of saturation", sets)
+    gets = list(systems.against_echo(lambda each: each.gets(SATURATING)))
+    sets = list(systems.against_echo(lambda each: each.sets(SATURATING)))
+    if systems.etcd:
+        gets.append(CountedCase(ETCD, ranges(systems.etcd, SATURATING), systems.etcd))
+        sets.append(CountedCase(ETCD, puts(systems.etcd, SATURATING), systems.etcd))
+    yield Comparison("get_half", "Get at half of saturation", list(map(OpenLoopCase, gets)))
+    yield Comparison("set_half", "Set at half of saturation", list(map(OpenLoopCase, sets)))

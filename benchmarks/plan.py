@@ -34,7 +34,7 @@ class Plan:
     """Records imported to measure the disk space per record."""
 
     matches: int = 100_000
-    """Records imported to measure pages."""
+    """Records imported to measure pages and imports."""
 
     idle_s: float = 30.0
     starts: int = 5

@@ -210,7 +210,7 @@ def figure_table(figures: Sequence[Figure]) -> Table:
         table.add_row(
             figure.title,
             f"{figure.value:.2f} {figure.unit}",
-            f"{comparison} {figure.target:.3g} {figure.unit}",
+            f"{comparison} {figure.target:,g} {figure.unit}",
             "yes" if figure.is_reached else "no",
         )
     return table

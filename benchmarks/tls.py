@@ -1,6 +1,6 @@
-"""`python -m benchmarks.tls`: compares the CPU time of nodes with mutual TLS and without TLS, in the same rounds.
+"""`python -m benchmarks.tls`: compares the CPU time of nodes with mutual TLS, with users, and with neither.
 
-Two clusters of three nodes run side by side, and only one of them is loaded at a time. The load comes from the Python
+Three clusters of three nodes run side by side, and only one of them is loaded at a time. The load comes from the Python
 client, because h2load has no certificates for clients. Its own CPU time is not counted.
 """
 
@@ -17,7 +17,7 @@ from typing import TypeAlias
 from rich.box import SIMPLE_HEAD
 from rich.table import Table
 
-from ringhold import AsyncClient, ClientConfig, Set, Tls
+from ringhold import AsyncClient, Client, ClientConfig, Grant, Right, Role, Set, Tls
 from ringhold.node.tls.creation import CertificateAuthority, create_authority
 
 from .bodies import VALUE
@@ -29,7 +29,7 @@ from .rounds import Comparison, Pace, add_pace_options, measure
 from .servers import NODES, Cluster
 
 RESULTS = Path(__file__).with_name("results")
-PLAINTEXT, MUTUAL_TLS = "plaintext", "mTLS"
+PLAINTEXT, MUTUAL_TLS, TOKENS = "plaintext", "mTLS", "tokens"
 KEYS = [b"key-%04d" % number for number in range(1_000)]
 SETS_PER_BATCH = 100
 
@@ -42,6 +42,7 @@ class Target:
 
     cluster: Cluster
     tls: Tls | bool
+    token: str | None = None
 
 
 async def get(client: AsyncClient, number: int) -> None:
@@ -72,7 +73,9 @@ class ClientLoad(CalibratedCase):
     async def _send(self, requests_per_slot: int) -> Run:
         cluster, loop = self._target.cluster, asyncio.get_running_loop()
         config = ClientConfig(coalesce=False)
-        async with AsyncClient(cluster.addresses, tls=self._target.tls, config=config) as client:
+        async with AsyncClient(
+            cluster.addresses, tls=self._target.tls, token=self._target.token, config=config
+        ) as client:
             for number in range(len(KEYS) // SETS_PER_BATCH):  # all connections are open before the measurement
                 await set_batch(client, number)
 
@@ -96,6 +99,15 @@ def create_certificates(folder: Path) -> Path:
     return folder
 
 
+def create_user(cluster: Cluster) -> str:
+    """The token of a user who may read and write the keys of the benchmark."""
+    with Client(cluster.addresses) as client:
+        root = client.create_user("root", roles=["admin"])
+    with Client(cluster.addresses, token=root) as admin:
+        admin.change_access(Role("keys", (Grant(Right.READ, b"key-"), Grant(Right.WRITE, b"key-"))))
+        return admin.create_user("user", roles=["keys"])
+
+
 def comparisons(targets: Mapping[str, Target]) -> Iterator[Comparison]:
     for name, title, request, in_flight in (
         ("get", "Get, 32 in flight", get, 32),
@@ -109,11 +121,11 @@ def comparisons(targets: Mapping[str, Target]) -> Iterator[Comparison]:
 def cpu_table(rows: Sequence[Row]) -> Table:
     """Median CPU time in microseconds, and the median of the ratios within the rounds."""
     table = Table("CPU time of three nodes for each request", box=SIMPLE_HEAD)
-    for column in (f"{PLAINTEXT}, µs", f"{MUTUAL_TLS}, µs", "ratio"):
+    for column in (f"{PLAINTEXT}, µs", f"{MUTUAL_TLS} ÷ {PLAINTEXT}", f"{TOKENS} ÷ {PLAINTEXT}"):
         table.add_column(column, justify="right")
     for row in rows:
-        times = (f"{1000 * row.median(name, cpu):.0f}" for name in (PLAINTEXT, MUTUAL_TLS))
-        table.add_row(row.title, *times, f"{row.ratio(MUTUAL_TLS, PLAINTEXT, cpu):.2f}")
+        ratios = (f"{row.ratio(name, PLAINTEXT, cpu):.2f}" for name in (MUTUAL_TLS, TOKENS))
+        table.add_row(row.title, f"{1000 * row.median(PLAINTEXT, cpu):.0f}", *ratios)
     return table
 
 
@@ -131,10 +143,15 @@ def main(arguments: Sequence[str]) -> int:
             encrypted = stack.enter_context(
                 Cluster(folder / MUTUAL_TLS, found.engine, options=("--tls-client-auth",), certificates=certs)
             )
-            for each in (plaintext, encrypted):
+            with_users = stack.enter_context(Cluster(folder / TOKENS, found.engine))
+            for each in (plaintext, encrypted, with_users):
                 each.wait_until_ready()
             tls = Tls(certs / "ca.crt", certs / "user.crt", certs / "user.key")
-            targets = {PLAINTEXT: Target(plaintext, tls=False), MUTUAL_TLS: Target(encrypted, tls)}
+            targets = {
+                PLAINTEXT: Target(plaintext, tls=False),
+                MUTUAL_TLS: Target(encrypted, tls),
+                TOKENS: Target(with_users, tls=False, token=create_user(with_users)),
+            }
             pace = Pace(found.rounds, found.seconds)
             rows = measure(list(comparisons(targets)), pace, progress_printer(console, "tls"))
     except (BenchmarkFailed, InvalidRun) as error:

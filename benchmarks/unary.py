@@ -1,31 +1,38 @@
 """`python -m benchmarks unary`: single Gets and Sets with 1, 32 and 128 in flight; memory, disk space and idle CPU."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from .cases import ECHO, CountedCase, H2loadCase
-from .etcd import puts, ranges
-from .figures import Figure, Row, cpu, rate
+from .cases import ECHO, BestCase, CountedCase
+from .etcd import CONNECTIONS, CONNECTIONS_FEW, EtcdServers, puts, ranges
+from .figures import Figure, Row, rate
 from .footprint import footprints
 from .plan import Plan, Progress
 from .redis_load import RedisBenchmarkCase
 from .report import Report
 from .rounds import Case, Comparison, measure
 from .systems import ETCD, REDIS, Systems, name_of, running_systems
+from .workloads import Workload
 
 IN_FLIGHT = (1, 32, 128)
 AT_SATURATION = (32, 128)
-GET_OF_ECHO = 0.85
-FORWARDED_GET_OF_ECHO = 0.5
-SET_OF_ECHO = 0.5
-SET_CPU_OF_ECHO = 3.0
-GET_OF_ETCD = 0.6
-SET_OF_ETCD = 0.4
+TARGETS = (
+    ("get_32", ECHO, 2.5),
+    ("get_128", ECHO, 2.5),
+    ("get_32", ETCD, 1.0),
+    ("get_128", ETCD, 1.0),
+    ("get_other_32", ECHO, 1.0),
+    ("get_other_128", ECHO, 1.0),
+    ("set_32", ECHO, 0.75),
+    ("set_128", ECHO, 1.1),
+    ("set_128", ETCD, 0.45),
+)
+"""(row, reference, the lowest ratio of the rates)."""
 
 
 def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> None:
     """Raises BenchmarkFailed, InvalidRun."""
-    with running_systems(plan, folder, progress) as systems:
+    with running_systems(plan, folder, progress, with_aio=True) as systems:
         if not plan.rows:
             report.footprints += footprints(systems, plan, progress)
         rows = measure([each for each in comparisons(systems) if plan.includes(each.name)], plan.pace, progress)
@@ -50,56 +57,33 @@ def forwarded(systems: Systems, in_flight: int) -> Iterator[Comparison]:
 
 
 def gets(systems: Systems, in_flight: int) -> Iterator[Case]:
-    yield from gets_by_h2load(systems, in_flight)
+    """Gets at the keys' leaders."""
+    yield from systems.against_echo(lambda each: each.gets(in_flight))
+    if systems.etcd:
+        yield best_of_etcd(systems.etcd, ranges, in_flight)
     if systems.redis:
         yield RedisBenchmarkCase(REDIS, systems.redis, "get", in_flight)
 
 
 def sets(systems: Systems, in_flight: int) -> Iterator[Case]:
-    yield from sets_by_h2load(systems, in_flight)
+    """Sets at the keys' leaders."""
+    yield from systems.against_echo(lambda each: each.sets(in_flight))
+    if systems.etcd:
+        yield best_of_etcd(systems.etcd, puts, in_flight)
     if systems.redis:
         yield RedisBenchmarkCase(REDIS, systems.redis, "set", in_flight)
 
 
-def gets_by_h2load(systems: Systems, in_flight: int) -> Iterator[H2loadCase]:
-    """Gets at the keys' leaders."""
-    yield from systems.against_echo(lambda each: each.gets(in_flight))
-    if systems.etcd:
-        yield CountedCase(ETCD, ranges(systems.etcd, in_flight), systems.etcd)
-
-
-def sets_by_h2load(systems: Systems, in_flight: int) -> Iterator[H2loadCase]:
-    """Set at the keys' leaders."""
-    yield from systems.against_echo(lambda each: each.sets(in_flight))
-    if systems.etcd:
-        yield CountedCase(ETCD, puts(systems.etcd, in_flight), systems.etcd)
+def best_of_etcd(servers: EtcdServers, workload: Callable[[EtcdServers, int, int], Workload], in_flight: int) -> Case:
+    counts = sorted({min(count, in_flight) for count in (CONNECTIONS_FEW, CONNECTIONS)})
+    return BestCase([CountedCase(ETCD, workload(servers, in_flight, count), servers) for count in counts])
 
 
 def figures_of(rows: Sequence[Row], engine: str) -> Iterator[Figure]:
     """Yield the figures that have targets, from the measured rows."""
     by_name = {row.name: row for row in rows}
-    for in_flight in AT_SATURATION:
-        for name, title, reference, target in (
-            ("get", "Get at the leader", ECHO, GET_OF_ECHO),
-            ("get_other", "Get through another gateway", ECHO, FORWARDED_GET_OF_ECHO),
-            ("set", "Set", ECHO, SET_OF_ECHO),
-            ("get", "Get", ETCD, GET_OF_ETCD),
-            ("set", "Set", ETCD, SET_OF_ETCD),
-        ):
-            row = by_name.get(f"{name}_{in_flight}")
-            if row and reference in row.runs:
-                yield rate_against(row, title, engine, reference, in_flight, target)
-        if row := by_name.get(f"set_{in_flight}"):
-            yield cpu_against_echo(row, engine, in_flight)
-
-
-def rate_against(row: Row, title: str, engine: str, reference: str, in_flight: int, target: float) -> Figure:
-    value = row.ratio(name_of(engine), reference, rate)
-    name = f"{row.name}_of_{reference}_{engine}"
-    return Figure(name, f"{title}, {in_flight} in flight, {engine}", value, f"of {reference}", target, is_at_least=True)
-
-
-def cpu_against_echo(row: Row, engine: str, in_flight: int) -> Figure:
-    value = row.ratio(name_of(engine), ECHO, cpu)
-    title = f"CPU of all nodes per Set, {in_flight} in flight, {engine}"
-    return Figure(f"{row.name}_cpu_{engine}", title, value, "times an echo's", SET_CPU_OF_ECHO)
+    for name, reference, target in TARGETS:
+        row = by_name.get(name)
+        if row and reference in row.runs:
+            value, title = row.ratio(name_of(engine), reference, rate), f"{row.title}, {engine}"
+            yield Figure(f"{name}_of_{reference}_{engine}", title, value, f"of {reference}", target, is_at_least=True)

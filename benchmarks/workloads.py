@@ -108,8 +108,7 @@ class Gateway:
         """Write `count` records in batches, beginning with key number `first`.
 
         A batch whose outcome is unknown is sent again, since it has the same records. Raises RuntimeError if a record
-        is
-        rejected.
+        is rejected.
         """
         numbers = iter(range(first, first + count))
         waiting: list[tuple[kv_pb2.BatchRequest, grpc.Future[kv_pb2.BatchResponse]]] = []
@@ -162,16 +161,16 @@ class Workloads:
     def sets(self, in_flight: int, *, distance: int = 0) -> Workload:
         return self._of_keys("Set", self._set_request, in_flight, distance)
 
-    def batches(self) -> Workload:
+    def batches(self, keys: int = BATCH_KEYS) -> Workload:
         """Batches of keys of all partitions, to all nodes."""
         slots = zip(cycle(self._addresses), range(BATCHES_IN_FLIGHT), strict=False)
         requests = [
-            (address, batch_request([key_of(BATCH_KEYS * slot + number) for number in range(BATCH_KEYS)]))
+            (address, batch_request([key_of(keys * slot + number) for number in range(keys)]))
             for address, slot in slots
         ]
         streams = [stream("Batch", address, request) for address, request in requests]
         answer_bytes = self._gateway.call("Batch", requests[0][1]).ByteSize()
-        return Workload("Batch", full_name("Batch"), lambda _: streams, answer_bytes, operations_per_request=BATCH_KEYS)
+        return Workload("Batch", full_name("Batch"), lambda _: streams, answer_bytes, operations_per_request=keys)
 
     def pages(self, in_flight: int, value: bytes = INDEX_VALUE) -> Workload:
         """First pages of the records that were imported with the index value, from all nodes in turn."""
