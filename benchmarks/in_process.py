@@ -22,6 +22,7 @@ from ringhold.api.errors import CLUSTER_ID_KEY
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, RaftFrame, SnapshotChunk, SnapshotRequest
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.gossip.config import local
 from ringhold.gossip.ports import FakeGossipTransport, RequestHandler
 from ringhold.node.config import REPLICATION_FACTOR_DEFAULT
@@ -209,6 +210,7 @@ class NodeServer:
             rules=lambda: rules,
             are_rules_current=lambda: True,
             cluster="",
+            secrets=ClusterSecrets([b"secret"]),
             audit=lambda _event, /, **_figures: None,
             clock=clock,
         )

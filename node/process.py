@@ -509,11 +509,12 @@ def bind_grpc(server: grpc.aio.Server, address: str, tls: NodeTls | None) -> Non
         raise StartupError(f"gRPC can't listen on {address}: {error}") from error
 
 
-def access_control(node: RunningNode) -> AccessControl:
+def access_control(node: RunningNode, cluster_secrets: ClusterSecrets) -> AccessControl:
     return AccessControl(
         rules=lambda: node.access_rules,
         are_rules_current=lambda: node.topology_contact.is_recent,
         cluster=node.settings.cluster,
+        secrets=cluster_secrets,
         audit=event_log(get_logger("audit").info),
         clock=BootClock(),
     )
@@ -531,7 +532,7 @@ async def start_servers(
 
     Until the node is ready they refuse requests, and say why.
     """
-    clock, access = BootClock(), access_control(node)
+    clock, access = BootClock(), access_control(node, checks.secrets)
     scrubs = ScrubReports(
         node_name=node.settings.node.name, scrubber=node.scrubber, unhealthy=lambda: node.describe().unhealthy_replicas
     )

@@ -9,6 +9,7 @@ from google.protobuf.text_format import MessageToString
 from ...api.addresses import is_loopback
 from ...api.errors import AccessDenied, RingholdError, Unavailable, error_for
 from ...api.proto.ringhold.v1 import auth_pb2, kv_pb2
+from ...gossip.cluster_secrets import ClusterSecrets
 from ...ring.access import AccessRules, Permissions
 from ..peers.refused_callers import host_of
 from ..runtime.clock import Clock
@@ -17,7 +18,7 @@ from ..runtime.log_limit import LogRateLimit
 from ..tls.subject import Subject
 from .authentication import Authentication
 from .client_certificates import certificate_user, user_of_certificate
-from .rights import AUDITED, CHECKS
+from .rights import AUDITED, CHECKS, restricted_methods
 
 FIRST_USER_METHOD: Final = "ringhold.v1.Auth/ChangeAccess"
 """While there are no users, anybody could become the administrator with this method. So it is allowed only from the
@@ -42,10 +43,12 @@ class AccessControl:
         rules: Callable[[], AccessRules],
         are_rules_current: Callable[[], bool],
         cluster: str,
+        secrets: ClusterSecrets,
         audit: EventLog,
         clock: Clock,
     ) -> None:
         self._are_rules_current = are_rules_current
+        self.restricted = restricted_methods(secrets)
         self._cluster = cluster
         self._authentication = Authentication(rules=rules)
         self._audit = audit

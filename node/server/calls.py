@@ -21,7 +21,6 @@ from ..runtime.clock import Clock
 from ..runtime.supervisor import Supervisor
 from .access_control import AccessControl
 from .fair_share import FairShare, overloaded
-from .rights import RESTRICTED
 from .unread_answers import CALL_BYTES, SMALL_ANSWER_BYTES_MAX, UnreadAnswers
 
 RESPONSE_MARGIN_S = 0.1
@@ -120,7 +119,8 @@ class GrpcCalls:
         request_type: type[RequestMessage],
         handler: Callable[[RequestMessage, float], Awaitable[Message]],
     ) -> Callable[[bytes, "grpc.aio.ServicerContext[bytes, bytes]"], Awaitable[bytes]]:
-        counters, access, restricted = self.counters, self._access, RESTRICTED.get(method)
+        counters, access = self.counters, self._access
+        restricted = None if access is None else access.restricted.get(method)
         unread, share, counted_from = counters.unread_answers, self._share, self._share.counted_from
 
         async def call(encoded: bytes, context: "grpc.aio.ServicerContext[bytes, bytes]") -> bytes:

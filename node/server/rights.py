@@ -5,6 +5,7 @@ Rights are checked where a request enters the cluster. Nodes trust the requests 
 
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, TypeAlias
 
 from google.protobuf.message import Message
@@ -14,9 +15,11 @@ from ...api.errors import RingholdError, error_for, format_key
 from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ...api.proto.ringhold.v1 import auth_pb2, kv_pb2
 from ...api.status import to_operation_error
+from ...gossip.cluster_secrets import ClusterSecrets
 from ...ring.access import Grant, Permissions, Right
 from ..gateway.scan import selected_keys
 from ..storage.keyspace import keys_with_prefix
+from .token_cipher import decrypt_token, encrypt_token
 
 Check: TypeAlias = Callable[[Permissions, Any], None]
 """Raises AccessDenied (PERMISSION_DENIED) if the user may not make the request."""
@@ -139,9 +142,15 @@ def find_denied(permissions: Permissions, position: int, operation: kv_pb2.Opera
     return None
 
 
-async def run_query(permissions: Permissions, request: kv_pb2.GetByIndexRequest, run: Run) -> Message:
+async def run_query(
+    permissions: Permissions, request: kv_pb2.GetByIndexRequest, run: Run, *, secrets: ClusterSecrets
+) -> Message:
     """Run an index query, and remove the matches whose keys the user may not read."""
+    if request.page_token:
+        request.page_token = decrypt_token(request.page_token, secrets)
     answer: kv_pb2.GetByIndexResponse = await run(request)
+    if answer.next_page_token:
+        answer.next_page_token = encrypt_token(answer.next_page_token, secrets)
     readable = [match for match in answer.matches if permissions.allows(Right.READ, match.key)]
     if len(readable) < len(answer.matches):
         del answer.matches[:]
@@ -161,10 +170,11 @@ async def describe_user(permissions: Permissions, _request: Message, _run: Run) 
     return auth_pb2.WhoAmIResponse(user=permissions.user, grants=grant_messages(grants))
 
 
-RESTRICTED: Final[Mapping[str, Callable[[Permissions, Any, Run], Awaitable[Message]]]] = {
-    "ringhold.v1.KV/Batch": run_batch,
-    "ringhold.v1.KV/GetByIndex": run_query,
-    "api.DistributedStorageEngine/GetByIndex": run_legacy_query,
-    "ringhold.v1.Auth/WhoAmI": describe_user,
-}
-"""Methods whose answers depend on the rights of the user."""
+def restricted_methods(secrets: ClusterSecrets) -> Mapping[str, Callable[[Permissions, Any, Run], Awaitable[Message]]]:
+    """The methods whose answers depend on the rights of the user."""
+    return {
+        "ringhold.v1.KV/Batch": run_batch,
+        "ringhold.v1.KV/GetByIndex": partial(run_query, secrets=secrets),
+        "api.DistributedStorageEngine/GetByIndex": run_legacy_query,
+        "ringhold.v1.Auth/WhoAmI": describe_user,
+    }

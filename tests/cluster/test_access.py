@@ -83,7 +83,7 @@ def test_operations_of_a_batch_fail_on_their_own(nodes: Sequence[NodeProcess], r
         assert not isinstance(allowed, Exception)
         assert isinstance(other, AccessDenied)
         assert isinstance(write, AccessDenied)
-        assert [match.key for match in client.find("city", "Paris")] == [b"a/1"]
+        assert [match.key for match in client.find("city", "Paris", page_size=1)] == [b"a/1"]
         assert client.whoami().grants == (Grant(Right.READ, b"a/"), Grant(Right.QUERY, b"city"))
 
 

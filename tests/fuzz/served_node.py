@@ -12,6 +12,7 @@ import grpc
 from support.small_cluster import SmallCluster, small_cluster
 
 from ringhold.api.limits import Limits
+from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.admin.access_commands import AccessCommands
 from ringhold.node.admin.explanation import KeyExplainer
 from ringhold.node.rebalance.admin_commands import AdminCommands
@@ -123,6 +124,7 @@ def services_of(cluster: SmallCluster, rules: AccessRules, errors: list[BaseExce
             rules=lambda: rules,
             are_rules_current=lambda: True,
             cluster="c",
+            secrets=ClusterSecrets([b"secret"]),
             audit=lambda *_, **__: None,
             clock=clock,
         ),

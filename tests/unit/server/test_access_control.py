@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 from google.protobuf.message import Message
 
-from ringhold.api.errors import AccessDenied, Unavailable
+from ringhold.api.errors import AccessDenied, InvalidRequest, Unavailable
 from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
+from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.server.access_control import AccessControl
 from ringhold.node.server.authentication import Authentication
@@ -83,6 +84,7 @@ def access_control(
         rules=lambda: rules,
         are_rules_current=lambda: are_rules_current,
         cluster="c",
+        secrets=ClusterSecrets([b"secret"]),
         audit=audit,
         clock=BootClock(),
     )
@@ -273,6 +275,27 @@ async def test_a_query_answers_only_with_readable_keys() -> None:
         matches = [kv_pb2.Match(key=key) for key in (b"orders/1", b"users/1", b"orders/2")]
         return kv_pb2.GetByIndexResponse(matches=matches, next_page_token=b"next")
 
-    answer: Any = await run_query(SHOP, kv_pb2.GetByIndexRequest(index="city"), run)
+    answer: Any = await run_query(
+        SHOP, kv_pb2.GetByIndexRequest(index="city"), run, secrets=ClusterSecrets([b"secret"])
+    )
     assert [match.key for match in answer.matches] == [b"orders/1", b"orders/2"]
-    assert answer.next_page_token == b"next"
+    assert answer.next_page_token
+
+
+async def test_a_page_token_does_not_show_its_key() -> None:
+    """It may be one that the user may not read. Any node that accepts the cluster secret continues the query."""
+
+    async def run(request: kv_pb2.GetByIndexRequest) -> kv_pb2.GetByIndexResponse:
+        return kv_pb2.GetByIndexResponse(next_page_token={b"": b"users/1", b"users/1": b""}[request.page_token])
+
+    async def next_token(token: bytes, *secrets: bytes) -> bytes:
+        request = kv_pb2.GetByIndexRequest(index="city", page_token=token)
+        answer: Any = await run_query(SHOP, request, run, secrets=ClusterSecrets(secrets))
+        return bytes(answer.next_page_token)
+
+    token = await next_token(b"", b"old")
+    assert b"users" not in token
+    assert await next_token(token, b"new", b"old") == b""
+    for wrong, secret in ((token, b"new"), (token[:-1], b"old"), (b"users/1", b"old"), (bytes(16), b"old")):
+        with pytest.raises(InvalidRequest, match="the page token is damaged"):
+            await next_token(wrong, secret)
