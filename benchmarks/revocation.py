@@ -1,4 +1,4 @@
-"""`python -m benchmarks revocation`: how long after a change of the access rules a node still serves by the old ones."""
+"""`python -m benchmarks revocation`: for how long nodes still serve a user who is being deleted."""
 
 import time
 from collections.abc import Sequence

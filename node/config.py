@@ -173,9 +173,9 @@ class NodeConfig(BaseModel):
 
     Health checks need none."""
     insecure: Annotated[bool, Help(SECURITY)] = False
-    """Without TLS, allow connections from other machines.
+    """Serve other machines without TLS, or without users.
 
-    Data and tokens then cross the network unencrypted. Otherwise `grpc` and `http` must be loopback addresses."""
+    Without TLS, data and tokens cross the network unencrypted. Without users, every client may do everything."""
 
     bootstrap_expect: Annotated[int | None, Field(ge=1, le=1_000), Help(NEW_CLUSTER, "N")] = None
     """Form a new cluster as soon as N nodes with the same seeds are up.
@@ -257,6 +257,11 @@ class NodeConfig(BaseModel):
     def http_address(self) -> str:
         """The address at which others reach this node's HTTP server."""
         return self.advertise_http or self.http
+
+    @property
+    def needs_users(self) -> bool:
+        """Whether other machines are refused until there is a user. TLS alone admits every client."""
+        return self.tls_cert_file is not None and not self.tls_client_auth and not self.insecure
 
     @property
     def is_exposed(self) -> bool:

@@ -250,7 +250,8 @@ async def running_node(
         opened = OpenedFolder(folder, identity, engine, sequenced)
         health = await add_standard_services(server)
         node = make_node(config, opened, checks, exchange, health, note_damage_and_fail)
-        await start_servers(node, engine, checks, server, listeners, stack)
+        access = access_control(node, config, cluster_secrets)
+        await start_servers(node, engine, checks, access, server, listeners, stack)
         follow_changed_files(node, config, checks)
         guard_descriptors(node, config)
         try:
@@ -509,13 +510,14 @@ def bind_grpc(server: grpc.aio.Server, address: str, tls: NodeTls | None) -> Non
         raise StartupError(f"gRPC can't listen on {address}: {error}") from error
 
 
-def access_control(node: RunningNode, cluster_secrets: ClusterSecrets) -> AccessControl:
+def access_control(node: RunningNode, config: NodeConfig, cluster_secrets: ClusterSecrets) -> AccessControl:
     return AccessControl(
         rules=lambda: node.access_rules,
         are_rules_current=lambda: node.topology_contact.is_recent,
         cluster=node.settings.cluster,
         secrets=cluster_secrets,
         audit=event_log(get_logger("audit").info),
+        needs_users=config.needs_users,
         clock=BootClock(),
     )
 
@@ -524,6 +526,7 @@ async def start_servers(
     node: RunningNode,
     engine: Engine,
     checks: ClusterChecks,
+    access: AccessControl,
     server: grpc.aio.Server,
     listeners: Sequence[socket.socket],
     stack: AsyncExitStack,
@@ -532,7 +535,7 @@ async def start_servers(
 
     Until the node is ready they refuse requests, and say why.
     """
-    clock, access = BootClock(), access_control(node, checks.secrets)
+    clock = BootClock()
     scrubs = ScrubReports(
         node_name=node.settings.node.name, scrubber=node.scrubber, unhealthy=lambda: node.describe().unhealthy_replicas
     )

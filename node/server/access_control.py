@@ -24,6 +24,11 @@ FIRST_USER_METHOD: Final = "ringhold.v1.Auth/ChangeAccess"
 """While there are no users, anybody could become the administrator with this method. So it is allowed only from the
 machine of the node."""
 
+NO_USERS = (
+    "this cluster has no users yet, so a node serves only its own machine. There, run: "
+    "ringhold user create root --role admin"
+)
+
 AUDITED_CHARACTERS_MAX = 1_000
 
 
@@ -35,6 +40,8 @@ class AccessControl:
 
     If `are_rules_current` returns False, a right may have been revoked in the meantime. Then users get no stale reads,
     which are the only requests for data that a node can answer while it is cut off from the others.
+
+    With `needs_users`, only clients on this machine are served until there is a user.
     """
 
     def __init__(
@@ -46,9 +53,11 @@ class AccessControl:
         secrets: ClusterSecrets,
         audit: EventLog,
         clock: Clock,
+        needs_users: bool = False,
     ) -> None:
         self._are_rules_current = are_rules_current
         self.restricted = restricted_methods(secrets)
+        self._needs_users = needs_users
         self._cluster = cluster
         self._authentication = Authentication(rules=rules)
         self._audit = audit
@@ -74,7 +83,7 @@ class AccessControl:
         return permissions
 
     def authorize_http(self, path: str, headers: Iterable[tuple[str, str]], peer: str, owner: Subject | None) -> None:
-        """Raises AccessDenied if an HTTP request is not allowed.
+        """Raises AccessDenied, or Unavailable (NOT_LOCAL), if an HTTP request is not allowed.
 
         `headers` have names in lower case. `owner` is that of the client's certificate.
         """
@@ -98,6 +107,8 @@ class AccessControl:
                     refuse_stale_reads(request)
             elif method == FIRST_USER_METHOD and not is_from_this_machine(peer()):
                 raise error_for("NOT_LOCAL", "the first user must be created on the machine of a node")
+            elif self._needs_users and not is_from_this_machine(peer()):
+                raise error_for("NOT_LOCAL", NO_USERS)
         except (AccessDenied, Unavailable) as error:
             self._log_refusal(method, user, peer(), error)
             raise

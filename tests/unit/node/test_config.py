@@ -365,3 +365,11 @@ def test_the_former_name_of_bootstrap_expect() -> None:
     command_line = ["serve", "--data-dir=d", "--expect=1"]
     assert node_config(command_line).bootstrap_expect == 1
     assert node_config([*command_line, "--seeds=a:1", "--bootstrap-expect=2"]).bootstrap_expect == 2
+
+
+def test_tls_alone_does_not_admit_other_machines(tmp_path: Path) -> None:
+    """They need a user or a certificate, unless the node is insecure."""
+    tls = {"data_dir": tmp_path, "tls_cert_file": "n.crt", "tls_key_file": "n.key", "tls_ca_file": "ca.crt"}
+    assert NodeConfig.model_validate(tls).needs_users
+    for setting in ("tls_client_auth", "insecure"):
+        assert not NodeConfig.model_validate({**tls, setting: True}).needs_users

@@ -78,7 +78,7 @@ def ignore(_event: str, /, **_figures: object) -> None:
 
 
 def access_control(
-    rules: AccessRules, audit: Callable[..., None] = ignore, are_rules_current: bool = True
+    rules: AccessRules, audit: Callable[..., None] = ignore, are_rules_current: bool = True, needs_users: bool = False
 ) -> AccessControl:
     return AccessControl(
         rules=lambda: rules,
@@ -86,6 +86,7 @@ def access_control(
         cluster="c",
         secrets=ClusterSecrets([b"secret"]),
         audit=audit,
+        needs_users=needs_users,
         clock=BootClock(),
     )
 
@@ -205,6 +206,21 @@ def test_the_first_user_is_created_on_the_machine_of_a_node(address: str, is_all
     else:
         with pytest.raises(Unavailable, match="on the machine of a node"):
             access.authorize("ringhold.v1.Auth/ChangeAccess", change, Caller(address=address))
+
+
+def test_other_machines_wait_for_the_first_user() -> None:
+    """On a node with TLS that asks for no certificates. Otherwise every stranger could read and change everything."""
+    access, request = access_control(AccessRules(), needs_users=True), kv_pb2.GetRequest(key=b"orders/1")
+    assert access.authorize("ringhold.v1.KV/Get", request, Caller(address="ipv4:127.0.0.1:5000")) is None
+    for local in ("127.0.0.1", "::1"):
+        access.authorize_http("/metrics", (), local, None)
+    with pytest.raises(Unavailable, match="ringhold user create root"):
+        access.authorize("ringhold.v1.KV/Get", request, Caller())
+    for other in ("10.0.0.1", "::1:5"):
+        with pytest.raises(Unavailable, match="no users yet"):
+            access.authorize_http("/metrics", (), other, None)
+    with_users = access_control(RULES, needs_users=True)
+    assert with_users.authorize("ringhold.v1.KV/Get", request, Caller(SECRETS["shop"])) == SHOP
 
 
 def test_the_audit_log_has_administrative_requests_and_refusals() -> None:
