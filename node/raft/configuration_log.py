@@ -22,6 +22,16 @@ class ConfigurationLog:
         """Every configuration that may turn out to be valid."""
         return [each for _, each in self._entries]
 
+    def may_have_member(self, node_id: str, replica_id: int) -> bool:
+        """False if this replica of the node was removed from the group, or never existed.
+
+        Raft accepts a leader that is in no known configuration, because a later one may add it (section 4.1). But the
+        id of a replica is the index of the entry that added it. So the applied configuration, which is committed,
+        contains every member with an id up to its index. A new replica has no configuration yet.
+        """
+        index, applied = self._entries[0]
+        return replica_id > index or applied.replica_ids.get(node_id) == replica_id or not applied.voters
+
     def append(self, index: int, configuration: Configuration) -> None:
         """Adds the configuration of a new log entry."""
         self._entries.append((index, configuration))

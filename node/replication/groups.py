@@ -444,6 +444,13 @@ class Groups:
         )
         for message in messages:
             replica = self._replicas.get(message.group)
+            if (
+                replica is not None
+                and peer_id != replica.leader  # a leader that has removed itself still says that it steps down
+                and peer_id not in replica.configurations.newest.replica_ids
+                and not replica.configurations.may_have_member(peer_id, message.source_replica)
+            ):
+                continue
             if replica is None or message.target_replica != replica.replica_id:
                 replica = self.replica_set.handle_unknown_replica(peer_id, message)
             if replica is None:
