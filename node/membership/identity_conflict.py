@@ -11,7 +11,8 @@ from ..peers.incarnations import ProcessIncarnation
 OLD_DISK_HELP = (
     "The data directory is an old state of the disk, perhaps a restored backup, and lacks votes and writes that this "
     "node has acknowledged since. Remove its folder 'engine' and start the node again: it copies its data from the "
-    "other nodes"
+    "other nodes. If the directory was certainly never restored or copied, see: ringhold recover trust --data-dir DIR "
+    "--generation {generation}"
 )
 
 
@@ -53,7 +54,7 @@ def conflict_with_member(own: Member, other: Member, *, is_blank: bool) -> Ident
     known = f"the other nodes know generation {other.generation} of this node, but here it is {own.generation}"
     if is_blank:
         return GenerationTooLow(f"{known}. The engine has no replicas yet, so the node can continue", other.generation)
-    return OldDisk(f"{known}. {OLD_DISK_HELP}")
+    return OldDisk(f"{known}. {OLD_DISK_HELP.format(generation=other.generation)}")
 
 
 def conflict_with_reported_position(
@@ -65,7 +66,7 @@ def conflict_with_reported_position(
     """
     required = reported.required_position(own.generation, own.nonce)
     known = f"this node has reported {required} to the other nodes, but its engine was opened at {own.opened}"
+    generation = max(own.generation, reported.generation, required.generation)
     if is_blank:
-        generation = max(own.generation, reported.generation, required.generation)
         return GenerationTooLow(f"{known}. The engine has no replicas yet, so the node can continue", generation)
-    return OldDisk(f"{known}. {OLD_DISK_HELP}")
+    return OldDisk(f"{known}. {OLD_DISK_HELP.format(generation=generation)}")

@@ -11,7 +11,9 @@ from dataclasses import dataclass
 from typing import NamedTuple, TypeAlias
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, Hello
+from ...gossip.core.member import GENERATION_MAX
 from ..local.reported_positions import ReportedPosition, ReportedPositions
+from ..raft.validation import InvalidMessage
 from ..storage.sequenced import EngineProgress
 from ..storage.synced_position import NO_POSITION, EnginePosition
 
@@ -101,9 +103,20 @@ class Incarnations:
         heartbeat.engine_id, heartbeat.synced_batch = self._progress.synced
 
     def record_position(self, peer_id: str, incarnation: ProcessIncarnation, heartbeat: Heartbeat) -> None:
-        """Record the position that an accepted process of a peer has reported."""
+        """Record the position that an accepted process of a peer has reported. Raises InvalidMessage."""
         position = EnginePosition(heartbeat.engine_id, heartbeat.synced_batch)
+        if position.engine_id != incarnation.opened.engine_id:  # a process never replaces its engine
+            raise InvalidMessage("a heartbeat names another engine than the hello of its sender")
         self._reported.record(peer_id, incarnation.generation, incarnation.nonce, position)
+
+
+def has_possible_generations(hello: Hello) -> bool:
+    """Whether all generations are within their limit, and no engine is newer than the process that has reported it."""
+    reported = ReportedPosition.from_proto(hello.reported_position)
+    return (
+        incarnation_of(hello).opened.generation <= hello.generation <= GENERATION_MAX
+        and max(reported.earlier, reported.newest).generation <= reported.generation <= GENERATION_MAX
+    )
 
 
 def is_below_reported(incarnation: ProcessIncarnation, reported: ReportedPosition) -> bool:

@@ -5,11 +5,14 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
-from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
+from support.nodes import NodeProcess, node_processes, run_ringhold, running_nodes, wait_until
 from support.ports import free_ports
 
 from ringhold import Client
 from ringhold.node.datadir.folder import IDENTITY_FILE, DataFolder, parse_identity
+from ringhold.node.local.reported_positions import ReportedPositions
+from ringhold.node.quorum_recovery.inspection import open_stopped_node
+from ringhold.node.storage.synced_position import EnginePosition, new_engine_id
 
 
 @pytest.fixture
@@ -125,6 +128,30 @@ def test_a_backup_of_the_last_generation_is_refused(tmp_path: Path, engine: str)
         node.start()
         wait_until(node.is_ready, "it is ready again")
         assert node.is_running
+
+
+def test_a_wrong_claim_is_overruled(two: Sequence[NodeProcess]) -> None:
+    """The error names the command. The node keeps its replicas, without which two nodes have no majority."""
+    other, node = two
+    store_something(node)
+    for each in two:
+        each.kill()
+    node_id = parse_identity((node.data_dir / IDENTITY_FILE).read_bytes()).node_id
+    with open_stopped_node(other.data_dir) as stopped:
+        positions = ReportedPositions(stopped.engine)
+        positions.record(node_id, 40, 0, EnginePosition(new_engine_id(40, lambda _: 7), 10**9))
+        positions.save()
+    for each in two:
+        each.start()
+    assert node.wait() == 1
+    assert "ringhold recover trust --data-dir DIR --generation 40" in node.output
+    trusted = run_ringhold("recover", "trust", "--data-dir", str(node.data_dir), "--generation", "40", "--unsafe")
+    assert trusted.returncode == 0, trusted.stderr
+    node.start()
+    node.wait_until_ready()
+    with Client([node.grpc]) as client:
+        assert client.get(b"7").value == b"v"
+    assert "engine_lost" not in node.output
 
 
 def test_a_node_without_its_engine_rejoins_without_replicas(three: Sequence[NodeProcess]) -> None:

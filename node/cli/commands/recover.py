@@ -148,6 +148,35 @@ def apply_plan(
     typer.echo("Plan applied. Apply it to all other surviving nodes before you start any of them.")
 
 
+@recovery.command("trust", epilog=examples("ringhold recover trust --unsafe --data-dir /mnt/a --generation 7"))
+def trust_node(
+    data_dir: OneFolder,
+    generation: Annotated[
+        int, typer.Option("--generation", metavar="N", min=0, help="The number in the node's error message.")
+    ],
+    unsafe: Annotated[bool, typer.Option("--unsafe", help="Confirm that the directory is not outdated.")] = False,
+) -> None:
+    """Overrule a wrong claim that a data directory is outdated.
+
+    For a node that stops with "old state of the disk", although its directory was never restored or copied. The other
+    nodes can keep running.
+    """
+    import asyncio
+    import secrets
+
+    from ...quorum_recovery.trust import trust_folder
+
+    if not unsafe:
+        raise CommandFailed(
+            "nothing was changed. If the directory is outdated after all, trusting it can lose acknowledged writes. If "
+            "all other nodes are healthy, remove its folder 'engine' instead. Otherwise add --unsafe",
+            ExitCode.USAGE,
+        )
+    with locked_nodes([data_dir]) as [node]:
+        asyncio.run(trust_folder(node, generation, secrets.randbits))
+    typer.echo(f"The other nodes now accept {node.identity.name}. Start it again.")
+
+
 @contextmanager
 def locked_nodes(folders: Sequence[Path]) -> "Iterator[list[StoppedNode]]":
     """The stopped nodes of the folders, locked while the block runs. Raises CommandFailed if one can't be used."""

@@ -155,3 +155,21 @@ def test_wrong_input(ringhold: Ringhold, survivor: Path, tmp_path: Path) -> None
         assert ended.err.count("\n") == 1
     assert list(stray.iterdir()) == []
     assert cluster_id_of(survivor) == "old-id"
+
+
+def test_trust_needs_a_confirmation_and_a_complete_engine(ringhold: Ringhold, survivor: Path) -> None:
+    """Only then it raises the generation, and never beyond its limit."""
+
+    def generation() -> int:
+        with open_stopped_node(survivor) as node:
+            return node.identity.generation
+
+    before, command = generation(), ("trust", "--data-dir", str(survivor), "--generation")
+    assert ringhold(*command, "40").code == 2
+    assert "the highest one is" in ringhold(*command, str(2**63), "--unsafe").err
+    assert generation() == before
+    assert ringhold(*command, "40", "--unsafe").code == 0
+    assert generation() == 41
+    (survivor / "synced-position").unlink()
+    assert "has lost data" in ringhold(*command, "50", "--unsafe").err
+    assert generation() == 41

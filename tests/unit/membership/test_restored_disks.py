@@ -92,3 +92,35 @@ async def test_the_refusal_contains_the_reported_position(kind: type[Frame] | ty
             await stream.call.read()
         assert await stream.call.stream.code() is grpc.StatusCode.PERMISSION_DENIED
         assert b.requests.began == []
+
+
+@pytest.mark.parametrize(
+    "impossible",
+    [
+        Hello(generation=2**63),
+        Hello(engine_id=at(0, generation=2).engine_id),
+        Hello(reported_position={"generation": 2**63, "synced_batch": 1}),
+        Hello(reported_position={"generation": 5, "engine_id": 2**64 - 1}),
+        Hello(reported_position={"generation": 5, "earlier_engine_id": 2**64 - 1}),
+    ],
+)
+async def test_an_impossible_claim_stops_no_node(impossible: Hello) -> None:
+    """The hello is refused. No later start could have exceeded such a generation."""
+    async with peers("b") as (b,), manual_streams(b.address) as caller:
+        b.transport.set_peers({"a": UNUSED_ADDRESS})
+        hello = Hello(cluster_id="c1", node_id="a", generation=1, target_node_id="b")
+        hello.MergeFrom(impossible)
+        assert await caller(Frame, hello).send_hello() is grpc.StatusCode.PERMISSION_DENIED
+        assert b.old_disk_reports == []
+
+
+async def test_a_heartbeat_with_another_engine_is_not_recorded() -> None:
+    """It would keep its sender from starting again."""
+    async with peers("b") as (b,), manual_streams(b.address) as caller:
+        b.transport.set_peers({"a": UNUSED_ADDRESS})
+        stream = caller(Heartbeat, Hello(cluster_id="c1", node_id="a", generation=1, target_node_id="b"))
+        assert await stream.send_hello() is grpc.StatusCode.OK
+        await stream.call.write(Heartbeat(generation=1, engine_id=2**64 - 1))
+        with pytest.raises(grpc.aio.AioRpcError, match="names another engine"):
+            await stream.call.read()
+        assert b.engines.get("a") is None
