@@ -11,7 +11,7 @@ from .calls import ENDPOINT_FAILURES, Call, CallContext, Effect, Fail, Finish
 from .operations import Operation
 from .retry_groups import OperationResult, RetryGroup, group_operations
 from .retry_state import MutationRetryState, ReadRetryState, log_time_in
-from .wire import OPERATION_KINDS, add_operation, error_in, record_of, version_or_number
+from .wire import OPERATION_KINDS, add_operation, error_in, record_of
 
 
 class BatchCall(Call[list[OperationResult]]):
@@ -157,7 +157,10 @@ class BatchCall(Call[list[OperationResult]]):
                 results[position] = self._error_of(position, result, now)
                 continue
             answer = getattr(result, kind)
-            results[position] = record_of(self._keys[position], answer) if kind == "get" else version_or_number(answer)
+            if kind == "get":
+                results[position] = record_of(self._keys[position], answer)
+            else:
+                results[position] = answer.number if kind == "increment" else answer.version
         if answer is not None:
             self._context.routing.observe_header(answer.header, self._address, now)
         return results

@@ -125,10 +125,8 @@ def increment_request(key: Text, by: int) -> kv_pb2.IncrementRequest:
 
 
 def add_condition(request: MutationRequest, condition: Conditional) -> None:
-    """Raises InvalidRequest if more than one condition is given, or the version is not one."""
+    """Raises InvalidRequest unless exactly one condition is given, or if its version is not one."""
     version = condition.if_version
-    if version is None and condition.if_absent is False and condition.if_present is False:
-        return
     is_absent = check_bool("if_absent", condition.if_absent)
     is_present = check_bool("if_present", condition.if_present)
     if is_absent + is_present + (version is not None) > 1:
@@ -232,7 +230,8 @@ def add_operation(batch: kv_pb2.BatchRequest, operation: Operation) -> Operation
             fill_increment(added.increment, operation.key, operation.by)
         case _:
             raise TypeError(f"a batch holds Get, Set, Delete and Increment, not {type(operation).__name__}")
-    add_condition(request, operation)
+    if operation.if_version is not None or operation.if_absent is not False or operation.if_present is not False:
+        add_condition(request, operation)
     if operation.request_id is not None:
         request.request_id = check_request_id(operation.request_id)
     check_anchor(operation.anchor)
