@@ -18,6 +18,7 @@ from ...api.status import to_operation_error
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..replication.pending import Applied
+from ..runtime.event_loop import next_slice
 from ..statemachine.encoding import (
     Command,
     OperationResult,
@@ -34,7 +35,7 @@ from .router import Router
 from .scan import count_page, scan_page
 
 REQUEST_ID_BYTES = 16
-OPERATIONS_PER_SLICE = 256
+OPERATIONS_PER_SLICE = 128
 
 REQUEST_OUTCOMES: Mapping[Verdict, kv_pb2.RequestOutcome] = {
     Verdict.APPLIED: kv_pb2.REQUEST_OUTCOME_APPLIED,
@@ -146,8 +147,8 @@ class Gateway:
         shared_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
         partitions = self._topology().partitions
         for position, operation in enumerate(request.operations):
-            if position % OPERATIONS_PER_SLICE == OPERATIONS_PER_SLICE - 1:
-                await asyncio.sleep(0)
+            if position % OPERATIONS_PER_SLICE == 0 and batch.is_large:
+                await next_slice()
             try:
                 match operation.WhichOneof("kind"):
                     case "get":
@@ -224,7 +225,12 @@ class Gateway:
             (group_of_partition(batch_command.partition), batch_command.command()) for batch_command in batch_commands
         ]
         outcomes = await self._router.propose_many(commands, deadline)
+        left_in_slice = 0
         for batch_command, outcome in zip(batch_commands, outcomes, strict=True):
+            if left_in_slice <= 0 and batch.is_large:
+                await next_slice()
+                left_in_slice = OPERATIONS_PER_SLICE
+            left_in_slice -= len(batch_command.operations)
             fill_results(batch_command, outcome, topology, batch)
 
     async def _mutate(self, request: MutationRequest, deadline: float) -> tuple[OperationResult, kv_pb2.Header]:
@@ -284,6 +290,7 @@ class BatchInProgress:
     """The operations of a batch, grouped by partition, and their results by position."""
 
     def __init__(self, operations: int) -> None:
+        self.is_large = operations > OPERATIONS_PER_SLICE
         self.response = kv_pb2.BatchResponse()
         self.results = [self.response.results.add() for _ in range(operations)]
         self.reads: dict[tuple[int, bool], list[tuple[int, bytes]]] = {}

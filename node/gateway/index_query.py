@@ -24,6 +24,7 @@ from ...ring.topology import Topology, group_of_partition, partition_of_group
 from ..peers.exchange import RequestLost, RequestNotSent
 from ..replication.pending import NotLeader
 from ..runtime.clock import Clock
+from ..runtime.event_loop import next_slice
 from ..statemachine.encoding import StoredRecord, decode_row
 from ..statemachine.merge import InvalidAnswer, NodeMatches, Page, merge_page
 from ..statemachine.queries import GroupCount, QuerySpec
@@ -31,13 +32,12 @@ from ..storage import keyspace
 from ..storage.keyspace import Bounds
 from . import page_token
 from .leader_cache import LeaderCache
-from .local_query import NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms
+from .local_query import MATCHES_PER_SLICE, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms
 from .lost_groups import LostReplicas, no_healthy_replica
 from .retries import RetryPolicy
 from .router import Router
 
 PAGE_ITEMS_DEFAULT = 100
-MATCHES_PER_SLICE = 128
 
 SHORT_PAGES_MAX = 1e-4
 """The highest accepted share of pages that end early because a node had more of the matches than it was asked for."""
@@ -144,6 +144,8 @@ class IndexQueries:
         await self._query_until_complete(page_so_far, spec, deadline, wait_for_all=not request.allow_partial)
         if page_so_far.missing and not request.allow_partial:
             raise incomplete_error(page_so_far.missing)
+        if spec.limit > MATCHES_PER_SLICE:
+            await next_slice()  # for the merge: the answers to many queries arrive in one frame
         return page_so_far
 
     def _bounds(self, request: kv_pb2.GetByIndexRequest) -> Bounds:
@@ -407,7 +409,7 @@ async def fill_matches(response: kv_pb2.GetByIndexResponse, page: Page, *, with_
     add = response.matches.add
     for number, (pair, row) in enumerate(page.matches):
         if number and number % MATCHES_PER_SLICE == 0:
-            await asyncio.sleep(0)
+            await next_slice()
         value, key = keyspace.split_pair(pair)
         match = add(key=key, index_value=value)
         if with_records:

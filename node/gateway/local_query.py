@@ -9,12 +9,16 @@ from typing import NamedTuple, TypeAlias
 from ...api.errors import Overloaded
 from ..replication.groups import Groups
 from ..replication.pending import NotLeader
+from ..runtime.event_loop import next_slice
 from ..statemachine.merge import NodeMatches
 from ..statemachine.queries import GroupCount, QuerySpec, RowsDamaged, count_in_slices, query_in_slices
 from ..storage.engine import ViewClosed
 
 QUERIES_AT_ONCE_MAX = 32
 """Each query keeps an engine view open, and the engine closes the oldest one if there are too many. Others wait."""
+
+MATCHES_PER_SLICE = 128
+"""A query for no more matches than this begins and ends without waiting for its turn."""
 
 CONFIRM_S_MAX = 0.5
 """If no majority confirms the leader within this time, the group is refused."""
@@ -95,6 +99,8 @@ class LocalQueries:
         damaged: dict[int, None] = {}
         views_closed = 0
         async with self._query_slots:
+            if spec.limit > MATCHES_PER_SLICE:
+                await next_slice()
             while views_closed < VIEWS_PER_QUERY_MAX:
                 try:
                     answer = await self._query(select([group for group in groups if group not in damaged]), spec)
@@ -169,7 +175,7 @@ class LocalQueries:
                     if is_same_replica:
                         self._groups.rebuild_from_peers(error.group, error.reason)
                     raise
-                await asyncio.sleep(0)
+                await next_slice()
         finally:
             view.close()
 

@@ -5,7 +5,6 @@ A scan is a query whose pairs are keys. Nodes are queried, and their answers mer
 of keys. Its page token has the next group (4 bytes), and the last key that was counted there, if there is one.
 """
 
-import asyncio
 from collections.abc import Container, Mapping, Sequence
 from typing import NamedTuple
 
@@ -13,13 +12,13 @@ from ...api.errors import InvalidRequest
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.topology import Topology
+from ..runtime.event_loop import next_slice
 from ..statemachine.encoding import decode_row
 from ..statemachine.merge import Page
 from ..statemachine.queries import GroupCount, QuerySpec
 from ..storage.keyspace import Bounds, bounds_after, keys_between, keys_with_prefix
 from . import page_token
 from .index_query import (
-    MATCHES_PER_SLICE,
     IndexQueries,
     describe_coverage,
     fill_record,
@@ -29,6 +28,7 @@ from .index_query import (
     next_token,
     page_limit,
 )
+from .local_query import MATCHES_PER_SLICE
 
 NO_INDEX = ""
 GROUP_BYTES = 4
@@ -160,7 +160,7 @@ async def fill_records(response: kv_pb2.ScanResponse, page: Page, *, keys_only: 
     add = response.records.add
     for number, (key, row) in enumerate(page.matches):
         if number and number % MATCHES_PER_SLICE == 0:
-            await asyncio.sleep(0)
+            await next_slice()
         if keys_only:
             add(key=key)
         else:

@@ -3,6 +3,7 @@
 import asyncio
 import selectors
 from collections.abc import Callable
+from contextlib import nullcontext
 from typing import TypeAlias
 
 Poll: TypeAlias = Callable[[bool], bool]
@@ -33,9 +34,23 @@ class NodeEventLoop(asyncio.SelectorEventLoop):
     def __init__(self) -> None:
         self._polling_selector = PollingSelector()
         super().__init__(self._polling_selector)
+        self.slice_lock = asyncio.Lock()
+        """See `next_slice`."""
 
     def add_poll(self, poll: Poll) -> None:
         self._polling_selector.polls.append(poll)
 
     def remove_poll(self, poll: Poll) -> None:
         self._polling_selector.polls.remove(poll)
+
+
+async def next_slice() -> None:
+    """Wait for the turn of an expensive request to use the event loop for a millisecond or two (P8, P12).
+
+    After a plain `asyncio.sleep(0)`, each iteration would run a slice of every such request, and a cheap request, which
+    needs a few iterations, would wait for all of them several times. On a NodeEventLoop the slices take turns instead,
+    one in every second iteration.
+    """
+    loop = asyncio.get_running_loop()
+    async with loop.slice_lock if isinstance(loop, NodeEventLoop) else nullcontext():
+        await asyncio.sleep(0)
