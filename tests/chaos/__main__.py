@@ -1,4 +1,4 @@
-"""Runs a real cluster through network faults: `python -m chaos`, from the folder tests/, as root.
+"""Runs a real cluster through faults of networks and disks: `python -m chaos`, from the folder tests/, as root.
 
 Clients with two endpoints each read, write and query all the time. Prints a table with the effect of each fault on
 them. Returns 1 if a result contradicts the others, if a write is lost, or if a node has stopped.
@@ -23,6 +23,8 @@ from support.nodes import NodeProcess, running_nodes
 from ringhold import Tls
 from ringhold.node.tls.creation import CertificateAuthority, create_authority
 
+from . import porcupine
+from .disk import faulty_disk
 from .faults import FAULTS, GRPC_PORT, HTTP_PORT, Cluster, Machine
 from .network import Host, Network, enter_namespaces
 
@@ -140,7 +142,7 @@ def run(folder: Path, arguments: argparse.Namespace) -> None:
     nodes = [machine.node for machine in cluster.machines]
     history = History()
     tls = Tls(folder / "certificates" / "ca.crt") if arguments.tls else False
-    with running_nodes(nodes):
+    with faulty_disk(cluster.first.node), running_nodes(nodes):
         try:
             with running_load([node.grpc for node in nodes], history, arguments.seed, tls) as load:
                 load.wait_for(OPERATIONS_BETWEEN, RECOVERY_TIMEOUT_S)
@@ -156,6 +158,12 @@ def run(folder: Path, arguments: argparse.Namespace) -> None:
         except AssertionError as error:
             error.add_note(log_tails(nodes))
             raise
+    if porcupine.is_available():
+        wrong = porcupine.violations(history)
+        assert not wrong, f"Porcupine: {wrong}"
+        print(f"Porcupine has checked {len(history.mutations) + len(history.reads):,} operations")
+    else:
+        print("PORCUPINE HAS NOT CHECKED THE HISTORY: the command go is missing")
 
 
 def main() -> int:
@@ -170,6 +178,8 @@ def main() -> int:
     parser.add_argument("--engine", choices=["rocksdb", "sqlite"], default="sqlite", help="(default: %(default)s)")
     parser.add_argument("--seed", type=int, default=0, help="determines the operations (default: %(default)s)")
     arguments = parser.parse_args()
+    if porcupine.is_available():
+        porcupine.download()
     enter_namespaces("chaos", sys.argv[1:])
     with tempfile.TemporaryDirectory() as folder:
         run(Path(folder), arguments)

@@ -7,8 +7,9 @@ from dataclasses import dataclass
 from signal import SIGCONT, SIGSTOP
 from typing import TypeAlias
 
-from support.nodes import NodeProcess
+from support.nodes import NodeProcess, wait_until
 
+from .disk import FAILING_SYNC, SLOW_SYNC, filled, sync_fault
 from .network import Host, Network
 
 FLAP_S = 0.7
@@ -108,6 +109,30 @@ def pause(cluster: Cluster) -> Iterator[None]:
         cluster.first.node.signal(SIGCONT)
 
 
+def slow_sync(cluster: Cluster) -> AbstractContextManager[None]:
+    """Each sync of one node takes two seconds."""
+    return sync_fault(cluster.first.node, SLOW_SYNC)
+
+
+@contextmanager
+def failing_sync(cluster: Cluster) -> Iterator[None]:
+    """The syncs of one node fail. It must stop, and is restarted at the end."""
+    node = cluster.first.node
+    with sync_fault(node, FAILING_SYNC):
+        yield
+        assert node.wait() == 1
+    node.start()
+
+
+@contextmanager
+def full_disk(cluster: Cluster) -> Iterator[None]:
+    """The disk of one node has less space than its reserve. Those of the others are large."""
+    node = cluster.first.node
+    with filled(node):
+        yield
+        wait_until(lambda: "disk_reserve_reached" in node.output, "the node notices its full disk")
+
+
 @contextmanager
 def change_address(cluster: Cluster) -> Iterator[None]:
     """One node is killed and restarted with a new address, which it keeps."""
@@ -129,5 +154,8 @@ FAULTS: Mapping[str, Fault] = {
     "flap": flap,
     "kill": kill,
     "pause": pause,
+    "slow-sync": slow_sync,
+    "failing-sync": failing_sync,
+    "full-disk": full_disk,
     "change-address": change_address,
 }

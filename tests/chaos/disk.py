@@ -1,0 +1,55 @@
+"""A small disk for one node, which can be filled, and whose syncs can be slow or fail. Needs root and a C compiler."""
+
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from support.nodes import NodeProcess
+
+from ringhold.api.limits import MIB
+
+DISK_BYTES = 512 * MIB
+RESERVE_BYTES = 128 * MIB
+SLOW_SYNC, FAILING_SYNC = "CHAOS_SLOW_SYNC", "CHAOS_FAILING_SYNC"
+"""The variables of sync_faults.c."""
+
+
+@contextmanager
+def faulty_disk(node: NodeProcess) -> Iterator[None]:
+    """Put the data folder of a node that has not started yet on such a disk."""
+    folder = node.data_dir.parent
+    library = folder / "sync_faults.so"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("sync_faults.c")], check=True)
+    node.environment = {"LD_PRELOAD": str(library), **{name: str(folder / name) for name in (SLOW_SYNC, FAILING_SYNC)}}
+    node.arguments = [*node.arguments, "--disk-reserve-bytes", str(RESERVE_BYTES)]
+    node.data_dir.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES},mode=700", "none", node.data_dir], check=True)
+    try:
+        yield
+    finally:
+        subprocess.run(["umount", "--lazy", node.data_dir], check=True)
+
+
+@contextmanager
+def sync_fault(node: NodeProcess, variable: str) -> Iterator[None]:
+    switch = Path(node.environment[variable])
+    switch.touch()
+    try:
+        yield
+    finally:
+        switch.unlink()
+
+
+@contextmanager
+def filled(node: NodeProcess) -> Iterator[None]:
+    """Another program uses all space but half of the reserve."""
+    path = node.data_dir / "filler"
+    with path.open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(node.data_dir).free - RESERVE_BYTES // 2)
+    try:
+        yield
+    finally:
+        path.unlink()

@@ -1,0 +1,29 @@
+// Preloaded into a node, makes its syncs slow or lets them fail, while the file $CHAOS_SLOW_SYNC or
+// $CHAOS_FAILING_SYNC exists.
+#define _GNU_SOURCE
+#include <errno.h>
+#include <stdlib.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+#define SLOW_SYNC_S 2
+
+static int is_on(const char *variable) {
+    const char *path = getenv(variable);
+    return path != NULL && access(path, F_OK) == 0;
+}
+
+static int sync_with_faults(long call, int file) {
+    if (is_on("CHAOS_FAILING_SYNC")) {
+        errno = EIO;
+        return -1;
+    }
+    if (is_on("CHAOS_SLOW_SYNC")) {
+        sleep(SLOW_SYNC_S);
+    }
+    return (int)syscall(call, file);
+}
+
+int fsync(int file) { return sync_with_faults(SYS_fsync, file); }
+
+int fdatasync(int file) { return sync_with_faults(SYS_fdatasync, file); }
