@@ -395,7 +395,8 @@ class Replica(Generic[Pending]):
         self.commit_index = max(self.commit_index, snapshot.index)
         self.applied_index = self._taken_index = snapshot.index
         self.is_healthy = True
-        self._log_clock.observe(snapshot.log_time_ms)
+        if not keeps_later:
+            self._log_clock.observe(snapshot.log_time_ms)
         self._leader_first_index = 0
         self._hard_state_changed = True  # the next write cycle then syncs, and the response waits for it
         self._report_snapshot_need()

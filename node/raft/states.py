@@ -140,16 +140,23 @@ class CommittedEntry(Generic[Pending]):
 
 
 class LogClock:
-    """Log time: the newest in the log, plus the time for which this replica has been the leader. It never decreases."""
+    """Log time: that of the last entry, plus the time for which this replica has been the leader since.
+
+    From one entry of a log to the next it never decreases, and never advances by more than the time that has passed.
+    """
 
     def __init__(self, newest_ms: int) -> None:
         self._newest_ms = max(1, newest_ms)  # 0 means that an anchor is not set
         self._leader_since: float | None = None
 
     def observe(self, log_time_ms: int) -> None:
-        """Advances to the log time of an entry that was added to the log."""
-        if self._leader_since is None and log_time_ms > self._newest_ms:
-            self._newest_ms = log_time_ms
+        """Continues from the log time of the entry that is now the last one of the log.
+
+        That may be earlier than what this replica has counted as an idle leader. If it kept its own count, the log time
+        would jump when it leads again, and records would expire early.
+        """
+        if self._leader_since is None:
+            self._newest_ms = log_time_ms or 1
 
     def start(self, now: float) -> None:
         """Called when this replica becomes the leader."""

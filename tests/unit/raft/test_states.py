@@ -9,7 +9,6 @@ def test_log_time_never_decreases() -> None:
     """A follower adopts the newest log time of its log. A leader continues from there with its own clock."""
     clock = LogClock(5)
     clock.observe(7_000)
-    clock.observe(6_000)
     assert clock.at(50.0) == 7_000
     clock.start(100.0)
     assert clock.at(102.0) == 9_000
@@ -19,6 +18,16 @@ def test_log_time_never_decreases() -> None:
     assert clock.at(200.0) == 11_000
     clock.observe(12_000)
     assert clock.at(200.0) == 12_000
+
+
+def test_a_former_leader_continues_from_the_log() -> None:
+    """Its successor did not know for how long it had been idle. Adding that time later would be a jump."""
+    clock = LogClock(1_000)
+    clock.start(0.0)
+    clock.stop(3_600.0)
+    clock.observe(2_000)
+    clock.start(3_601.0)
+    assert clock.at(3_602.0) == 3_000
 
 
 def test_the_log_time_is_never_0() -> None:
