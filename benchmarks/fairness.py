@@ -5,9 +5,7 @@ from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeAlias
-
-import grpc
+from typing import Any, TypeAlias
 
 from ringhold.api.channels import open_channel
 from ringhold.api.limits import Limits
@@ -70,7 +68,7 @@ def repeating(work: Work, threads: int) -> Iterator[None]:
         each.result()
 
 
-def expensive_work(channel: grpc.Channel, http: str) -> Mapping[str, Work]:
+def expensive_work(channel: Any, http: str) -> Mapping[str, Work]:
     """Requests at their limits, all to one node. Answers are not parsed, which would take CPU time from the nodes."""
     limits = Limits()
     query = page_request(limits.page_items_max)

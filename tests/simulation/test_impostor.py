@@ -20,7 +20,7 @@ FORGED = "message forged"
 def forged(original: RaftMessage, rng: random.Random) -> RaftMessage:
     """A message from the same replica, of any kind and with some higher numbers."""
     message = RaftMessage.FromString(original.SerializeToString())
-    message.kind = rng.choice(sorted(KINDS))
+    message.kind = rng.choice(sorted(KINDS))  # type: ignore[assignment]
     message.transfer, message.rejected = rng.random() < 0.5, rng.random() < 0.5
     for name in rng.sample(NUMBERS, rng.randrange(4)):
         setattr(message, name, getattr(message, name) + rng.choice((1, 2, 1_000, 2**62)))

@@ -5,7 +5,7 @@ from support.raft_replica import entry, log_of
 from ringhold.node.raft.states import PENDING_BOUNDS_MAX, LogBounds, LogClock, StalenessBound
 
 
-def test_log_time_never_decreases() -> None:
+def test_log_time_advances_only_under_a_leader() -> None:
     """A follower adopts the newest log time of its log. A leader continues from there with its own clock."""
     clock = LogClock(5)
     clock.observe(7_000)
