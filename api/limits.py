@@ -10,6 +10,9 @@ from .errors import InvalidRequest
 KIB = 1024
 MIB = 1024 * KIB
 
+TTL_MS_MAX = 100 * 365 * 24 * 3600 * 1000
+"""100 years. It is no setting, because all replicas must accept the same commands."""
+
 
 def limit(default: float) -> Any:
     """A field of Limits. The settings of a node (node/config.py) reject lower values than 1, or 1 ms."""
@@ -38,7 +41,7 @@ class Limits:
     batch_operations_max: int = limit(1_000)
     """Operations in a batch."""
     batch_bytes_max: int = limit(3 * MIB)
-    """Size of a batch."""
+    """Size of a batch or a transaction."""
     page_items_max: int = limit(1_000)
     """Matches in a page of an index query, and records in a page of a scan."""
     page_bytes_max: int = limit(3 * MIB)

@@ -160,6 +160,18 @@ def sets(flight: int, *, through: int = 0) -> Prepare:
     return prepare
 
 
+def transactions(flight: int) -> Prepare:
+    """Transactions of ten Sets. The hash tag of their keys is a key that the node leads."""
+
+    def request_of(tag: bytes) -> Message:
+        return kv_pb2.TransactRequest(then=batch_request([b"{%s}%d" % (tag, at) for at in range(10)]).operations)
+
+    async def prepare(cluster: InProcessCluster, count: int) -> RunOperations:
+        return in_flight(calls_by_key(cluster, "Transact", request_of), flight)
+
+    return prepare
+
+
 def sets_anywhere(flight: int) -> Prepare:
     """Sets of keys that are distributed over all partitions as by chance, each at the leader of its key."""
 
@@ -242,6 +254,8 @@ OPERATIONS: Mapping[str, Operation] = {
     "idle": Operation("a second without client calls", 2, idling, on_each_engine=False, in_window=False),
     "set_anywhere_32": Operation("Set of any key at its leader, 32 in flight", KEYS_ANYWHERE, sets_anywhere(32)),
     "batch_1": Operation(f"key of a batch of {BATCH_KEYS}, 1 in flight", 4, batches(1), per_run=BATCH_KEYS),
+    "transact_1": Operation("transaction of 10 Sets, 1 in flight", 63, transactions(1)),
+    "transact_32": Operation("transaction of 10 Sets, 32 in flight", 192, transactions(32)),
 }
 
 

@@ -22,6 +22,7 @@ PHRASES = {
     ),
     "A client for asyncio. The tasks of an event loop can": "A client for programs with threads. Threads can",
     "Awaitable[list[Item] | None]": "list[Item] | None",
+    "Awaitable[TransactionResult]": "TransactionResult",
     "import asyncio": "import time",
     "asyncio.sleep": "time.sleep",
 }
@@ -33,6 +34,7 @@ NAMES = {
     "AsyncIterator": "Iterator",
     "AsyncMatches": "Matches",
     "AsyncResults": "Results",
+    "AsyncTransaction": "Transaction",
     "StopAsyncIteration": "StopIteration",
     "__aenter__": "__enter__",
     "__aexit__": "__exit__",

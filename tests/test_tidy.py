@@ -36,6 +36,7 @@ ONE_PARAMETER_PER_CONDITION = {
     "api/client/blocking.py: set",
     "api/client/core.py: find",
     "api/client/core.py: scan",
+    "api/client/core.py: set",
     "node/cli/commands/records.py: find_records",
     "node/cli/commands/records.py: scan_records",
 }

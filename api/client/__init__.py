@@ -2,8 +2,8 @@
 
 from ...ring.access import DeleteAllUsers, DeleteRole, DeleteUser, Grant, RevokeToken, Right, Role, Token, User
 from .access import AccessChange, AccessList, AuthenticatedUser, TokenDescription
-from .asynchronous import AsyncClient, AsyncMatches, AsyncResults
-from .blocking import Client, Matches, Results
+from .asynchronous import AsyncClient, AsyncMatches, AsyncResults, AsyncTransaction
+from .blocking import Client, Matches, Results, Transaction
 from .cluster_operations import (
     AddNodes,
     ClusterOperation,
@@ -16,7 +16,7 @@ from .cluster_operations import (
 )
 from .config import ClientConfig
 from .index_values import decode_index_value, encode_index_value
-from .operations import Consistency, Delete, Get, Increment, Operation, Set
+from .operations import Compare, Consistency, Delete, Get, Increment, Operation, Set, Touch
 from .results import (
     ClusterChange,
     ClusterStatus,
@@ -34,6 +34,7 @@ from .results import (
     Record,
     RequestOutcome,
     Resolution,
+    TransactionResult,
     UnhealthyReplica,
     UnreachableNode,
 )
@@ -47,6 +48,7 @@ __all__ = [
     "AsyncClient",
     "AsyncMatches",
     "AsyncResults",
+    "AsyncTransaction",
     "AuthenticatedUser",
     "Client",
     "ClientConfig",
@@ -54,6 +56,7 @@ __all__ = [
     "ClusterOperation",
     "ClusterStatus",
     "ClusterTopology",
+    "Compare",
     "Consistency",
     "CordonNode",
     "DecommissionNode",
@@ -91,6 +94,9 @@ __all__ = [
     "Tls",
     "Token",
     "TokenDescription",
+    "Touch",
+    "Transaction",
+    "TransactionResult",
     "UncordonNode",
     "UnhealthyReplica",
     "UnreachableNode",

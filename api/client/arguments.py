@@ -7,11 +7,13 @@ raised before anything is sent. Nothing is converted silently: `timeout_s="5"` i
 import re
 from collections.abc import Iterable
 from contextlib import suppress
-from math import isnan
+from datetime import timedelta
+from math import ceil, isnan
 
 from ..addresses import InvalidAddress, parse_address
 from ..errors import InvalidRequest
-from .operations import Text
+from ..limits import TTL_MS_MAX
+from .operations import Duration, Text
 
 PORT_DEFAULT = 50_051
 SCHEME = re.compile(r"^[A-Za-z][A-Za-z0-9+.-]*:/+")
@@ -50,6 +52,18 @@ def check_seconds(name: str, value: float) -> float:
     if isnan(value):
         raise InvalidRequest("ARGUMENT_INVALID", f"{name} is not a number")
     return value
+
+
+def to_ttl_ms(ttl: Duration) -> int:
+    """Milliseconds, rounded up.
+
+    >>> to_ttl_ms(1.5), to_ttl_ms(timedelta(microseconds=1))
+    (1500, 1)
+    """
+    seconds = ttl.total_seconds() if isinstance(ttl, timedelta) else check_seconds("ttl", ttl)
+    if not 0 < seconds * 1000 <= TTL_MS_MAX:
+        raise InvalidRequest("TTL_INVALID", f"ttl is {seconds} s, it must be above 0 and at most 100 years, or None")
+    return ceil(seconds * 1000)
 
 
 def check_int(name: str, value: int) -> int:

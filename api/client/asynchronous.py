@@ -9,6 +9,7 @@ from typing import Any, Literal, Self, TypeVar, Unpack, overload
 
 from ...ring.access import AccessOperation
 from ..errors import InDoubt, KeyNotFound, RingholdError
+from ..proto.ringhold.v1.kv_pb2 import TransactRequest
 from .access import AccessChange, AccessList, AuthenticatedUser, new_token, token_operation, user_operation
 from .async_connections import AsyncConnections
 from .calls import Call, Fail, Finish, SendRequest, Sleep, SleepEnded
@@ -25,7 +26,9 @@ from .config import ClientConfig
 from .contexts import environment_settings
 from .core import ClientCore, Pages
 from .operations import (
+    Compare,
     Consistency,
+    Duration,
     FindOptions,
     Indexes,
     IndexValue,
@@ -35,9 +38,20 @@ from .operations import (
     Text,
     condition_of,
 )
-from .results import ClusterChange, ClusterStatus, ClusterTopology, Explanation, Found, Match, Record, Resolution
+from .results import (
+    ClusterChange,
+    ClusterStatus,
+    ClusterTopology,
+    Explanation,
+    Found,
+    Match,
+    Record,
+    Resolution,
+    TransactionResult,
+)
 from .retry_groups import OperationResult
 from .tls import ClientTls, Tls
+from .wire import branch_of, comparison_of
 
 Result = TypeVar("Result")
 Default = TypeVar("Default")
@@ -160,6 +174,7 @@ class AsyncClient:
         value: Text,
         indexes: Indexes | None = None,
         *,
+        ttl: Duration | None = None,
         if_absent: bool = False,
         if_present: bool = False,
         if_version: int | None = None,
@@ -173,11 +188,13 @@ class AsyncClient:
         nothing changes unless there is no record, there is one, or it has this version; then ConditionNotMet is raised,
         which has the `current_version`.
 
+        The record expires after `ttl`, in seconds or as a timedelta. Without it, it does not, even if it had a TTL.
+
         Raises InDoubt if the outcome is unknown. Then either call `set` again with the `request_id` and `anchor` of the
         error, which takes effect at most once, or call `resolve`.
         """
         condition = condition_of(if_absent, if_present, if_version)
-        return await self._run(self._core.set(key, value, indexes, request_id, anchor, timeout_s, condition))
+        return await self._run(self._core.set(key, value, indexes, request_id, anchor, timeout_s, condition, ttl))
 
     async def delete(
         self,
@@ -210,12 +227,34 @@ class AsyncClient:
     ) -> int:
         """Adds `by`, which may be negative, to the number in the record of `key`. Returns the new number.
 
-        The value is the number in decimal digits. A key without a record counts from 0. Index entries are kept. Raises
-        Conflict if the value is not a number, or if the sum does not fit into 64 bits. See `set` for the conditions and
-        for InDoubt.
+        The value is the number in decimal digits. A key without a record counts from 0. Index entries and the TTL are
+        kept. Raises Conflict if the value is not a number, or if the sum does not fit into 64 bits. See `set` for the
+        conditions and for InDoubt.
         """
         condition = condition_of(if_absent, if_present, if_version)
         return await self._run(self._core.increment(key, by, request_id, anchor, timeout_s, condition))
+
+    async def touch(
+        self,
+        key: Text,
+        ttl: Duration | None,
+        *,
+        if_version: int | None = None,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        timeout_s: float | None = None,
+    ) -> int:
+        """Lets the record of `key` expire after `ttl` from now, or never if it is None. Returns its unchanged version.
+
+        Raises KeyNotFound if there is no record. See `set` for the condition and for InDoubt.
+        """
+        condition = condition_of(False, False, if_version)
+        return await self._run(self._core.touch(key, ttl, request_id, anchor, timeout_s, condition))
+
+    def transact(self) -> "AsyncTransaction":
+        """Begins a transaction on keys with the same hash tag. Nothing is sent before its `commit`."""
+        self._connections.check_usable()
+        return AsyncTransaction(self._core, self._run)
 
     async def resolve(
         self,
@@ -239,7 +278,7 @@ class AsyncClient:
     ) -> list[OperationResult]:
         """Executes operations and returns one result for each, in their order.
 
-        That of a Get is a Record, that of a Set or Delete a version, that of an Increment the new number. An operation
+        That of a Get is a Record, that of an Increment the new number, that of other mutations a version. An operation
         that failed has an error as its result.
 
         Mutations of the same key take effect in their order, unless they have a request_id of their own. A Get may or
@@ -478,6 +517,41 @@ class AsyncClient:
                     await asyncio.sleep(effect.seconds)
                     event = SleepEnded()
             effect = self._connections.handle(call, event)
+
+
+class AsyncTransaction:
+    """Comparisons, and the operations to execute if all of them hold and if not, in one atomic step."""
+
+    def __init__(
+        self, core: ClientCore, run: Callable[[Call[TransactionResult]], Awaitable[TransactionResult]]
+    ) -> None:
+        self._core = core
+        self._run = run
+        self._parts = TransactRequest()
+
+    def when(self, *comparisons: Compare) -> Self:
+        """Adds comparisons."""
+        self._parts.when.extend([comparison_of(each) for each in comparisons])
+        return self
+
+    def then(self, *operations: Operation) -> Self:
+        """Adds operations for the case that all comparisons hold. Each observes those before it."""
+        self._parts.then.extend(branch_of(operations))
+        return self
+
+    def otherwise(self, *operations: Operation) -> Self:
+        """Adds operations for the case that a comparison does not hold."""
+        self._parts.otherwise.extend(branch_of(operations))
+        return self
+
+    async def commit(
+        self, *, request_id: bytes | None = None, anchor: int | None = None, timeout_s: float | None = None
+    ) -> TransactionResult:
+        """Executes the transaction. If an operation is refused, raises its error, and nothing changes.
+
+        Raises InvalidRequest (CROSS_PARTITION) for keys of several partitions. See `AsyncClient.set` for InDoubt.
+        """
+        return await self._run(self._core.transact(self._parts, request_id, anchor, timeout_s))
 
 
 class AsyncResults(AsyncIterator[Item]):

@@ -15,11 +15,11 @@ from google.protobuf.message import Message
 from ..backoff import longest_pause_s
 from ..errors import ClusterMismatch, KeyNotFound, RingholdError, error_for, number_in
 from ..proto.ringhold.v1.cluster_pb2 import TopologyRequest, TopologyResponse
-from ..proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse
+from ..proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, TransactRequest
 from .config import ClientConfig
 from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_time_in, without_doubt
 from .routing import Routing
-from .wire import MutationRequest, version_or_number
+from .wire import MutationRequest
 
 Result = TypeVar("Result")
 
@@ -359,33 +359,41 @@ class StaleReadCall(ReadCall[Result]):
         return self._context.routing.has_replica(partition, self._address)
 
 
-class MutationCall(Call[int]):
-    """A mutation. It obtains an anchor first, and then sends the same request until its outcome is known."""
+class MutationCall(Call[Result]):
+    """A mutation or a transaction. It obtains an anchor, then sends the same request until its outcome is known."""
 
     def __init__(
-        self, context: CallContext, timeout_s: float, request: MutationRequest, request_id: bytes, anchor: int | None
+        self,
+        context: CallContext,
+        key: bytes,
+        timeout_s: float,
+        request: MutationRequest | TransactRequest,
+        parse: Callable[[Any], Result],
+        request_id: bytes,
+        anchor: int | None,
     ) -> None:
-        super().__init__(context, request.key, timeout_s)
+        super().__init__(context, key, timeout_s)
+        self._parse = parse
         self._request = request
-        self._retries = MutationRetryState(request_id, request.key, anchor)
+        self._retries = MutationRetryState(request_id, key, anchor)
         self._anchor_retries = ReadRetryState()
 
-    def _attempt(self, now: float) -> Effect[int]:
+    def _attempt(self, now: float) -> Effect[Result]:
         if self._retries.anchor is None:
             self._retries.anchor = self._context.routing.log_time_ms(self._partition(), now)
         if self._retries.anchor is None:
-            get = GetRequest(key=self._request.key)
+            get = GetRequest(key=self._key)
             return self._send(get, now, self._handle_anchor_response, self._handle_preparation_error)
         self._request.request_id = self._retries.request_id
         self._request.anchor = self._retries.anchor
         return self._send(self._request, now, self._handle_response, self._handle_error)
 
-    def _handle_anchor_response(self, response: GetResponse, now: float) -> Effect[int]:
+    def _handle_anchor_response(self, response: GetResponse, now: float) -> Effect[Result]:
         self._context.routing.observe_header(response.header, self._address, now)
         self._retries.set_anchor(response.header.log_time_ms)
         return self._next_step(now)
 
-    def _handle_preparation_error(self, error: RingholdError, now: float) -> Effect[int]:
+    def _handle_preparation_error(self, error: RingholdError, now: float) -> Effect[Result]:
         if isinstance(error, KeyNotFound):
             self._retries.set_anchor(log_time_in(error))
             return self._next_step(now)
@@ -395,13 +403,15 @@ class MutationCall(Call[int]):
         self._retries.record_anchor_error(self._anchor_retries.deadline_error())
         return self._retry(error, now)
 
-    def _handle_response(self, response: Any, now: float) -> Effect[int]:
+    def _handle_response(self, response: Any, now: float) -> Effect[Result]:
         self._context.routing.observe_header(response.header, self._address, now)
-        return Finish(version_or_number(response))
+        return Finish(self._parse(response))
 
-    def _handle_error(self, error: RingholdError, now: float) -> Effect[int]:
+    def _handle_error(self, error: RingholdError, now: float) -> Effect[Result]:
         final = self._retries.record_error(error)
+        if isinstance(final, KeyNotFound) and not isinstance(self._request, TransactRequest):
+            final = final.with_key(self._request.key)
         return self._retry(error, now) if final is None else Fail(final)
 
-    def _on_deadline(self) -> Effect[int]:
+    def _on_deadline(self) -> Effect[Result]:
         return Fail(self._retries.deadline_error())

@@ -5,6 +5,7 @@
 
 import random
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Any, TypeVar
 
 from google.protobuf.message import Message
@@ -13,6 +14,7 @@ from ...ring.access import AccessOperation
 from ..access import grants_of
 from ..errors import InDoubt, InvalidRequest
 from ..proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
+from ..transactions import keys_of_transaction
 from . import wire
 from .access import (
     AccessChange,
@@ -36,8 +38,8 @@ from .arguments import (
 from .calls import Call, CallContext, MutationCall, ReadCall, ResolveCall, StaleReadCall
 from .cluster_operations import AddNodes, ClusterOperation, DecommissionNode, RemoveNode, SetReplicationFactor
 from .config import ClientConfig
-from .operations import UNCONDITIONAL, Conditional, Consistency, Get, Indexes, IndexValue, Operation, Text
-from .results import ClusterChange, ClusterStatus, ClusterTopology, Explanation, Record, Resolution
+from .operations import UNCONDITIONAL, Conditional, Consistency, Duration, Get, Indexes, IndexValue, Operation, Text
+from .results import ClusterChange, ClusterStatus, ClusterTopology, Explanation, Record, Resolution, TransactionResult
 from .retry_state import ChangeRetryState, ReadRetryState
 from .routing import Routing
 from .split_batch import SplitBatch
@@ -146,8 +148,9 @@ class ClientCore:
         anchor: int | None,
         timeout_s: float | None,
         condition: Conditional = UNCONDITIONAL,
+        ttl: Duration | None = None,
     ) -> Call[int]:
-        return self._mutation_call(wire.set_request(key, value, indexes), request_id, anchor, timeout_s, condition)
+        return self._mutation_call(wire.set_request(key, value, indexes, ttl), request_id, anchor, timeout_s, condition)
 
     def delete(
         self,
@@ -170,6 +173,29 @@ class ClientCore:
     ) -> Call[int]:
         return self._mutation_call(wire.increment_request(key, by), request_id, anchor, timeout_s, condition)
 
+    def touch(
+        self,
+        key: Text,
+        ttl: Duration | None,
+        request_id: bytes | None,
+        anchor: int | None,
+        timeout_s: float | None,
+        condition: Conditional = UNCONDITIONAL,
+    ) -> Call[int]:
+        return self._mutation_call(wire.touch_request(key, ttl), request_id, anchor, timeout_s, condition)
+
+    def transact(
+        self, parts: kv_pb2.TransactRequest, request_id: bytes | None, anchor: int | None, timeout_s: float | None
+    ) -> Call[TransactionResult]:
+        request = kv_pb2.TransactRequest(when=parts.when, then=parts.then, otherwise=parts.otherwise)
+        keys = keys_of_transaction(request)
+        if not keys:
+            raise InvalidRequest("TRANSACTION_INVALID", "the transaction has no comparison and no operation")
+        parse, deadline_s = partial(wire.transaction_result_of, request), self.call_timeout_s(timeout_s)
+        return MutationCall(
+            self._context, keys[0], deadline_s, request, parse, self._request_id(request_id), check_anchor(anchor)
+        )
+
     def _mutation_call(
         self,
         request: wire.MutationRequest,
@@ -181,7 +207,13 @@ class ClientCore:
         if condition is not UNCONDITIONAL:
             wire.add_condition(request, condition)
         return MutationCall(
-            self._context, self.call_timeout_s(timeout_s), request, self._request_id(request_id), check_anchor(anchor)
+            self._context,
+            request.key,
+            self.call_timeout_s(timeout_s),
+            request,
+            wire.version_or_number,
+            self._request_id(request_id),
+            check_anchor(anchor),
         )
 
     def resolve(
@@ -203,7 +235,7 @@ class ClientCore:
 
     def batch(self, operations: Iterable[Operation], request_id: bytes | None, timeout_s: float | None) -> SplitBatch:
         if not isinstance(operations, Iterable):
-            raise wrong_type("operations", "a list of Get, Set, Delete and Increment", operations)
+            raise wrong_type("operations", "a list of Get, Set, Delete, Increment and Touch", operations)
         return SplitBatch(
             context=self._context,
             timeout_s=self.call_timeout_s(timeout_s),

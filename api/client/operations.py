@@ -1,4 +1,4 @@
-"""The operations of `Client.batch`, and the types of arguments.
+"""The operations of `Client.batch` and `Client.transact`, and the types of arguments.
 
 A mutation with `if_absent`, `if_present` or `if_version` takes effect only if there is no record, if there is one, or
 if it has this version. Otherwise its result is ConditionNotMet.
@@ -7,8 +7,8 @@ Keys and values are bytes, or str, which is encoded as UTF-8. Index values can h
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
-from datetime import date
+from dataclasses import KW_ONLY, dataclass, field
+from datetime import date, timedelta
 from decimal import Decimal
 from enum import Enum, auto
 from typing import Literal, TypeAlias, TypedDict
@@ -19,6 +19,9 @@ IndexValue: TypeAlias = Text | int | float | Decimal | date | UUID
 """It can also be a bool, which is an int, or a datetime, which is a date."""
 
 Indexes: TypeAlias = Mapping[str, IndexValue | Iterable[IndexValue]]
+
+Duration: TypeAlias = float | timedelta
+"""A number is in seconds."""
 
 Consistency: TypeAlias = Literal["linearizable", "stale"]
 """Which writes a read must include: every write acknowledged before the call, or those that any one replica has."""
@@ -64,6 +67,7 @@ class Set(Conditional):
     indexes: Indexes = field(default_factory=dict)
     request_id: bytes | None = None
     anchor: int | None = None
+    ttl: Duration | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +89,28 @@ class Increment(Conditional):
     anchor: int | None = None
 
 
-Mutation: TypeAlias = Set | Delete | Increment
+@dataclass(frozen=True, slots=True)
+class Touch(Conditional):
+    """Replaces the TTL of a record, or removes it if `ttl` is None. The result is its version. See `Client.touch`."""
+
+    key: Text
+    ttl: Duration | None
+    request_id: bytes | None = None
+    anchor: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Compare:
+    """What a transaction expects of a record: whether it `exists`, or its `version`, or its `value`."""
+
+    key: Text
+    _: KW_ONLY
+    exists: bool | None = None
+    version: int | None = None
+    value: Text | None = None
+
+
+Mutation: TypeAlias = Set | Delete | Increment | Touch
 Operation: TypeAlias = Get | Mutation
 
 

@@ -26,6 +26,8 @@ class Record:
     `stale` is true if the record comes from a read with consistency="stale". Then it includes every write that was
     acknowledged at least `behind_ms` before the call. `behind_ms` is None if the replica does not know how far it is
     behind, and 0 if `stale` is false.
+
+    `ttl_s` is the time from the read until the record expires, None if it does not.
     """
 
     key: bytes
@@ -35,6 +37,7 @@ class Record:
     indexes: Mapping[str, list[bytes]] = field(default_factory=dict)
     stale: bool = False
     behind_ms: int | None = 0
+    ttl_s: float | None = None
 
     @property
     def decoded_indexes(self) -> dict[str, list[IndexValue]]:
@@ -99,10 +102,25 @@ class Resolution:
 
     For a single mutation it has one result. For a mutation of a batch it has the results of the whole command: all
     mutations in the same partition that use the request_id of the batch, at most 96.
+
+    For a transaction, `succeeded` says whether its comparisons held. If its last result has an error, it has changed
+    nothing.
     """
 
     outcome: RequestOutcome
     results: tuple[MutationResult, ...] = ()
+    succeeded: bool | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class TransactionResult:
+    """Whether all comparisons held, and the result of each operation that was executed.
+
+    That of a Get is a Record or None, that of an Increment the new number, that of other mutations a version.
+    """
+
+    succeeded: bool
+    results: tuple[Record | int | None, ...]
 
 
 @dataclass(frozen=True, slots=True)

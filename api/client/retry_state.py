@@ -25,7 +25,14 @@ ANCHOR_MIN = 1
 """The anchor if the log time of the partition is unknown. The leader refuses it as too old and returns its log time."""
 
 LOGGED_REFUSALS = frozenset(
-    {"REQUEST_ID_REUSED", "REQUEST_ABORTED", "CONDITION_NOT_MET", "NOT_A_NUMBER", "NUMBER_OUT_OF_RANGE"}
+    {
+        "REQUEST_ID_REUSED",
+        "REQUEST_ABORTED",
+        "CONDITION_NOT_MET",
+        "NOT_A_NUMBER",
+        "NUMBER_OUT_OF_RANGE",
+        "ANSWER_TOO_LARGE",
+    }
 )
 """Refusals that come from the group's log."""
 

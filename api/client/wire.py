@@ -18,11 +18,27 @@ from .arguments import (
     check_request_id,
     check_str,
     to_bytes,
+    to_ttl_ms,
     wrong_type,
 )
 from .cluster_operations import AddNodes, ClusterOperation, NodeOperation, SetReplicationFactor
 from .index_values import INDEX_VALUE, INDEX_VALUE_TYPES, encode_index_range, encode_index_value
-from .operations import Conditional, Consistency, Delete, Get, Increment, Indexes, IndexValue, Operation, Set, Text
+from .operations import (
+    Compare,
+    Conditional,
+    Consistency,
+    Delete,
+    Duration,
+    Get,
+    Increment,
+    Indexes,
+    IndexValue,
+    Operation,
+    Set,
+    Text,
+    Touch,
+    condition_of,
+)
 from .results import (
     ClusterTopology,
     Explanation,
@@ -38,14 +54,17 @@ from .results import (
     Record,
     RequestOutcome,
     Resolution,
+    TransactionResult,
     UnhealthyReplica,
     UnreachableNode,
 )
 
 Result = TypeVar("Result")
 
-MutationRequest: TypeAlias = kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest
-MutationResponse: TypeAlias = kv_pb2.SetResponse | kv_pb2.DeleteResponse | kv_pb2.IncrementResponse
+MutationRequest: TypeAlias = kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest | kv_pb2.TouchRequest
+MutationResponse: TypeAlias = (
+    kv_pb2.SetResponse | kv_pb2.DeleteResponse | kv_pb2.IncrementResponse | kv_pb2.TouchResponse
+)
 OperationRequest: TypeAlias = kv_pb2.GetRequest | MutationRequest
 
 PageRequest: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest
@@ -56,6 +75,7 @@ OPERATION_KINDS: Mapping[type[Message], str] = {
     kv_pb2.SetRequest: "set",
     kv_pb2.DeleteRequest: "delete",
     kv_pb2.IncrementRequest: "increment",
+    kv_pb2.TouchRequest: "touch",
 }
 """The field names of the requests in `Operation`, and of their responses in `OperationResult`."""
 
@@ -75,10 +95,12 @@ OUTCOMES: Mapping[int, RequestOutcome] = {
 }
 
 
-def fill_set(request: kv_pb2.SetRequest, key: Text, value: Text, indexes: Indexes | None) -> None:
+def fill_set(request: kv_pb2.SetRequest, key: Text, value: Text, indexes: Indexes | None, ttl: Duration | None) -> None:
     """Sets the fields of an empty request in place, which costs less than creating nested messages."""
     request.key = to_bytes("key", key)
     request.value = to_bytes("value", value)
+    if ttl is not None:
+        request.ttl_ms = to_ttl_ms(ttl)
     if indexes is None:
         return
     if not isinstance(indexes, Mapping):
@@ -104,9 +126,9 @@ def index_values(name: str, values: IndexValue | Iterable[IndexValue]) -> Iterab
     return values
 
 
-def set_request(key: Text, value: Text, indexes: Indexes | None) -> kv_pb2.SetRequest:
+def set_request(key: Text, value: Text, indexes: Indexes | None, ttl: Duration | None = None) -> kv_pb2.SetRequest:
     request = kv_pb2.SetRequest()
-    fill_set(request, key, value, indexes)
+    fill_set(request, key, value, indexes, ttl)
     return request
 
 
@@ -124,7 +146,44 @@ def increment_request(key: Text, by: int) -> kv_pb2.IncrementRequest:
     return request
 
 
-def add_condition(request: MutationRequest, condition: Conditional) -> None:
+def touch_request(key: Text, ttl: Duration | None) -> kv_pb2.TouchRequest:
+    return kv_pb2.TouchRequest(key=to_bytes("key", key), ttl_ms=0 if ttl is None else to_ttl_ms(ttl))
+
+
+def comparison_of(compare: Compare) -> kv_pb2.Comparison:
+    """Raises InvalidRequest unless it expects exactly one thing."""
+    if not isinstance(compare, Compare):
+        raise wrong_type("a comparison", "a Compare", compare)
+    exists = None if compare.exists is None else check_bool("exists", compare.exists)
+    if (exists, compare.version, compare.value).count(None) != 2:
+        raise InvalidRequest("CONDITION_INVALID", "Compare takes exactly one of exists, version and value")
+    comparison = kv_pb2.Comparison(key=to_bytes("key", compare.key))
+    if compare.value is not None:
+        comparison.value = to_bytes("value", compare.value)
+    else:
+        add_condition(comparison, condition_of(exists is False, exists is True, compare.version))
+    return comparison
+
+
+def branch_of(operations: Iterable[Operation]) -> Iterable[kv_pb2.Operation]:
+    """The operations of one branch of a transaction."""
+    batch = kv_pb2.BatchRequest()
+    for operation in operations:
+        add_operation(batch, operation)
+    return batch.operations
+
+
+def transaction_result_of(request: kv_pb2.TransactRequest, answer: kv_pb2.TransactResponse) -> TransactionResult:
+    results: list[Record | int | None] = []
+    for operation, result in zip(request.then if answer.succeeded else request.otherwise, answer.results, strict=True):
+        if operation.HasField("get"):
+            results.append(record_of(operation.get.key, result.get) if result.HasField("get") else None)
+        else:
+            results.append(version_or_number(getattr(result, str(operation.WhichOneof("kind")))))
+    return TransactionResult(answer.succeeded, tuple(results))
+
+
+def add_condition(request: MutationRequest | kv_pb2.Comparison, condition: Conditional) -> None:
     """Raises InvalidRequest unless exactly one condition is given, or if its version is not one."""
     version = condition.if_version
     is_absent = check_bool("if_absent", condition.if_absent)
@@ -142,7 +201,7 @@ def add_condition(request: MutationRequest, condition: Conditional) -> None:
 
 
 def version_or_number(response: MutationResponse) -> int:
-    """What a mutation returns: the new number of an Increment, the version of a Set or Delete."""
+    """What a mutation returns: the new number of an Increment, the version of all others."""
     return response.number if isinstance(response, kv_pb2.IncrementResponse) else response.version
 
 
@@ -221,15 +280,18 @@ def add_operation(batch: kv_pb2.BatchRequest, operation: Operation) -> Operation
             return added.get
         case Set():
             request = added.set
-            fill_set(added.set, operation.key, operation.value, operation.indexes)
+            fill_set(added.set, operation.key, operation.value, operation.indexes, operation.ttl)
         case Delete():
             request = added.delete
             request.key = to_bytes("key", operation.key)
         case Increment():
             request = added.increment
             fill_increment(added.increment, operation.key, operation.by)
+        case Touch():
+            request = added.touch
+            added.touch.CopyFrom(touch_request(operation.key, operation.ttl))
         case _:
-            raise TypeError(f"a batch holds Get, Set, Delete and Increment, not {type(operation).__name__}")
+            raise TypeError(f"an operation is a Get, Set, Delete, Increment or Touch, not {type(operation).__name__}")
     if operation.if_version is not None or operation.if_absent is not False or operation.if_present is not False:
         add_condition(request, operation)
     if operation.request_id is not None:
@@ -295,15 +357,16 @@ def indexes_of(
 
 def record_of(key: bytes, answer: kv_pb2.GetResponse) -> Record:
     stale, behind_ms = answer.header.stale, behind_ms_of(answer.header)
-    indexes = indexes_of(answer.indexes)
-    return Record(key, answer.value, answer.version, answer.create_version, indexes, stale, behind_ms)
+    indexes, ttl_s = indexes_of(answer.indexes), answer.ttl_ms / 1000 or None
+    return Record(key, answer.value, answer.version, answer.create_version, indexes, stale, behind_ms, ttl_s)
 
 
 def resolution_of(answer: kv_pb2.ResolveResponse) -> Resolution:
     """Raises Unsupported if this version does not know the outcome."""
     if answer.outcome not in OUTCOMES:
         raise Unsupported("UNIMPLEMENTED", f"this client does not know the outcome {answer.outcome}")
-    return Resolution(OUTCOMES[answer.outcome], tuple(map(mutation_result_of, answer.results)))
+    succeeded = answer.succeeded if answer.HasField("succeeded") else None
+    return Resolution(OUTCOMES[answer.outcome], tuple(map(mutation_result_of, answer.results)), succeeded)
 
 
 def mutation_result_of(result: kv_pb2.MutationResult) -> MutationResult:
@@ -327,8 +390,8 @@ def match_of(match: kv_pb2.Match, stale: bool, behind_ms: int | None) -> Match[R
 
 def found_record(found: kv_pb2.Record, stale: bool, behind_ms: int | None) -> Record:
     """A record in a page."""
-    indexes = indexes_of(found.indexes)
-    return Record(found.key, found.value, found.version, found.create_version, indexes, stale, behind_ms)
+    indexes, ttl_s = indexes_of(found.indexes), found.ttl_ms / 1000 or None
+    return Record(found.key, found.value, found.version, found.create_version, indexes, stale, behind_ms, ttl_s)
 
 
 def keys_of(page: kv_pb2.ScanResponse) -> list[bytes]:

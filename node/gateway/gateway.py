@@ -15,11 +15,13 @@ from ...api.errors import DataLoss, InDoubt, InvalidRequest, KeyNotFound, Overlo
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_operation_error
+from ...api.transactions import keys_of_transaction
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..replication.pending import Applied
 from ..runtime.event_loop import next_slice
 from ..statemachine.encoding import (
+    READ,
     Command,
     OperationResult,
     Outcome,
@@ -27,12 +29,15 @@ from ..statemachine.encoding import (
     changed_keys,
     decode_outcome,
     decode_row,
+    encode_transaction,
+    kind_of,
 )
 from .index_query import IndexQueries, is_stale
 from .mutations import MutationRequest, fill_result, mutation_result, operation_of, refusal_of
 from .ordered_commands import OrderedCommands
 from .router import Router
 from .scan import count_page, scan_page
+from .transactions import only_partition, operations_of
 
 REQUEST_ID_BYTES = 16
 OPERATIONS_PER_SLICE = 128
@@ -74,25 +79,40 @@ class Gateway:
         self._limits.check_key(key)
         read = self._read_stale if is_stale(request.consistency) else self._read_newest
         header, rows = await read(partition_of(key, self._topology().partitions), (key,), deadline)
-        return get_response(key, rows[0], header)
+        return get_response(rows[0], header)
 
     async def set(self, request: kv_pb2.SetRequest, deadline: float) -> kv_pb2.SetResponse:
         """Replace a record. Raises ConditionNotMet, Unavailable, InDoubt, Overloaded, InvalidRequest."""
-        self._check_set(request)
         result, header = await self._mutate(request, deadline)
         return kv_pb2.SetResponse(version=result.version, header=header)
 
     async def delete(self, request: kv_pb2.DeleteRequest, deadline: float) -> kv_pb2.DeleteResponse:
         """Delete a record; succeeds if there is none. Raises the same errors as `set`."""
-        self._check_ids(request)
         result, header = await self._mutate(request, deadline)
         return kv_pb2.DeleteResponse(existed=result.existed, version=result.version, header=header)
 
     async def increment(self, request: kv_pb2.IncrementRequest, deadline: float) -> kv_pb2.IncrementResponse:
         """Add to the number in a record. Raises the same errors as `set`, and Conflict if it is not a number."""
-        self._check_ids(request)
         result, header = await self._mutate(request, deadline)
         return kv_pb2.IncrementResponse(number=result.number, version=result.version, header=header)
+
+    async def touch(self, request: kv_pb2.TouchRequest, deadline: float) -> kv_pb2.TouchResponse:
+        """Replace or remove the TTL of a record. Raises the same errors as `set`, and KeyNotFound."""
+        result, header = await self._mutate(request, deadline)
+        return kv_pb2.TouchResponse(version=result.version, header=header)
+
+    async def transact(self, request: kv_pb2.TransactRequest, deadline: float) -> kv_pb2.TransactResponse:
+        """Run a transaction as one command. Raises the errors of its mutations."""
+        when, then, otherwise = operations_of(request, self._limits)
+        topology, keys = self._topology(), keys_of_transaction(request)
+        partition = only_partition(keys, topology.partitions)
+        request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
+        operations = encode_transaction(keys[0], when, then, otherwise)
+        command = Command(request_id, request.anchor, operations, len(keys), grows=True)
+        applied = await self._router.propose(group_of_partition(partition), command, deadline)
+        outcome = applied_outcome(applied, changes=None)
+        header = header_of(partition, topology, applied.log_time_ms)
+        return transact_response(outcome, then if outcome.succeeded else otherwise, header)
 
     async def resolve(self, request: kv_pb2.ResolveRequest, deadline: float) -> kv_pb2.ResolveResponse:
         """Determine the outcome of an earlier request and make it final.
@@ -161,11 +181,7 @@ class Gateway:
                     case kind:
                         mutation: MutationRequest = getattr(operation, kind)
                         batch_command = batch.command_for(partition_of(mutation.key, partitions), mutation, shared_id)
-                        if kind == "set":
-                            self._check_set(operation.set)
-                        else:
-                            self._check_ids(mutation)
-                        batch_command.add(position, operation_of(mutation), grows=kind != "delete")
+                        batch_command.add(position, operation_of(mutation, self._limits), grows=kind != "delete")
             except RingholdError as error:
                 batch.fail((position,), error)
 
@@ -181,10 +197,10 @@ class Gateway:
                 return
             batch.fail((position for position, _ in items), error)
             return
-        for (position, key), row in zip(items, rows, strict=True):
+        for (position, _), row in zip(items, rows, strict=True):
             try:
                 batch.reserve_bytes(len(row or b""), self._limits.batch_bytes_max)
-                batch.results[position].get.CopyFrom(get_response(key, row, header))
+                batch.results[position].get.CopyFrom(get_response(row, header))
             except RingholdError as error:
                 batch.fail((position,), error)
 
@@ -234,10 +250,10 @@ class Gateway:
             fill_results(batch_command, outcome, topology, batch)
 
     async def _mutate(self, request: MutationRequest, deadline: float) -> tuple[OperationResult, kv_pb2.Header]:
-        """Execute a mutation that was checked. Returns its result and the header of the response."""
+        """Check and execute a mutation. Returns its result and the header of the response."""
         request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
         grows = not isinstance(request, kv_pb2.DeleteRequest)
-        command = Command(request_id, request.anchor, operation_of(request), 1, grows)
+        command = Command(request_id, request.anchor, operation_of(request, self._limits), 1, grows)
         topology = self._topology()
         partition = partition_of(request.key, topology.partitions)
         applied = await self._router.propose(group_of_partition(partition), command, deadline)
@@ -245,18 +261,6 @@ class Gateway:
         if result.refusal:
             raise refusal_of(result, applied.log_time_ms)
         return result, header_of(partition, topology, applied.log_time_ms)
-
-    def _check_set(self, request: kv_pb2.SetRequest) -> None:
-        limits = self._limits
-        limits.check_key(request.key)
-        limits.check_value(request.value)
-        limits.check_request_id(request.request_id)
-        if request.indexes:
-            limits.check_indexes((entry.name, entry.value) for entry in request.indexes)
-
-    def _check_ids(self, request: MutationRequest) -> None:
-        self._limits.check_key(request.key)
-        self._limits.check_request_id(request.request_id)
 
 
 @dataclass(slots=True)
@@ -365,12 +369,12 @@ def stale_header_of(partition: int, topology: Topology, behind_ms: int | None) -
     return kv_pb2.Header(partition=partition, topology_epoch=topology.epoch, stale=True, behind_ms=behind_ms)
 
 
-def get_response(key: bytes, row: bytes | None, header: kv_pb2.Header) -> kv_pb2.GetResponse:
+def get_response(row: bytes | None, header: kv_pb2.Header) -> kv_pb2.GetResponse:
     """Build the response to a read. Raises KeyNotFound if there is no row, and InDoubt if it can't be read."""
     if row is None:
         raise not_found(header)
     try:
-        value, version, create_version, indexes = decode_row(row)
+        value, version, create_version, indexes, ttl_ms = decode_row(row)
     except ValueError as error:
         raise unreadable("the record", error) from error
     return kv_pb2.GetResponse(
@@ -379,6 +383,7 @@ def get_response(key: bytes, row: bytes | None, header: kv_pb2.Header) -> kv_pb2
         create_version=create_version,
         indexes=[kv_pb2.IndexEntry(name=name, value=value) for name, value in indexes] if indexes else None,
         header=header,
+        ttl_ms=ttl_ms,
     )
 
 
@@ -407,11 +412,11 @@ def read_outcome(applied: Applied) -> Outcome:
         raise unreadable("the outcome of the command", error) from error
 
 
-def applied_outcome(applied: Applied, changes: int) -> Outcome:
-    """Return the outcome of a command with this number of changes. Raises the error of any verdict but APPLIED."""
+def applied_outcome(applied: Applied, changes: int | None) -> Outcome:
+    """Return the outcome, which has this number of changes unless None. Raises the error of any verdict but APPLIED."""
     outcome = read_outcome(applied)
     if outcome.verdict is Verdict.APPLIED:
-        if len(outcome.results) != changes:
+        if len(outcome.results) != changes and changes is not None:
             error = ValueError(f"it has {len(outcome.results)} results for {changes} changes")
             raise unreadable("the outcome of the command", error)
         return outcome
@@ -442,7 +447,31 @@ def resolve_response(applied: Applied, header: kv_pb2.Header) -> kv_pb2.ResolveR
     if outcome.verdict not in REQUEST_OUTCOMES:
         raise unreadable("the outcome of the request", ValueError(f"unexpected verdict {outcome.verdict.name}"))
     results = [mutation_result(each, applied.log_time_ms) for each in outcome.results]
-    return kv_pb2.ResolveResponse(outcome=REQUEST_OUTCOMES[outcome.verdict], results=results, header=header)
+    response = kv_pb2.ResolveResponse(outcome=REQUEST_OUTCOMES[outcome.verdict], results=results, header=header)
+    if outcome.succeeded is not None:
+        response.succeeded = outcome.succeeded
+    return response
+
+
+def transact_response(outcome: Outcome, executed: Sequence[bytes], header: kv_pb2.Header) -> kv_pb2.TransactResponse:
+    """Build the response for the operations of a branch. Raises the error of the one that was refused, if any."""
+    results = outcome.results
+    if results and results[-1].refusal:
+        error, position = refusal_of(results[-1], header.log_time_ms), len(results) - 1
+        branch = "then" if outcome.succeeded else "otherwise"
+        message = f"the transaction has changed nothing, because of {branch}[{position}]: {error.message}"
+        raise error_for(error.reason, message, {**error.details, "branch": branch, "operation": str(position)})
+    if outcome.succeeded is None or len(results) != len(executed):
+        raise unreadable("the outcome of the transaction", ValueError("it has the results of other operations"))
+    response = kv_pb2.TransactResponse(succeeded=outcome.succeeded, header=header)
+    for operation, result in zip(executed, results, strict=True):
+        if kind_of(operation) != READ:
+            fill_result(response.results.add(), operation, result, header)
+        elif result.row is None:
+            response.results.add(error=to_operation_error(not_found(header)))
+        else:
+            response.results.add(get=get_response(result.row, header))
+    return response
 
 
 def fill_results(

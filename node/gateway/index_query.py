@@ -421,6 +421,8 @@ def fill_record(record: kv_pb2.Record, key: bytes, row: StoredRecord) -> None:
     record.value = row.value
     record.version = row.version
     record.create_version = row.create_version
+    if row.expiry_ms:
+        record.ttl_ms = row.expiry_ms
     for name, value in row.indexes:
         record.indexes.add(name=name, value=value)
 

@@ -162,7 +162,8 @@ class LocalQueries:
         view = self._groups.view()
         records = {group: self._groups.replica_set.records[group] for group in groups}
         try:
-            steps = (count_in_slices if spec.count_only else query_in_slices)(view, groups, spec)
+            times = self._groups.expiry.read_times(groups)
+            steps = (count_in_slices if spec.count_only else query_in_slices)(view, groups, spec, times)
             while True:
                 try:
                     next(steps)

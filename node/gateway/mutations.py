@@ -4,43 +4,65 @@ from collections.abc import Mapping
 from typing import TypeAlias
 
 from ...api.errors import InvalidRequest, RingholdError, error_for
+from ...api.limits import MIB, TTL_MS_MAX, Limits
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_operation_error
 from ..statemachine.encoding import (
     CONDITION_NOT_MET,
     DELETE,
+    INCREMENT,
     NOT_A_NUMBER,
+    NOT_FOUND,
     NUMBER_OUT_OF_RANGE,
-    SET,
+    READS_TOO_LARGE,
+    TOUCH,
     Condition,
     ConditionKind,
     OperationResult,
     encode_delete,
     encode_increment,
     encode_set,
+    encode_touch,
     kind_of,
 )
+from ..statemachine.records import READ_BYTES_MAX
 
-MutationRequest: TypeAlias = kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest
+MutationRequest: TypeAlias = kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest | kv_pb2.TouchRequest
 
 REFUSALS: Mapping[int, tuple[str, str]] = {
     CONDITION_NOT_MET: ("CONDITION_NOT_MET", "the condition is not met"),
     NOT_A_NUMBER: ("NOT_A_NUMBER", "the value is not a decimal number of 64 bits"),
     NUMBER_OUT_OF_RANGE: ("NUMBER_OUT_OF_RANGE", "the sum is not a number of 64 bits"),
+    NOT_FOUND: ("KEY_NOT_FOUND", "the TTL can't be changed"),
 }
 """The reason and the message of the error for each refusal."""
 
 
-def operation_of(request: MutationRequest) -> bytes:
-    """The operation of a mutation, as the log stores it. Raises InvalidRequest if its condition is empty."""
+def operation_of(request: MutationRequest, limits: Limits) -> bytes:
+    """The operation of a mutation, as the log stores it. Raises InvalidRequest."""
+    key = request.key
+    limits.check_key(key)
+    limits.check_request_id(request.request_id)
     condition = condition_of(request.condition) if request.HasField("condition") else None
     if isinstance(request, kv_pb2.SetRequest):
-        indexes = request.indexes
+        value, indexes, ttl_ms = request.value, request.indexes, request.ttl_ms
+        limits.check_value(value)
+        if indexes:
+            limits.check_indexes((entry.name, entry.value) for entry in indexes)
         entries = [(entry.name, entry.value) for entry in indexes] if indexes else ()
-        return encode_set(request.key, request.value, entries, condition)
+        return encode_set(key, value, entries, condition, ttl_ms and checked_ttl(ttl_ms))
     if isinstance(request, kv_pb2.DeleteRequest):
-        return encode_delete(request.key, condition)
-    return encode_increment(request.key, request.delta, condition)
+        return encode_delete(key, condition)
+    if isinstance(request, kv_pb2.TouchRequest):
+        return encode_touch(key, checked_ttl(request.ttl_ms), condition)
+    return encode_increment(key, request.delta, condition)
+
+
+def checked_ttl(ttl_ms: int) -> int:
+    if ttl_ms > TTL_MS_MAX:
+        message = f"the TTL is {ttl_ms} ms, at most 100 years are allowed"
+        raise InvalidRequest("TTL_INVALID", message, {"limit": str(TTL_MS_MAX)})
+    return ttl_ms
 
 
 def condition_of(condition: kv_pb2.Condition) -> Condition:
@@ -55,6 +77,9 @@ def condition_of(condition: kv_pb2.Condition) -> Condition:
 
 def refusal_of(result: OperationResult, log_time_ms: int) -> RingholdError:
     """The error of an operation that changed nothing."""
+    if result.refusal == READS_TOO_LARGE:
+        message = f"a transaction reads at most {READ_BYTES_MAX // MIB} MiB"
+        return error_for("ANSWER_TOO_LARGE", message, {"limit": str(READ_BYTES_MAX)})
     reason, message = REFUSALS[result.refusal]
     present = f"the key has version {result.version}" if result.version else "there is no record under this key"
     details = {"current_version": str(result.version), "log_time_ms": str(log_time_ms)}
@@ -71,19 +96,19 @@ def mutation_result(result: OperationResult, log_time_ms: int) -> kv_pb2.Mutatio
 def fill_result(
     target: kv_pb2.OperationResult, operation: bytes, result: OperationResult, header: kv_pb2.Header
 ) -> None:
-    """Fill the result of one mutation of a batch in place."""
+    """Fill the result of one mutation of a batch or a transaction in place."""
     if result.refusal:
         target.error.CopyFrom(to_operation_error(refusal_of(result, header.log_time_ms)))
         return
     kind = kind_of(operation)
-    response: kv_pb2.SetResponse | kv_pb2.DeleteResponse | kv_pb2.IncrementResponse
-    if kind == SET:
-        response = target.set
-    elif kind == DELETE:
+    response: kv_pb2.SetResponse | kv_pb2.DeleteResponse | kv_pb2.IncrementResponse | kv_pb2.TouchResponse
+    if kind == DELETE:
         response = target.delete
         response.existed = result.existed
-    else:
+    elif kind == INCREMENT:
         response = target.increment
         response.number = result.number
+    else:
+        response = target.touch if kind == TOUCH else target.set
     response.version = result.version
     response.header.CopyFrom(header)

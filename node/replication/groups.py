@@ -26,6 +26,7 @@ from ..runtime.clock import Clock
 from ..runtime.log_limit import LogRateLimit
 from ..statemachine.contract import StateMachine, UnknownCommand
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS
+from ..statemachine.expiry import ReadTime
 from ..statemachine.records import parse_commands
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
@@ -41,6 +42,7 @@ from .events import (
     ReplicaStatusChanged,
     WriteLoopEvent,
 )
+from .expiry import RecordExpiry
 from .heartbeats import Heartbeats
 from .leader_transfer import DISK_FULL, DRAINING, SYNC_STUCK, LeaderTransfers
 from .membership_change import MembershipChanges
@@ -156,6 +158,13 @@ class Groups:
             replicas=self._replicas, transfers=self._transfers, write_loop=self._write_loop, clock=clock
         )
         self.repair = ReplicaRepair(engine=engine, replicas=self._replicas, records=self.replica_set.records)
+        self.expiry = RecordExpiry(
+            engine=engine,
+            clock=clock,
+            replicas=self._replicas,
+            state_machines=self._applier.state_machines,
+            propose=self.propose,
+        )
         self._peers: Sequence[str] = ()
         self._rounds_without_peers = 0
         self._sync_stuck_until = -inf
@@ -536,6 +545,7 @@ class Groups:
             self._transfers.set_leadership_blocker(SYNC_STUCK, now < self._sync_stuck_until)
             self._write_loop.measure_backlog()
             self._write_loop.schedule_deferred()
+            self.expiry.tick(now)
             for replica, ready in self._transfers.start_due_transfers(self._replicas.values(), now):
                 self._write_loop.carry_out(replica, ready)
 
@@ -593,8 +603,13 @@ class Groups:
             stored = self._engine.get_many([keyspace.row_key(group, key) for key in keys])
             check_answer_size(stored, self._config.answer_bytes_max)
         try:
-            return [None if row is None else verify_checksum(row) for row in stored]
+            rows = [None if row is None else verify_checksum(row) for row in stored]
         except Damaged as error:
             if self.rebuild_from_peers(group, f"a row that was read is damaged: {error}"):
                 raise self._not_leader(group) from error
             raise only_copy_damaged(group, error) from error
+        state = self._applier.state_machines[group].state
+        if not state.expiring_keys:
+            return rows
+        time = ReadTime(state.log_time_ms, self.log_time_ms(group))
+        return [row and time.as_read(row) for row in rows]

@@ -14,7 +14,7 @@ from google.protobuf.message import DecodeError
 
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, LogEntry, ReplicaRecord
-from ..statemachine.encoding import ROW_HEAD_BYTES, decode_outcome, decode_row
+from ..statemachine.encoding import ROW_HEAD_BYTES, decode_outcome, decode_row, split_expiry
 from ..statemachine.records import record_bytes
 from ..storage import keyspace
 from ..storage.checksums import HEADER_BYTES, Damaged, decode_message, verify_checksum
@@ -84,6 +84,7 @@ def check_group(open_view: OpenView, now: Now, group: int, counted: RecordCount)
     """Verify the rows of a healthy replica."""
     yield from check_records(open_view, now, group, counted)
     yield from check_range(open_view, keyspace.kind_range(Kind.INDEX, group), check_index_rows)
+    yield from check_range(open_view, keyspace.kind_range(Kind.EXPIRY, group), check_expiry_rows)
     check_outcomes = content_check(decode_outcome, DamagedPart.ROWS, lambda _: "the outcome of a request")
     yield from check_range(open_view, keyspace.kind_range(Kind.DEDUPE, group), check_outcomes)
 
@@ -198,7 +199,11 @@ def check_record_rows(view: EngineView, group: int, rows: Sequence[Row], counted
             counted.state = None  # the count is incomplete and can't be compared
             continue
         counted.keys += 1
-        counted.bytes += record_bytes(key, stored[HEADER_BYTES + ROW_HEAD_BYTES :])
+        counted.bytes += record_bytes(key, split_expiry(stored[HEADER_BYTES:])[0][ROW_HEAD_BYTES:])
+        if record.expiry_ms and view.get(entry := keyspace.expiry_key(group, record.expiry_ms, key)) is None:
+            findings.append(
+                ScrubFinding(DamagedPart.ROWS, f"the record of {abbreviate(key)} has no expiry entry", entry)
+            )
         wanted |= {keyspace.index_key(group, name, value, key): key for name, value in record.indexes}
     for entry, found in zip(wanted, view.get_many(list(wanted)), strict=True):
         if found is None:
@@ -228,6 +233,21 @@ def check_index_rows(view: EngineView, rows: Sequence[Row]) -> ScrubStep:
             findings.append(ScrubFinding(DamagedPart.ROWS, description, stored_key))
     size = sum(len(stored) for stored in stored_rows.values() if stored is not None)
     return ScrubStep(len(rows), size_of(rows) + size, findings)
+
+
+def check_expiry_rows(view: EngineView, rows: Sequence[Row]) -> ScrubStep:
+    """Verify that each expiry entry has a record that expires at that time."""
+    findings: list[ScrubFinding] = []
+    size = size_of(rows)
+    for entry, _ in rows:
+        expiry_ms, key = keyspace.split_expiry_key(entry)
+        stored = view.get(keyspace.row_key(keyspace.group_of(entry), key)) or b""
+        size += len(stored)
+        record = parse(stored, decode_row)
+        if isinstance(record, str) or record.expiry_ms != expiry_ms:
+            description = f"an expiry entry for {abbreviate(key)} does not match its record"
+            findings.append(ScrubFinding(DamagedPart.ROWS, description, entry))
+    return ScrubStep(len(rows), size, findings)
 
 
 def entry_problem(stored: bytes | None, name: str, value: bytes) -> str:

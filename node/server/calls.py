@@ -164,7 +164,7 @@ class GrpcCalls:
             self.counters.unread_answers.check(lambda: caller)
         except Overloaded as error:
             if has_mutations(request):
-                raise error_for("UNKNOWN", f"the batch was processed, but {error}") from error
+                raise error_for("UNKNOWN", f"the request was processed, but {error}") from error
             raise
 
     def hold(self, size: int, caller: str, context: Any) -> None:
@@ -236,7 +236,9 @@ def caller_of(permissions: Permissions | None, context: Any) -> str:
 
 
 def has_mutations(request: Message) -> bool:
-    """Whether the request is a Batch that may have changed something. No other mutation has a large answer."""
+    """Whether the request may have changed something, if it is one of those that can have a large answer."""
+    if isinstance(request, kv_pb2.TransactRequest):
+        return True
     return isinstance(request, kv_pb2.BatchRequest) and any(
         operation.WhichOneof("kind") != "get" for operation in request.operations
     )

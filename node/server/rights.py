@@ -15,9 +15,11 @@ from ...api.errors import RingholdError, error_for, format_key
 from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ...api.proto.ringhold.v1 import auth_pb2, kv_pb2
 from ...api.status import to_operation_error
+from ...api.transactions import keys_of_transaction
 from ...gossip.cluster_secrets import ClusterSecrets
 from ...ring.access import Grant, Permissions, Right
 from ..gateway.scan import selected_keys
+from ..gateway.transactions import check_transaction_length
 from ..storage.keyspace import keys_with_prefix
 from .token_cipher import decrypt_token, encrypt_token
 
@@ -68,14 +70,31 @@ RIGHTS_IN_BATCH: Final[Mapping[str, Check]] = {
     "get": needs_for_key(Right.READ),
     "set": needs_for_key(Right.WRITE),
     "delete": needs_for_key(Right.WRITE),
+    "touch": needs_for_key(Right.WRITE),
     "increment": needs_for_key(Right.READ, Right.WRITE),
 }
 """The check of each operation of a batch, which is that of its method."""
 
 
+def check_transaction(permissions: Permissions, request: kv_pb2.TransactRequest) -> None:
+    """Raises AccessDenied unless the comparisons and both branches are allowed.
+
+    A transaction that only reads is logged and stored like any other, so it needs the right to write its first key.
+    """
+    check_transaction_length(request)
+    for comparison in request.when:
+        require(permissions, Right.READ, comparison.key)
+    for position, operation in enumerate((*request.then, *request.otherwise)):
+        if denied := find_denied(permissions, position, operation):
+            raise denied.error
+    for key in keys_of_transaction(request)[:1]:
+        require(permissions, Right.WRITE, key)
+
+
 CHECKS: Final[Mapping[str, Check]] = {
     **{f"ringhold.v1.KV/{kind.capitalize()}": check for kind, check in RIGHTS_IN_BATCH.items()},
     "ringhold.v1.KV/GetByIndex": lambda permissions, request: require(permissions, Right.QUERY, request.index.encode()),
+    "ringhold.v1.KV/Transact": check_transaction,
     "ringhold.v1.KV/Scan": check_scan,
     "ringhold.v1.KV/Batch": anybody,  # see `run_batch`
     "ringhold.v1.KV/Resolve": needs_for_key(Right.WRITE),

@@ -46,6 +46,8 @@ def handlers(
                 "Set": (kv_pb2.SetRequest, gateway.set),
                 "Delete": (kv_pb2.DeleteRequest, gateway.delete),
                 "Increment": (kv_pb2.IncrementRequest, gateway.increment),
+                "Touch": (kv_pb2.TouchRequest, gateway.touch),
+                "Transact": (kv_pb2.TransactRequest, gateway.transact),
                 "GetByIndex": (kv_pb2.GetByIndexRequest, gateway.get_by_index),
                 "Scan": (kv_pb2.ScanRequest, gateway.scan),
                 "Batch": (kv_pb2.BatchRequest, gateway.batch),

@@ -1,21 +1,25 @@
-"""Operations whose effect depends on the record that exists: conditional ones, and increments.
+"""Operations whose effect depends on the record that exists: conditional ones, comparisons and increments.
 
-When their entry is applied, they are refused or become plain Sets and Deletes. At no earlier time is it known what the
+When their entry is applied, they are refused or become plain operations. At no earlier time is it known what the
 record will be (P2).
 """
 
 import re
 
 from .encoding import (
+    CHECK_VALUE,
     CONDITION_NOT_MET,
     CONDITIONAL,
     INCREMENT,
     NO_INDEXES,
     NOT_A_NUMBER,
+    NOT_FOUND,
     NUMBER_BYTES,
     NUMBER_OUT_OF_RANGE,
     ROW_HEAD_BYTES,
     SET,
+    TOUCH,
+    encode_effect,
     split_condition,
     value_of,
 )
@@ -29,13 +33,13 @@ class Refused(Exception):
 
     def __init__(self, reason: int, version: int) -> None:
         super().__init__(reason)
-        self.effect = bytes([reason]) + version.to_bytes(NUMBER_BYTES, "big")
+        self.effect = encode_effect(reason, version)
 
 
 def to_plain_operation(kind: int, content: bytes, row: bytes) -> tuple[int, bytes, bytes]:
     """The kind and the content of a plain operation with the same effect, and the new number of an INCREMENT, encoded.
 
-    `row` is the payload of the present row, empty if there is none. Raises Refused.
+    `row` is the payload of the present row without its expiry, empty if there is none. Raises Refused.
     """
     version = int.from_bytes(row[1:9], "big")
     if kind & CONDITIONAL:
@@ -43,6 +47,10 @@ def to_plain_operation(kind: int, content: bytes, row: bytes) -> tuple[int, byte
         condition, content = split_condition(content)
         if not condition.is_met(version):
             raise Refused(CONDITION_NOT_MET, version)
+    if kind == TOUCH and not row:
+        raise Refused(NOT_FOUND, 0)
+    if kind == CHECK_VALUE and (not row or value_of(row[ROW_HEAD_BYTES:]) != content):
+        raise Refused(CONDITION_NOT_MET, version)
     if kind != INCREMENT:
         return kind, content, b""
     number = int.from_bytes(content, "big", signed=True)

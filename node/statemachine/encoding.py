@@ -8,9 +8,9 @@ that a client has sent is parsed and encoded again. Numbers are unsigned and big
     condition   kind (1) | version (8)
     content     size of the index entries (4) | index entries | value
     index entry size (4) | escaped name and escaped value, as in the key of the index entry (storage/keyspace.py)
-    row         kind (1) | version (8) | create version (8) | content
-    outcome     verdict (1) | log time in ms (8) | fingerprint (8) | version (8) | effects
-    effect      kind (1) | new number (8) if COUNTED, present version (8) if refused
+    row         kind (1) | version (8) | create version (8) | content | expiry in ms (8) if EXPIRING_ROW
+    outcome     verdict (1) | log time in ms (8) | fingerprint (8) | version (8) | branch (1) if any | effects
+    effect      kind (1) | new number (8) if COUNTED, version (8) if refused or TOUCHED, size (8) and row if FOUND
 
 The fingerprint is the xxh3_64 of the operations. The version of an outcome is that of its first change. Each further
 change has the next one.
@@ -24,6 +24,7 @@ from typing import NamedTuple, TypeAlias
 
 from xxhash import xxh3_64_digest
 
+from ...api.limits import TTL_MS_MAX
 from ..storage.keyspace import escape, split_component
 from .contract import UnknownCommand
 
@@ -34,7 +35,13 @@ RESOLVE = 2
 SET = 1
 DELETE = 2
 INCREMENT = 3
-"""The kinds of operations. Never reuse a value."""
+SET_WITH_TTL = 4
+TOUCH = 5
+CHECK = 6
+CHECK_VALUE = 7
+READ = 8
+TRANSACT = 9
+"""The kinds of operations. Never reuse a value. Those from CHECK on change no record."""
 
 CONDITIONAL = 0x80
 """Added to the kind of an operation that has a condition."""
@@ -50,18 +57,31 @@ COUNTED = 0x10
 CONDITION_NOT_MET = 4
 NOT_A_NUMBER = 5
 NUMBER_OUT_OF_RANGE = 6
+NOT_FOUND = 7
+READS_TOO_LARGE = 8
+REFUSED = range(CONDITION_NOT_MET, READS_TOO_LARGE + 1)
 """The effects of operations that were refused and changed nothing."""
+
+TOUCHED = 9
+FOUND = 10
+"""The effects of a TOUCH, and of a READ of a record that exists."""
+
+THEN = b"\x20"
+OTHERWISE = b"\x21"
+"""The branch that a transaction has taken."""
 
 NUMBER_BYTES = 8
 
 ROW = b"\x01"
+EXPIRING_ROW = b"\x02"
 ROW_HEAD_BYTES = 17
 SIZE_BYTES = 4
 NO_INDEXES = bytes(SIZE_BYTES)
 
 Operation: TypeAlias = tuple[int, bytes, bytes]
-"""(kind, key, content). The content of a DELETE is empty, that of an INCREMENT a signed number of 8 bytes.
+"""(kind, key, content). The content of an INCREMENT is a signed number (8), that of a TOUCH a TTL in ms (8).
 
+SET_WITH_TTL has a TTL and a record's content, CHECK_VALUE a value, TRANSACT the BRANCH_SIZES. The others have none.
 If the kind has CONDITIONAL, the content starts with the condition.
 """
 
@@ -72,6 +92,8 @@ _COMMAND_HEAD = Struct(">BQI")
 _OPERATION_HEAD = Struct(">BII")
 _CONDITION = Struct(">BQ")
 _OUTCOME_HEAD = Struct(">BQ8sQ")
+BRANCH_SIZES = Struct(">HH")
+"""The numbers of comparisons and of operations for THEN, which follow a TRANSACT. The rest is for OTHERWISE."""
 
 
 class ConditionKind(IntEnum):
@@ -204,7 +226,16 @@ def is_valid_operation(kind: int, content: bytes) -> bool:
         kind ^= CONDITIONAL
     if kind == SET:
         return is_valid_content(content)
-    return (kind, len(content)) in {(DELETE, 0), (INCREMENT, NUMBER_BYTES)}
+    if kind in (SET_WITH_TTL, TOUCH):
+        ttl_ms, rest = split_ttl(content)
+        return ttl_ms <= TTL_MS_MAX and (len(content) == NUMBER_BYTES if kind == TOUCH else is_valid_content(rest))
+    sizes = {DELETE: 0, INCREMENT: NUMBER_BYTES, CHECK: 0, READ: 0, TRANSACT: BRANCH_SIZES.size}
+    return kind == CHECK_VALUE or sizes.get(kind) == len(content)
+
+
+def split_ttl(content: bytes) -> tuple[int, bytes]:
+    """The TTL in ms of a SET_WITH_TTL or TOUCH, 0 for none, and its content without it."""
+    return int.from_bytes(content[:NUMBER_BYTES], "big"), content[NUMBER_BYTES:]
 
 
 def split_condition(content: bytes) -> tuple[Condition, bytes]:
@@ -217,9 +248,11 @@ def split_condition(content: bytes) -> tuple[Condition, bytes]:
 
 
 def record_content(kind: int, content: bytes) -> bytes:
-    """What a valid operation stores as the content of its record. Only a SET has one, others return no bytes."""
+    """What a valid operation stores as the content of its record. Only a Set has one, others return no bytes."""
     if kind & CONDITIONAL:
         _, content = split_condition(content)
+    if kind & ~CONDITIONAL == SET_WITH_TTL:
+        return split_ttl(content)[1]
     return content if kind & ~CONDITIONAL == SET else b""
 
 
@@ -235,9 +268,12 @@ def is_valid_content(content: bytes) -> bool:
 
 
 def encode_set(
-    key: bytes, value: bytes, indexes: Iterable[IndexEntry] = (), condition: Condition | None = None
+    key: bytes, value: bytes, indexes: Iterable[IndexEntry] = (), condition: Condition | None = None, ttl_ms: int = 0
 ) -> bytes:
     """The operation that stores a record."""
+    if ttl_ms:
+        content = ttl_ms.to_bytes(NUMBER_BYTES, "big") + encode_content(value, indexes)
+        return encode_operation(SET_WITH_TTL, key, content, condition)
     return encode_operation(SET, key, encode_content(value, indexes), condition)
 
 
@@ -251,7 +287,18 @@ def encode_increment(key: bytes, delta: int, condition: Condition | None = None)
     return encode_operation(INCREMENT, key, delta.to_bytes(NUMBER_BYTES, "big", signed=True), condition)
 
 
-def encode_operation(kind: int, key: bytes, content: bytes, condition: Condition | None) -> bytes:
+def encode_touch(key: bytes, ttl_ms: int, condition: Condition | None = None) -> bytes:
+    """The operation that replaces the TTL of a record, or removes it if `ttl_ms` is 0."""
+    return encode_operation(TOUCH, key, ttl_ms.to_bytes(NUMBER_BYTES, "big"), condition)
+
+
+def encode_transaction(key: bytes, when: Sequence[bytes], then: Sequence[bytes], otherwise: Sequence[bytes]) -> bytes:
+    """All operations of the command of a transaction. `key` is one of its keys."""
+    head = encode_operation(TRANSACT, key, BRANCH_SIZES.pack(len(when), len(then)))
+    return b"".join((head, *when, *then, *otherwise))
+
+
+def encode_operation(kind: int, key: bytes, content: bytes = b"", condition: Condition | None = None) -> bytes:
     if condition is not None:
         kind |= CONDITIONAL
         content = _CONDITION.pack(*condition) + content
@@ -297,22 +344,41 @@ def split_indexes(content: bytes) -> list[bytes]:
 
 
 class StoredRecord(NamedTuple):
-    """A record as its row stores it."""
+    """A record as its row stores it.
+
+    `expiry_ms` is 0 if it does not expire. In the engine it is a log time. In the answer to a read it is counted from
+    that read (`ReadTime`).
+    """
 
     value: bytes
     version: int
     create_version: int
     indexes: Sequence[IndexEntry] = ()
+    expiry_ms: int = 0
 
     def encode(self) -> bytes:
         """The payload of the row."""
         versions = self.version.to_bytes(8, "big") + self.create_version.to_bytes(8, "big")
-        return ROW + versions + encode_content(self.value, self.indexes)
+        return with_expiry(ROW + versions + encode_content(self.value, self.indexes), self.expiry_ms)
+
+
+def with_expiry(row: bytes, expiry_ms: int) -> bytes:
+    """Add an expiry, unless it is 0, to the payload of a row that has none."""
+    return EXPIRING_ROW + row[1:] + expiry_ms.to_bytes(NUMBER_BYTES, "big") if expiry_ms else row
+
+
+def split_expiry(row: bytes) -> tuple[bytes, int]:
+    """The inverse of `with_expiry`."""
+    if row[:1] != EXPIRING_ROW:
+        return row, 0
+    return ROW + row[1:-NUMBER_BYTES], int.from_bytes(row[-NUMBER_BYTES:], "big")
 
 
 def decode_row(row: bytes) -> StoredRecord:
     """The record in the payload of a row. Raises ValueError if it can't be read."""
-    content_start = ROW_HEAD_BYTES + SIZE_BYTES
+    content_start, expiry_ms = ROW_HEAD_BYTES + SIZE_BYTES, 0
+    if row[:1] == EXPIRING_ROW:
+        row, expiry_ms = split_expiry(row)
     if row[:1] != ROW or len(row) < content_start:
         raise ValueError("it is not a row")
     size = int.from_bytes(row[ROW_HEAD_BYTES:content_start], "big")
@@ -321,6 +387,7 @@ def decode_row(row: bytes) -> StoredRecord:
         int.from_bytes(row[1:9], "big"),
         int.from_bytes(row[9:17], "big"),
         decode_indexes(row[ROW_HEAD_BYTES:]) if size else (),
+        expiry_ms,
     )
 
 
@@ -336,23 +403,33 @@ def decode_indexes(content: bytes) -> list[IndexEntry]:
 class OperationResult(NamedTuple):
     """The version of the change, 0 if there was none, and whether the key existed before.
 
-    `number` is the new number after an INCREMENT. `refusal` is the reason why the operation changed nothing:
-    CONDITION_NOT_MET, NOT_A_NUMBER or NUMBER_OUT_OF_RANGE; then `version` is the present one.
+    `number` is the new number after an INCREMENT. `refusal` is the reason why the operation changed nothing, one of
+    REFUSED. Then, and after a TOUCH, `version` is the present one. `row` is what a READ has found.
     """
 
     version: int
     existed: bool
     number: int = 0
     refusal: int = 0
+    row: bytes | None = None
 
 
 class Outcome(NamedTuple):
-    """The outcome of a command, stored as its deduplication record. Only an APPLIED command has results."""
+    """The outcome of a command, stored as its deduplication record. Only an APPLIED command has results.
+
+    `succeeded` says whether the comparisons of a transaction held. It is None for other commands.
+    """
 
     verdict: Verdict
     log_time_ms: int
     fingerprint: bytes = bytes(8)
     results: Sequence[OperationResult] = ()
+    succeeded: bool | None = None
+
+
+def encode_effect(kind: int, number: int) -> bytes:
+    """An effect that is followed by a version or a size."""
+    return bytes([kind]) + number.to_bytes(NUMBER_BYTES, "big")
 
 
 def encode_outcome(
@@ -369,7 +446,7 @@ def decode_outcome(encoded: bytes) -> Outcome:
     except error as problem:
         raise ValueError("it is not an outcome") from problem
     results: list[OperationResult] = []
-    position, end = _OUTCOME_HEAD.size, len(encoded)
+    position, end, succeeded = _OUTCOME_HEAD.size, len(encoded), None
     while position < end:
         effect = encoded[position]
         position += 1
@@ -378,12 +455,20 @@ def decode_outcome(encoded: bytes) -> Outcome:
             version += 1
         elif effect == UNCHANGED:
             results.append(OperationResult(0, existed=False))
+        elif effect in THEN + OTHERWISE:
+            succeeded = effect in THEN
+        elif effect == FOUND:
+            start = position + NUMBER_BYTES
+            position = start + int.from_bytes(encoded[position:start], "big")
+            if position > end:
+                raise ValueError("an effect is incomplete")
+            results.append(OperationResult(0, existed=True, row=encoded[start:position]))
         else:
             value = encoded[position : position + NUMBER_BYTES]
             results.append(_rare_result(effect, value, version))
-            version += results[-1].refusal == 0
+            version += effect & COUNTED != 0
             position += NUMBER_BYTES
-    return Outcome(Verdict(verdict), log_time_ms, fingerprint, results)
+    return Outcome(Verdict(verdict), log_time_ms, fingerprint, results, succeeded)
 
 
 def _rare_result(effect: int, value: bytes, version: int) -> OperationResult:
@@ -392,7 +477,9 @@ def _rare_result(effect: int, value: bytes, version: int) -> OperationResult:
         raise ValueError("an effect is incomplete")
     if effect in (CREATED | COUNTED, CHANGED | COUNTED):
         return OperationResult(version, effect == CHANGED | COUNTED, int.from_bytes(value, "big", signed=True))
-    if effect in (CONDITION_NOT_MET, NOT_A_NUMBER, NUMBER_OUT_OF_RANGE):
+    if effect == TOUCHED:
+        return OperationResult(int.from_bytes(value, "big"), existed=True)
+    if effect in REFUSED:
         present = int.from_bytes(value, "big")
         return OperationResult(present, present != 0, refusal=effect)
     raise ValueError(f"unknown effect {effect}")

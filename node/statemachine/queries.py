@@ -4,13 +4,15 @@ All groups are read in one engine view. Each group is scanned in small chunks, o
 matches from 64 groups needs two matches of most groups.
 """
 
-from collections.abc import Generator, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Generator, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
 
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import END, PREFIX_BYTES, Bounds, index_prefix, index_ranges, row_key, row_ranges, split_pair
+from .expiry import ReadTime
 from .merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 
 CHUNK_SPARE = 3
@@ -22,6 +24,11 @@ PAIRS_PER_SLICE = 512
 
 GroupPair: TypeAlias = tuple[bytes, int]
 """(pair, its group)."""
+
+ReadTimes: TypeAlias = Mapping[int, ReadTime]
+"""The log times of a view, for those groups that have records with a TTL."""
+
+NO_TTL: ReadTimes = MappingProxyType({})
 
 
 class RowsDamaged(Exception):
@@ -65,7 +72,9 @@ class GroupCount(NamedTuple):
     last: bytes = b""
 
 
-def query_in_slices(view: EngineView, groups: Sequence[int], spec: QuerySpec) -> Generator[None, None, NodeMatches]:
+def query_in_slices(
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
+) -> Generator[None, None, NodeMatches]:
     """Return the first matches of all groups together, and yield after each slice of a few milliseconds.
 
     Returns at most `spec.limit` matches and `spec.bytes_max` bytes, but at least one match. Rows are read in the same
@@ -73,7 +82,7 @@ def query_in_slices(view: EngineView, groups: Sequence[int], spec: QuerySpec) ->
     together.
     """
     assert spec.limit > 0, "a query for nothing"
-    found = yield from _first_pairs(view, groups, spec)
+    found = yield from _first_pairs(view, groups, spec, times)
     wanted = found[: spec.limit]
     matches: list[Match] = []
     size = 0
@@ -81,7 +90,7 @@ def query_in_slices(view: EngineView, groups: Sequence[int], spec: QuerySpec) ->
     for start in range(0, len(wanted), per_slice):
         if start:
             yield
-        some = _matches(view, wanted[start : start + per_slice], spec)
+        some = _matches(view, wanted[start : start + per_slice], spec, times)
         matches += some
         size += response_bytes(some)
         if size > spec.bytes_max:
@@ -91,11 +100,11 @@ def query_in_slices(view: EngineView, groups: Sequence[int], spec: QuerySpec) ->
 
 
 def count_in_slices(
-    view: EngineView, groups: Sequence[int], spec: QuerySpec
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
 ) -> Generator[None, None, list[GroupCount]]:
     """Count the pairs of one group after the other, and yield after each slice of a few milliseconds.
 
-    Ends when `spec.limit` pairs were counted. The groups after that one have no count.
+    Ends when `spec.limit` pairs were examined. The groups after that one have no count.
     """
     assert spec.limit > 0, "a count of nothing"
     skip = spec.pair_offset()
@@ -106,7 +115,7 @@ def count_in_slices(
         while True:
             chunk = min(left, PAIRS_PER_SLICE)
             (keys,) = view.scan_keys([rest], limit=chunk, reverse=spec.descending)
-            counted += len(keys)
+            counted += len((yield from _unexpired(view, group, keys, spec, times[group])) if group in times else keys)
             left -= len(keys)
             if len(keys) < chunk:
                 break
@@ -119,7 +128,9 @@ def count_in_slices(
     return counts
 
 
-def _first_pairs(view: EngineView, groups: Sequence[int], spec: QuerySpec) -> Generator[None, None, list[GroupPair]]:
+def _first_pairs(
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes
+) -> Generator[None, None, list[GroupPair]]:
     """Return the first `spec.limit` + 1 pairs of all groups together, in order.
 
     A group is read further only while its next pair may be among them.
@@ -133,7 +144,8 @@ def _first_pairs(view: EngineView, groups: Sequence[int], spec: QuerySpec) -> Ge
         for some in _slices_of(list(left)):
             scans = view.scan_keys([left[group] for group in some], limit=chunk, reverse=spec.descending)
             for group, keys in zip(some, scans, strict=True):
-                found += [(key[skip:], group) for key in keys]
+                live = (yield from _unexpired(view, group, keys, spec, times[group])) if group in times else keys
+                found += [(key[skip:], group) for key in live]
                 if len(keys) == chunk:
                     last_keys[group] = keys[-1]
             found.sort(reverse=spec.descending)
@@ -147,6 +159,22 @@ def _first_pairs(view: EngineView, groups: Sequence[int], spec: QuerySpec) -> Ge
         }
         chunk = min(chunk * 2, spec.limit + 1)
     return found
+
+
+def _unexpired(
+    view: EngineView, group: int, keys: list[bytes], spec: QuerySpec, time: ReadTime
+) -> Generator[None, None, list[bytes]]:
+    """Return those stored keys whose records have not expired. Rows are read only while removals are behind."""
+    if not time.has_expired_rows:
+        return keys
+    skip, with_records = spec.pair_offset(), replace(spec, with_records=True)
+    live: list[bytes] = []
+    for start in range(0, len(keys), ROWS_PER_SLICE):
+        some = keys[start : start + ROWS_PER_SLICE]
+        matches = _matches(view, [(key[skip:], group) for key in some], with_records, NO_TTL)
+        live += [key for key, (_, row) in zip(some, matches, strict=True) if time.as_read(row) is not None]
+        yield
+    return live
 
 
 def _slices_of(groups: Sequence[int]) -> Iterator[Sequence[int]]:
@@ -163,7 +191,7 @@ def _precedes(pair: bytes, other: bytes, spec: QuerySpec) -> bool:
     return pair > other if spec.descending else pair < other
 
 
-def _matches(view: EngineView, found: Sequence[GroupPair], spec: QuerySpec) -> list[Match]:
+def _matches(view: EngineView, found: Sequence[GroupPair], spec: QuerySpec, times: ReadTimes) -> list[Match]:
     if spec.index:
         for pair, group in found:
             if END not in pair:
@@ -171,13 +199,17 @@ def _matches(view: EngineView, found: Sequence[GroupPair], spec: QuerySpec) -> l
     if not spec.with_records:
         return [(pair, b"") for pair, _ in found]
     stored = view.get_many([row_key(group, split_pair(pair)[1] if spec.index else pair) for pair, group in found])
-    return [(pair, _row_of(pair, group, row)) for (pair, group), row in zip(found, stored, strict=True)]
+    return [(pair, _row_of(pair, group, row, times)) for (pair, group), row in zip(found, stored, strict=True)]
 
 
-def _row_of(pair: bytes, group: int, stored: bytes | None) -> bytes:
+def _row_of(pair: bytes, group: int, stored: bytes | None, times: ReadTimes) -> bytes:
     if stored is None:
         raise RowsDamaged(group, f"a match has no row: {pair!r}")
     try:
-        return verify_checksum(stored)
+        row = verify_checksum(stored)
     except Damaged as error:
         raise RowsDamaged(group, f"a row that a query met is damaged: {error}") from error
+    read = times[group].as_read(row) if group in times else row
+    if read is None:
+        raise RowsDamaged(group, f"an expired record has no expiry entry: {pair!r}")
+    return read

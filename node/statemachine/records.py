@@ -4,30 +4,57 @@ It applies each command at most once (P3). A row, its index entries, the dedupli
 are written atomically (P4). See docs/storage-format.md.
 """
 
+from collections.abc import Sequence
+
+from ...api.limits import MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
+from ..storage.engine import WriteBatch
 from ..storage.keyspace import Kind, prefix
 from .contract import advance, stage_state
 from .dedupe import DEDUPE_RECORDS_MAX, DedupeTable
 from .dependent import Refused, to_plain_operation
 from .encoding import (
+    BRANCH_SIZES,
     CHANGED,
+    CHECK,
     COUNTED,
     CREATED,
     DELETE,
+    FOUND,
     NO_INDEXES,
+    OTHERWISE,
+    READ,
+    READS_TOO_LARGE,
+    REFUSED,
     ROW,
     ROW_HEAD_BYTES,
     SET,
+    SET_WITH_TTL,
     SIZE_BYTES,
+    THEN,
+    TOUCH,
+    TOUCHED,
+    TRANSACT,
     UNCHANGED,
+    Operation,
     ParsedCommand,
     Verdict,
+    decode_row,
+    encode_effect,
     encode_outcome,
     parse_command,
+    split_expiry,
     split_indexes,
+    split_ttl,
 )
+from .expiry import ExpiryIndex, ReadTime
 from .staged import StagedBatch
+
+NO_EFFECT = bytes([UNCHANGED])
+
+READ_BYTES_MAX = 2 * MIB
+"""What a transaction may read. Its outcome stores the rows, so that a retry returns the same ones (P3)."""
 
 
 class RecordStateMachine:
@@ -35,6 +62,7 @@ class RecordStateMachine:
 
     def __init__(self, *, group: int, state: GroupState, dedupe_records_max: int = DEDUPE_RECORDS_MAX) -> None:
         self.state = state
+        self.expiry_index = ExpiryIndex(group, state)
         self._group = group
         self._dedupe = DedupeTable(group=group, state=state, records_max=dedupe_records_max)
         self._row_prefix = prefix(Kind.ROW, group)
@@ -82,30 +110,97 @@ class RecordStateMachine:
         if command.is_resolve:
             outcome = encode_outcome(Verdict.ABORTED, self.state.log_time_ms)
         else:
+            operations, has_expiring = command.operations, self.state.expiring_keys
+            if has_expiring:
+                self._remove_expired(operations, staged)
             version = self.state.revision + 1
-            effects = self._change_records(command, staged)
+            if not operations or (not has_expiring and max(operations)[0] <= DELETE):
+                effects = self._change_records(operations, staged)
+            elif operations[0][0] == TRANSACT:
+                effects = self._transact(operations, staged)
+            else:
+                effects = b"".join([self._evaluate(operation, staged) for operation in operations])
             log_time_ms = self.state.log_time_ms
             outcome = encode_outcome(Verdict.APPLIED, log_time_ms, command.fingerprint, version, effects)
         self._dedupe.record(key, outcome, staged)
         return outcome
 
-    def _change_records(self, command: ParsedCommand, staged: StagedBatch) -> bytes:
-        """Apply the operations in their order. Returns the effect of each."""
+    def _row(self, key: bytes, staged: StagedBatch) -> bytes:
+        """The payload of a row; empty if there is none."""
+        stored = staged.get(self._row_prefix + key)
+        return b"" if stored is None else verify_checksum(stored)
+
+    def _remove_expired(self, operations: Sequence[Operation], staged: StagedBatch) -> None:
+        """Remove the expired records under the keys of a command before it runs. Each removal is a revision."""
+        log_time_ms, deletes = self.state.log_time_ms, []
+        for _, key, _ in operations:
+            row, expiry_ms = split_expiry(self._row(key, staged))
+            if 0 < expiry_ms <= log_time_ms:
+                self.expiry_index.detach(key, row, expiry_ms, staged)
+                deletes.append((DELETE, key, b""))
+        if deletes:
+            self._change_records(deletes, staged)
+
+    def _transact(self, operations: Sequence[Operation], staged: StagedBatch) -> bytes:
+        """Apply one branch of a transaction, or nothing if one of its operations is refused. Returns the effects."""
+        (_, _, sizes), *rest = operations
+        compared, then = BRANCH_SIZES.unpack(sizes)
+        before, tentative = self.state.SerializeToString(), StagedBatch(staged, WriteBatch())
+        succeeded = all(self._evaluate(each, tentative) == NO_EFFECT for each in rest[:compared])
+        branch = THEN if succeeded else OTHERWISE
+        effects: list[bytes] = []
+        size = 0
+        for operation in rest[compared : compared + then] if succeeded else rest[compared + then :]:
+            kind, key, _ = operation
+            effect = self._read(key, tentative) if kind == READ else self._evaluate(operation, tentative)
+            size += len(effect)
+            if size > READ_BYTES_MAX:
+                effect = encode_effect(READS_TOO_LARGE, 0)
+            if effect[0] in REFUSED:
+                self.state.ParseFromString(before)
+                return branch + NO_EFFECT * len(effects) + effect
+            effects.append(effect)
+        staged.changes.update(tentative.changes)
+        return branch + b"".join(effects)
+
+    def _read(self, key: bytes, staged: StagedBatch) -> bytes:
+        """The effect of a READ."""
+        row = ReadTime(self.state.log_time_ms, self.state.log_time_ms).as_read(self._row(key, staged))
+        return encode_effect(FOUND, len(row)) + row if row else NO_EFFECT
+
+    def _evaluate(self, operation: Operation, staged: StagedBatch) -> bytes:
+        """Apply an operation of any kind to a record that has not expired. Returns its effect."""
+        kind, key, content = operation
+        row, expiry_ms = split_expiry(self._row(key, staged))
+        try:
+            kind, content, number = to_plain_operation(kind, content, row)
+        except Refused as refused:
+            return refused.effect
+        if kind >= CHECK:
+            return NO_EFFECT
+        if expiry_ms:
+            self.expiry_index.detach(key, row, expiry_ms, staged)
+        if kind in (SET_WITH_TTL, TOUCH):
+            ttl_ms, content = split_ttl(content)
+            expiry_ms = ttl_ms and self.state.log_time_ms + ttl_ms
+        elif not number:  # only an increment keeps the expiry
+            expiry_ms = 0
+        if kind == TOUCH:
+            effect = encode_effect(TOUCHED, version_of(row))
+        else:
+            effect = self._change_records([(DELETE if kind == DELETE else SET, key, content)], staged)
+        if expiry_ms:
+            self.expiry_index.attach(key, self._row(key, staged), expiry_ms, staged)
+        return bytes([effect[0] | COUNTED]) + number if number else effect
+
+    def _change_records(self, operations: Sequence[Operation], staged: StagedBatch) -> bytes:
+        """Apply plain Sets and Deletes to rows without an expiry, in their order. Returns the effect of each."""
         state = self.state
         revision, keys, size = state.revision, state.keys, state.bytes
         effects: list[int] = []
-        for operation in command.operations:
-            kind, key, content = operation
+        for kind, key, content in operations:
             row_key = self._row_prefix + key
             stored = staged.get(row_key)
-            number = b""
-            if kind > DELETE:
-                try:
-                    row = b"" if stored is None else verify_checksum(stored)
-                    kind, content, number = to_plain_operation(kind, content, row)
-                except Refused as refused:
-                    effects += refused.effect
-                    continue
             if stored is None:
                 if kind != SET:
                     effects.append(UNCHANGED)
@@ -118,9 +213,6 @@ class RecordStateMachine:
                 effects.append(CHANGED)
                 old = verify_checksum(stored)
                 old_content = old[ROW_HEAD_BYTES:]
-            if number:
-                effects[-1] |= COUNTED
-                effects += number
             revision += 1
             if kind == SET:
                 version = revision.to_bytes(8, "big")
@@ -152,6 +244,14 @@ class RecordStateMachine:
         for entry in new:
             if entry not in old:
                 staged.changes[self._index_prefix + entry + key] = b""
+
+
+def version_of(row: bytes) -> int:
+    """Raises Damaged if the row can't be read."""
+    try:
+        return decode_row(row).version
+    except ValueError as error:
+        raise Damaged(f"a row can't be read: {error}") from error
 
 
 def parse_commands(entry: LogEntry) -> list[ParsedCommand]:

@@ -1,6 +1,6 @@
 """A write batch that can be read while it is being filled, so that entries of one batch see each other's changes."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from ..storage.engine import Reader, Row, WriteBatch
 
@@ -10,12 +10,13 @@ CACHED_KEYS_MAX = 8_192
 class StagedBatch:
     """Reads from `reader` as if `batch` were already written. Use a new one for each batch.
 
-    `reader` must not change meanwhile, because rows loaded by `prefetch` are not read again.
+    `reader` must not change meanwhile, because rows loaded by `prefetch` are not read again. It may be another
+    StagedBatch, for changes that may be discarded.
     """
 
     __slots__ = ("_cache", "_reader", "changes")
 
-    def __init__(self, reader: Reader, batch: WriteBatch) -> None:
+    def __init__(self, reader: "Reader | StagedBatch", batch: WriteBatch) -> None:
         self._reader = reader
         self.changes = batch.changes
         """The new value of each changed key, None for a key that is deleted. To put or delete a row, add it here."""
@@ -28,6 +29,9 @@ class StagedBatch:
         if key in self._cache:
             return self._cache[key]
         return self._reader.get(key)
+
+    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        return [self.get(key) for key in keys]
 
     def prefetch(self, keys: Iterable[bytes]) -> None:
         """Load the rows that later calls of `get` will need, in one read."""

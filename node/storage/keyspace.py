@@ -44,7 +44,7 @@ END = b"\x00\x01"
 AFTER_END = b"\x00\x02"
 
 _NODE = bytes([Kind.NODE])
-_STATE, _VOTE, _LOG, _ROW, _INDEX, _DEDUPE, _, _REPLICA = (kind << 32 for kind in GROUP_KINDS)
+_STATE, _VOTE, _LOG, _ROW, _INDEX, _DEDUPE, _EXPIRY, _REPLICA = (kind << 32 for kind in GROUP_KINDS)
 
 
 class Bounds(NamedTuple):
@@ -114,6 +114,15 @@ def index_key(group: int, name: str, value: bytes, key: bytes) -> bytes:
 
 def dedupe_key(group: int, anchor_minute: int, request_id: bytes) -> bytes:
     return (_DEDUPE | group).to_bytes(5, "big") + anchor_minute.to_bytes(8, "big") + request_id
+
+
+def expiry_key(group: int, expiry_ms: int, key: bytes) -> bytes:
+    return (_EXPIRY | group).to_bytes(5, "big") + expiry_ms.to_bytes(8, "big") + key
+
+
+def split_expiry_key(stored: bytes) -> tuple[int, bytes]:
+    """(log time of the expiry, key)."""
+    return int.from_bytes(stored[5:13], "big"), stored[13:]
 
 
 def kind_of(stored: bytes) -> Kind:

@@ -81,7 +81,7 @@ class RunChecker:
     def _wrong_records(self, engine: Engine, group: int, timelines: dict[bytes, Timeline]) -> Iterator[str]:
         """Records that differ from the last acknowledged write, or that no client wrote."""
         now, records = self._now, stored_records(engine, group)
-        yield from (f"{key!r} was never set" for key in records.keys() - timelines.keys())
+        yield from (f"{key!r} was never set" for key in records.keys() - timelines.keys() - self._history.other_keys)
         for key, timeline in timelines.items():
             if group_of_partition(partition_of(key, PARTITIONS)) == group:
                 row = records.get(key, StoredRecord(b"", 0, 0))
@@ -98,8 +98,9 @@ class RunChecker:
             group = group_of_partition(partition_of(mutation.key, PARTITIONS))
             done[group] += mutation.completion is Completion.OK and mutation.version != 0
             unknown[group] += mutation.completion is Completion.INFO
+        shared = {group_of_partition(partition_of(key, PARTITIONS)) for key in self._history.other_keys}
         for group, revision in revisions.items():
-            if not done[group] <= revision <= done[group] + unknown[group]:
+            if group not in shared and not done[group] <= revision <= done[group] + unknown[group]:
                 self._history.add_violation(
                     f"group {group} is at revision {revision}; {done[group]} mutations were acknowledged, "
                     f"{unknown[group]} have an unknown outcome"

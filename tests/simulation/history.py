@@ -127,6 +127,8 @@ class History:
     reads: list[Read] = field(default_factory=list)
     stale_reads: list[StaleRead] = field(default_factory=list)
     pages: list[Page] = field(default_factory=list)
+    other_keys: set[bytes] = field(default_factory=set)
+    """Keys whose operations are not in this history, because their workload checks them itself."""
     violations: list[str] = field(default_factory=list)
     operation_count: int = 0
     on_violation: Callable[[str], None] = lambda what: None

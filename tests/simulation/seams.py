@@ -33,6 +33,7 @@ from ringhold.node.rebalance.rebalancer import CollectedPlacements, Rebalancer
 from ringhold.node.rebalance.replica_gc import ReplicaGarbageCollector
 from ringhold.node.rebalance.topology_changes import TopologyChanges
 from ringhold.node.replication import groups, raft_storage, replicas, write_loop
+from ringhold.node.replication.expiry import RecordExpiry
 from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.leader_transfer import LeaderTransfers
 from ringhold.node.replication.membership_change import MembershipChanges
@@ -44,8 +45,10 @@ from ringhold.node.snapshots import chunks
 from ringhold.node.snapshots.chunks import SnapshotRows
 from ringhold.node.snapshots.installer import SnapshotInstaller
 from ringhold.node.snapshots.source import SnapshotSource
-from ringhold.node.statemachine import merge
+from ringhold.node.statemachine import merge, records
 from ringhold.node.statemachine.dedupe import DedupeTable
+from ringhold.node.statemachine.encoding import Condition
+from ringhold.node.statemachine.expiry import ExpiryIndex
 from ringhold.node.statemachine.merge import merge_page
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.storage import keyspace
@@ -93,6 +96,7 @@ CHUNKS_CHUNK_BYTES_MAX = constant(chunks, "CHUNK_BYTES_MAX")
 CHUNKS_CHUNK_ROWS_MAX = constant(chunks, "CHUNK_ROWS_MAX")
 CHUNKS_VERIFY_ROW = used_by(chunks, chunks.verify_row)
 COLLECTED_PLACEMENTS_ADD_REPLY = method(CollectedPlacements.add_reply)
+CONDITION_IS_MET = method(Condition.is_met)
 CONFIGURATION_QUORUM = method(Configuration.quorum)
 CONFIGURATION_WITH_LEARNER = method(Configuration.with_learner)
 DEDUPE_TABLE_EVICT = method(DedupeTable.evict)
@@ -100,6 +104,7 @@ DEDUPE_TABLE_FIND_OUTCOME = method(DedupeTable.find_outcome)
 DEDUPE_TABLE_RECORD = method(DedupeTable.record)
 DEDUPE_TABLE_REFUSAL = method(DedupeTable._refusal)
 DEDUPE_TABLE_REPEATED = method(DedupeTable._repeated)
+EXPIRY_INDEX_ATTACH = method(ExpiryIndex.attach)
 GROUPS_INIT = method(Groups.__init__)
 GROUPS_MAKE_REPLICA = method(Groups._make_replica)
 GROUPS_PROPOSE = method(Groups.propose)
@@ -130,6 +135,10 @@ READ_INDEX_ROUNDS_ADD = method(ReadIndexRounds.add)
 READ_INDEX_ROUNDS_TAKE_CONFIRMED = method(ReadIndexRounds.take_confirmed)
 REBALANCER_COMPLETE_MOVES = used_by(rebalancer, complete_moves)
 REBALANCER_RUN_ROUND = method(Rebalancer._run_round)
+RECORDS_REFUSED = constant(records, "REFUSED")
+RECORD_EXPIRY_READ_TIMES = method(RecordExpiry.read_times)
+RECORD_EXPIRY_TICK = method(RecordExpiry.tick)
+RECORD_STATE_MACHINE_REMOVE_EXPIRED = method(RecordStateMachine._remove_expired)
 RECORD_STATE_MACHINE_APPLY = method(RecordStateMachine.apply)
 RECORD_STATE_MACHINE_RUN = method(RecordStateMachine._run)
 REPLICAS_DELETE_RANGES = used_by(replicas, delete_ranges)

@@ -9,7 +9,7 @@ from ringhold.node.statemachine.encoding import StoredRecord, decode_row, encode
 from ringhold.node.statemachine.records import record_bytes
 from ringhold.node.storage.checksums import verify_checksum
 from ringhold.node.storage.engine import Engine
-from ringhold.node.storage.keyspace import GROUP_KINDS, Kind, index_key, kind_range, split_row_key
+from ringhold.node.storage.keyspace import GROUP_KINDS, Kind, expiry_key, index_key, kind_range, split_row_key
 from ringhold.node.storage.replica_records import GONE, load_replica_record
 
 SCAN_MAX = 1_000_000
@@ -72,9 +72,12 @@ def check_group(engine: Engine, group: int) -> list[str]:
     rows = list(stored_records(engine, group).items())
     state = load_state(engine, group)
     expected = {index_key(group, name, value, key) for key, row in rows for name, value in row.indexes}
-    entries = {key for key, _ in rows_of_kind(engine, Kind.INDEX, group)}
+    expiries = {expiry_key(group, row.expiry_ms, key) for key, row in rows if row.expiry_ms}
+    expected |= expiries
+    entries = {key for kind in (Kind.INDEX, Kind.EXPIRY) for key, _ in rows_of_kind(engine, kind, group)}
     counted = {
         "keys": len(rows),
+        "expiring_keys": len(expiries),
         "bytes": sum(record_bytes(key, encode_content(row.value, row.indexes)) for key, row in rows),
         "dedupe_records": len(rows_of_kind(engine, Kind.DEDUPE, group)),
     }

@@ -84,6 +84,7 @@ def record_json(record: "Record") -> Json:
         "version": record.version,
         "create_version": record.create_version,
         "indexes": indexes_json(record.indexes),
+        **({} if record.ttl_s is None else {"ttl_s": record.ttl_s}),
     }
 
 
@@ -110,6 +111,7 @@ def record_table(record: "Record") -> "RenderableType":
         ("key", printable(record.key)),
         ("value", printable(record.value)),
         ("version", str(record.version)),
+        *([] if record.ttl_s is None else [("expires in", f"{record.ttl_s:,.1f} s")]),
         *(
             (f"index {printable(name.encode())}", ", ".join(map(index_value_text, values)))
             for name, values in record.indexes.items()

@@ -27,6 +27,9 @@ REQUESTS: Mapping[str, type[Message]] = {
     "api.DistributedStorageEngine/Get": legacy_pb2.GetRequest,
     "api.DistributedStorageEngine/Set": legacy_pb2.SetRequest,
     "api.DistributedStorageEngine/Delete": legacy_pb2.DeleteRequest,
+    "api.DistributedStorageEngine/GetByIndex": legacy_pb2.GetByIndexRequest,
+    "ringhold.v1.KV/Touch": kv_pb2.TouchRequest,
+    "ringhold.v1.KV/Transact": kv_pb2.TransactRequest,
 }
 METHODS = tuple(REQUESTS)
 

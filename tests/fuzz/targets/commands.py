@@ -10,6 +10,11 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEn
 from ringhold.node.gateway.peer_service import parse_proposed
 from ringhold.node.statemachine.contract import UnknownCommand
 from ringhold.node.statemachine.encoding import (
+    BRANCH_SIZES,
+    CHECK,
+    CHECK_VALUE,
+    READ,
+    TRANSACT,
     Command,
     Condition,
     ConditionKind,
@@ -17,7 +22,9 @@ from ringhold.node.statemachine.encoding import (
     decode_row,
     encode_delete,
     encode_increment,
+    encode_operation,
     encode_set,
+    encode_touch,
 )
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.staged import StagedBatch
@@ -33,15 +40,21 @@ LIMITS = Limits()
 def operation(choices: Choices) -> bytes:
     key = choices.pick((b"k", b"l", b"", choices.octets()))
     condition = choices.pick((None, Condition(choices.pick(tuple(ConditionKind)), choices.byte() % 4)))
-    match choices.byte() % 4:
+    match choices.byte() % 8:
         case 0:
             return encode_delete(key, condition)
         case 1:
             return encode_increment(key, choices.number(64) - 2**63, condition)
+        case 4:
+            return encode_touch(key, choices.number(64), condition)
+        case 5:
+            return encode_operation(choices.pick((CHECK, CHECK_VALUE, READ)), key, choices.octets(), condition)
+        case 6:
+            return encode_operation(TRANSACT, key, BRANCH_SIZES.pack(choices.byte() % 3, choices.byte() % 3))
         case _:
             value = choices.pick((b"7", choices.octets()))
             entries = [(choices.text(), choices.octets()) for _ in range(choices.byte() % 4)]
-            return encode_set(key, value, entries, condition)
+            return encode_set(key, value, entries, condition, choices.number(64))
 
 
 def command(choices: Choices) -> bytes:

@@ -39,7 +39,7 @@ async def check(data: bytes) -> None:
         while choices.has_more:
             deadline = cluster.clock.now() + 1
             with suppress(RingholdError):
-                match choices.byte() % 8:
+                match choices.byte() % 16:
                     case 0:
                         await gateway.get(kv_pb2.GetRequest(key=key), deadline)
                     case 1:
@@ -55,6 +55,9 @@ async def check(data: bytes) -> None:
                         await gateway.scan(kv_pb2.ScanRequest(prefix=b"", keys_only=choices.byte() % 2 == 1), deadline)
                     case 6:
                         await gateway.scan(kv_pb2.ScanRequest(prefix=b"", count_only=True), deadline)
+                    case 8:
+                        reads = [kv_pb2.Operation(get=kv_pb2.GetRequest(key=key))]
+                        await gateway.transact(kv_pb2.TransactRequest(then=changes, otherwise=reads), deadline)
                     case _:
                         query = kv_pb2.GetByIndexRequest(index="i", equals=b"", with_records=choices.byte() % 2 == 1)
                         await gateway.get_by_index(query, deadline)

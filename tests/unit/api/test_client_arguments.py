@@ -3,6 +3,7 @@
 import inspect
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import fields
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ from ringhold import (
     AsyncClient,
     Client,
     ClientConfig,
+    Compare,
     CordonNode,
     Delete,
     DeleteUser,
@@ -31,6 +33,8 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
     "set": {"key": "k", "value": "v"},
     "delete": {"key": "k"},
     "increment": {"key": "k"},
+    "touch": {"key": "k", "ttl": 1},
+    "transact": {},
     "resolve": {"request_id": b"id", "anchor": 1, "key": "k"},
     "batch": {"operations": [Get("k")]},
     "find": {"name": "i"},
@@ -141,8 +145,8 @@ async def test_an_argument_of_the_wrong_type_is_named(cluster: FakeCluster, make
             f"indexes['age'] must be {INDEX_VALUE}, or a list of them, not NoneType",
         ),
         (lambda c: c.batch([Delete("k", request_id=WRONG)]), "request_id must be bytes, not dict"),
-        (lambda c: c.batch(["k"]), "a batch holds Get, Set, Delete and Increment, not str"),
-        (lambda c: c.batch(Get("k")), "operations must be a list of Get, Set, Delete and Increment, not Get"),
+        (lambda c: c.batch(["k"]), "an operation is a Get, Set, Delete, Increment or Touch, not str"),
+        (lambda c: c.batch(Get("k")), "operations must be a list of Get, Set, Delete, Increment and Touch, not Get"),
         (lambda c: c.set("k", "v", if_absent=1), "if_absent must be True or False, not int"),
         (lambda c: c.delete("k", if_present="yes"), "if_present must be True or False, not str"),
         (lambda c: c.delete("k", if_version=True), "if_version must be an int, not bool"),
@@ -276,3 +280,18 @@ def test_each_field_of_the_configuration_is_checked() -> None:
         if not isinstance(getattr(ClientConfig(), name), bool):
             with pytest.raises(InvalidRequest, match=f"^{name} is -1, it must not be negative"):
                 ClientConfig(**{name: -1})  # type: ignore[arg-type]
+
+
+def test_invalid_ttls_and_transactions_are_not_sent(cluster: FakeCluster) -> None:
+    """A TTL of 0 would mean that the record never expires."""
+    with Client(cluster.endpoints) as client:
+        for ttl in (0, -1, float("inf"), timedelta(0), timedelta.max):
+            with pytest.raises(InvalidRequest, match="it must be above 0 and at most 100 years"):
+                client.set("k", "v", ttl=ttl)
+        for compare in (Compare("k"), Compare("k", exists=False, value="")):
+            with pytest.raises(InvalidRequest, match="exactly one of"):
+                client.transact().when(compare)
+        with pytest.raises(TypeError, match="a comparison must be a Compare, not dict"):
+            client.transact().when(WRONG)
+        with pytest.raises(InvalidRequest, match="no comparison and no operation"):
+            client.transact().commit()

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-PAGES = (ROOT / "README.md", ROOT / "docs" / "client.md")
+PAGES = (ROOT / "README.md", ROOT / "docs" / "client.md", ROOT / "docs" / "guide" / "ttl-and-transactions.md")
 
 WITHOUT_RECORDS = """
 from ringhold import AsyncClient, AsyncMatches, AsyncResults, Client, Match, Matches, Record
@@ -43,7 +43,7 @@ def programs() -> dict[str, str]:
         blocks = re.findall(r"^```python\n(.*?)^```", page.read_text(), re.DOTALL | re.MULTILINE)
         whole = [block for block in blocks if "from ringhold import" in block]
         assert whole, page
-        found |= {f"{page.stem.lower()}_{number}.py": block for number, block in enumerate(whole)}
+        found |= {f"{page.stem.lower().replace('-', '_')}_{number}.py": block for number, block in enumerate(whole)}
     return found
 
 

@@ -27,10 +27,11 @@ from ringhold.node.scrub import checks
 from ringhold.node.scrub.checks import is_damaged
 from ringhold.node.scrub.scrubber import FIRST_PASS_DELAY_S, Damage, Scrubber, ScrubPass
 from ringhold.node.statemachine.contract import load_state
+from ringhold.node.statemachine.encoding import encode_set
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.cache import CachedEngine
 from ringhold.node.storage.checksums import verify_checksum
-from ringhold.node.storage.engine import Engine, EngineView, ViewClosed
+from ringhold.node.storage.engine import Engine, EngineView, ViewClosed, WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import DAMAGED, HEALTHY, load_replica_record
 from ringhold.ring.placement import initial_topology
@@ -506,3 +507,16 @@ async def test_a_requested_scrub_reports_its_progress() -> None:
         with pytest.raises(InvalidRequest) as caught:
             await reports_of(scrubs.scrub(ScrubRequest(node="node-3")))
         assert caught.value.reason == "OTHER_NODE"
+
+
+@pytest.mark.parametrize("is_missing", [True, False])
+@virtual_time
+async def test_expiry_entries_must_match_their_records(is_missing: bool) -> None:
+    """Otherwise a record would never be removed, or its key would always be due."""
+    engine = MemoryEngine()
+    async with leading_groups(engine, [GROUP]) as groups:
+        await propose(groups, GROUP, encode_set(b"k", b"v", ttl_ms=10**9), request_id=b"r")
+        assert (await scrubbed(engine, groups)).damage_found == 0
+        ((entry, _),) = engine.scan(*keyspace.kind_range(keyspace.Kind.EXPIRY, GROUP), limit=9)
+        engine.write(WriteBatch({entry: None} if is_missing else {entry + b"2": b""}))
+        assert (await scrubbed(engine, groups)).damage_found == 1

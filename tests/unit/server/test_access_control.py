@@ -36,6 +36,7 @@ RULES = AccessRules().changed(
     ]
 )
 SHOP = RULES.permissions()["shop"]
+READ, WRITE = kv_pb2.Operation(get={"key": b"orders/1"}), kv_pb2.Operation(set={"key": b"log/1"})
 
 
 READABLE_SCANS = (
@@ -102,6 +103,12 @@ def access_control(
         ("ringhold.v1.KV/Increment", kv_pb2.IncrementRequest(key=b"orders/new/1"), True),
         ("ringhold.v1.KV/Increment", kv_pb2.IncrementRequest(key=b"orders/1"), False),
         ("ringhold.v1.KV/Increment", kv_pb2.IncrementRequest(key=b"log/1"), False),
+        ("ringhold.v1.KV/Touch", kv_pb2.TouchRequest(key=b"log/1"), True),
+        ("ringhold.v1.KV/Touch", kv_pb2.TouchRequest(key=b"orders/1"), False),
+        ("ringhold.v1.KV/Transact", kv_pb2.TransactRequest(when=[{"key": b"orders/1"}], then=[READ, WRITE]), True),
+        ("ringhold.v1.KV/Transact", kv_pb2.TransactRequest(when=[{"key": b"log/1"}], then=[WRITE]), False),
+        ("ringhold.v1.KV/Transact", kv_pb2.TransactRequest(then=[WRITE], otherwise=[{"get": {"key": b"x"}}]), False),
+        ("ringhold.v1.KV/Transact", kv_pb2.TransactRequest(then=[READ]), False),
         ("ringhold.v1.KV/Resolve", kv_pb2.ResolveRequest(key=b"orders/1"), False),
         ("ringhold.v1.KV/GetByIndex", kv_pb2.GetByIndexRequest(index="city"), True),
         ("ringhold.v1.KV/GetByIndex", kv_pb2.GetByIndexRequest(index="age"), False),

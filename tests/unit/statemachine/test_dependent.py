@@ -110,7 +110,7 @@ def test_increments_keep_index_entries_and_the_create_version() -> None:
     group = Group()
     group.run(set_of(b"k", b"41", [("team", b"red"), ("team", b"blue")]))
     assert result(group.run(increment_of(b"k", 1))) == OperationResult(2, existed=True, number=42)
-    assert group.row(b"k") == (b"42", 2, 1, [("team", b"red"), ("team", b"blue")])
+    assert group.row(b"k") == (b"42", 2, 1, [("team", b"red"), ("team", b"blue")], 0)
     assert group.entries() == [("team", b"blue", b"k"), ("team", b"red", b"k")]
     assert group.state_machine.state.keys == 1
 

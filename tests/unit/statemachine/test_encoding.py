@@ -7,10 +7,12 @@ from hypothesis import strategies as st
 from ringhold.node.statemachine.contract import UnknownCommand
 from ringhold.node.statemachine.encoding import (
     CHANGED,
+    CHECK_VALUE,
     CONDITION_NOT_MET,
     COUNTED,
     CREATED,
     NOT_A_NUMBER,
+    READ,
     SIZE_BYTES,
     UNCHANGED,
     Command,
@@ -25,8 +27,11 @@ from ringhold.node.statemachine.encoding import (
     decode_row,
     encode_delete,
     encode_increment,
+    encode_operation,
     encode_outcome,
     encode_set,
+    encode_touch,
+    encode_transaction,
     is_valid_content,
     parse_command,
 )
@@ -92,6 +97,9 @@ def test_the_formats_of_conditions_and_increments_never_change() -> None:
         "03 00000001 00000007 6b ffffffffffffff",  # a number with 7 bytes
         "04 00000001 00000000 6b",
         "84 00000001 00000009 6b 02 0000000000000000",
+        "05 00000001 00000008 6b ffffffffffffffff",  # a TTL above the limit
+        "09 00000001 00000002 6b 0000",
+        "0a 00000001 00000000 6b",
         "41 00000001 00000005 6b 00000000 76",
     ],
 )
@@ -139,7 +147,15 @@ def test_any_bytes_are_read_or_refused(encoded: bytes) -> None:
 
 
 @pytest.mark.parametrize(
-    "effects", [b"\x00", b"\x04", b"\x04" + bytes(7), b"\x07" + bytes(8), bytes([UNCHANGED | COUNTED]) + bytes(8)]
+    "effects",
+    [
+        b"\x00",
+        b"\x04",
+        b"\x04" + bytes(7),
+        b"\x0b" + bytes(8),
+        b"\x0a" + (9).to_bytes(8, "big"),
+        bytes([UNCHANGED | COUNTED]) + bytes(8),
+    ],
 )
 def test_an_unknown_effect_is_refused(effects: bytes) -> None:
     """It may come from a newer version."""
@@ -162,3 +178,24 @@ def test_index_entries_with_wrong_sizes_are_refused() -> None:
 
 def size_of(content: bytes) -> bytes:
     return len(content).to_bytes(SIZE_BYTES, "big")
+
+
+def test_the_formats_of_ttls_and_transactions_never_change() -> None:
+    """The examples of docs/storage-format.md."""
+    assert encode_set(b"k", b"v", ttl_ms=1000) == bytes.fromhex("04 00000001 0000000d 6b 00000000000003e8 00000000 76")
+    record = StoredRecord(b"v", 3, 2, expiry_ms=1007)
+    assert record.encode() == bytes.fromhex("02 0000000000000003 0000000000000002 00000000 76 00000000000003ef")
+    assert decode_row(record.encode()) == record
+    when, otherwise = encode_operation(CHECK_VALUE, b"k", b"v"), encode_operation(READ, b"k")
+    assert encode_transaction(b"k", [when], [encode_touch(b"k", 0)], [otherwise]) == bytes.fromhex(
+        "09 00000001 00000004 6b 0001 0001  07 00000001 00000001 6b 76"
+        "05 00000001 00000008 6b 0000000000000000  08 00000001 00000000 6b"
+    )
+    effects = bytes.fromhex("21 09 0000000000000003 0a 0000000000000001 ff 01")
+    outcome = decode_outcome(encode_outcome(Verdict.APPLIED, 7, version=5, effects=effects))
+    assert outcome.succeeded is False
+    assert outcome.results == [
+        OperationResult(3, True),
+        OperationResult(0, True, row=b"\xff"),
+        OperationResult(5, False),
+    ]

@@ -38,7 +38,7 @@ def test_set_writes_row_and_index_entries() -> None:
     assert result(group.run(set_of(b"k", b"v", [("city", b"Paris"), ("age", b"9")]))) == (1, False)
     row = group.row(b"k")
     assert row is not None
-    assert row == (b"v", 1, 1, [("city", b"Paris"), ("age", b"9")])
+    assert row == (b"v", 1, 1, [("city", b"Paris"), ("age", b"9")], 0)
     assert group.entries() == [("age", b"9", b"k"), ("city", b"Paris", b"k")]
 
 

@@ -50,18 +50,20 @@ class IndexEntry(_message.Message):
     def __init__(self, name: _Optional[str] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class Record(_message.Message):
-    __slots__ = ("key", "value", "version", "create_version", "indexes")
+    __slots__ = ("key", "value", "version", "create_version", "indexes", "ttl_ms")
     KEY_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     CREATE_VERSION_FIELD_NUMBER: _ClassVar[int]
     INDEXES_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     value: bytes
     version: int
     create_version: int
     indexes: _containers.RepeatedCompositeFieldContainer[IndexEntry]
-    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., version: _Optional[int] = ..., create_version: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexEntry, _Mapping]]] = ...) -> None: ...
+    ttl_ms: int
+    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., version: _Optional[int] = ..., create_version: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexEntry, _Mapping]]] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
 
 class GetRequest(_message.Message):
     __slots__ = ("key", "consistency")
@@ -72,18 +74,20 @@ class GetRequest(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., consistency: _Optional[_Union[Consistency, str]] = ...) -> None: ...
 
 class GetResponse(_message.Message):
-    __slots__ = ("value", "version", "create_version", "indexes", "header")
+    __slots__ = ("value", "version", "create_version", "indexes", "header", "ttl_ms")
     VALUE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     CREATE_VERSION_FIELD_NUMBER: _ClassVar[int]
     INDEXES_FIELD_NUMBER: _ClassVar[int]
     HEADER_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
     value: bytes
     version: int
     create_version: int
     indexes: _containers.RepeatedCompositeFieldContainer[IndexEntry]
     header: Header
-    def __init__(self, value: _Optional[bytes] = ..., version: _Optional[int] = ..., create_version: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexEntry, _Mapping]]] = ..., header: _Optional[_Union[Header, _Mapping]] = ...) -> None: ...
+    ttl_ms: int
+    def __init__(self, value: _Optional[bytes] = ..., version: _Optional[int] = ..., create_version: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexEntry, _Mapping]]] = ..., header: _Optional[_Union[Header, _Mapping]] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
 
 class Condition(_message.Message):
     __slots__ = ("absent", "present", "version")
@@ -96,20 +100,22 @@ class Condition(_message.Message):
     def __init__(self, absent: bool = ..., present: bool = ..., version: _Optional[int] = ...) -> None: ...
 
 class SetRequest(_message.Message):
-    __slots__ = ("key", "value", "indexes", "request_id", "anchor", "condition")
+    __slots__ = ("key", "value", "indexes", "request_id", "anchor", "condition", "ttl_ms")
     KEY_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     INDEXES_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     ANCHOR_FIELD_NUMBER: _ClassVar[int]
     CONDITION_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     value: bytes
     indexes: _containers.RepeatedCompositeFieldContainer[IndexEntry]
     request_id: bytes
     anchor: int
     condition: Condition
-    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., indexes: _Optional[_Iterable[_Union[IndexEntry, _Mapping]]] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ...) -> None: ...
+    ttl_ms: int
+    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., indexes: _Optional[_Iterable[_Union[IndexEntry, _Mapping]]] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
 
 class SetResponse(_message.Message):
     __slots__ = ("version", "header")
@@ -164,6 +170,28 @@ class IncrementResponse(_message.Message):
     version: int
     header: Header
     def __init__(self, number: _Optional[int] = ..., version: _Optional[int] = ..., header: _Optional[_Union[Header, _Mapping]] = ...) -> None: ...
+
+class TouchRequest(_message.Message):
+    __slots__ = ("key", "ttl_ms", "request_id", "anchor", "condition")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    ANCHOR_FIELD_NUMBER: _ClassVar[int]
+    CONDITION_FIELD_NUMBER: _ClassVar[int]
+    key: bytes
+    ttl_ms: int
+    request_id: bytes
+    anchor: int
+    condition: Condition
+    def __init__(self, key: _Optional[bytes] = ..., ttl_ms: _Optional[int] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ...) -> None: ...
+
+class TouchResponse(_message.Message):
+    __slots__ = ("version", "header")
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    version: int
+    header: Header
+    def __init__(self, version: _Optional[int] = ..., header: _Optional[_Union[Header, _Mapping]] = ...) -> None: ...
 
 class Range(_message.Message):
     __slots__ = ("start", "end")
@@ -264,16 +292,18 @@ class ScanResponse(_message.Message):
     def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ...) -> None: ...
 
 class Operation(_message.Message):
-    __slots__ = ("get", "set", "delete", "increment")
+    __slots__ = ("get", "set", "delete", "increment", "touch")
     GET_FIELD_NUMBER: _ClassVar[int]
     SET_FIELD_NUMBER: _ClassVar[int]
     DELETE_FIELD_NUMBER: _ClassVar[int]
     INCREMENT_FIELD_NUMBER: _ClassVar[int]
+    TOUCH_FIELD_NUMBER: _ClassVar[int]
     get: GetRequest
     set: SetRequest
     delete: DeleteRequest
     increment: IncrementRequest
-    def __init__(self, get: _Optional[_Union[GetRequest, _Mapping]] = ..., set: _Optional[_Union[SetRequest, _Mapping]] = ..., delete: _Optional[_Union[DeleteRequest, _Mapping]] = ..., increment: _Optional[_Union[IncrementRequest, _Mapping]] = ...) -> None: ...
+    touch: TouchRequest
+    def __init__(self, get: _Optional[_Union[GetRequest, _Mapping]] = ..., set: _Optional[_Union[SetRequest, _Mapping]] = ..., delete: _Optional[_Union[DeleteRequest, _Mapping]] = ..., increment: _Optional[_Union[IncrementRequest, _Mapping]] = ..., touch: _Optional[_Union[TouchRequest, _Mapping]] = ...) -> None: ...
 
 class OperationError(_message.Message):
     __slots__ = ("code", "message", "reason", "metadata")
@@ -295,18 +325,20 @@ class OperationError(_message.Message):
     def __init__(self, code: _Optional[int] = ..., message: _Optional[str] = ..., reason: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class OperationResult(_message.Message):
-    __slots__ = ("get", "set", "delete", "error", "increment")
+    __slots__ = ("get", "set", "delete", "error", "increment", "touch")
     GET_FIELD_NUMBER: _ClassVar[int]
     SET_FIELD_NUMBER: _ClassVar[int]
     DELETE_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     INCREMENT_FIELD_NUMBER: _ClassVar[int]
+    TOUCH_FIELD_NUMBER: _ClassVar[int]
     get: GetResponse
     set: SetResponse
     delete: DeleteResponse
     error: OperationError
     increment: IncrementResponse
-    def __init__(self, get: _Optional[_Union[GetResponse, _Mapping]] = ..., set: _Optional[_Union[SetResponse, _Mapping]] = ..., delete: _Optional[_Union[DeleteResponse, _Mapping]] = ..., error: _Optional[_Union[OperationError, _Mapping]] = ..., increment: _Optional[_Union[IncrementResponse, _Mapping]] = ...) -> None: ...
+    touch: TouchResponse
+    def __init__(self, get: _Optional[_Union[GetResponse, _Mapping]] = ..., set: _Optional[_Union[SetResponse, _Mapping]] = ..., delete: _Optional[_Union[DeleteResponse, _Mapping]] = ..., error: _Optional[_Union[OperationError, _Mapping]] = ..., increment: _Optional[_Union[IncrementResponse, _Mapping]] = ..., touch: _Optional[_Union[TouchResponse, _Mapping]] = ...) -> None: ...
 
 class BatchRequest(_message.Message):
     __slots__ = ("operations", "request_id")
@@ -321,6 +353,40 @@ class BatchResponse(_message.Message):
     RESULTS_FIELD_NUMBER: _ClassVar[int]
     results: _containers.RepeatedCompositeFieldContainer[OperationResult]
     def __init__(self, results: _Optional[_Iterable[_Union[OperationResult, _Mapping]]] = ...) -> None: ...
+
+class Comparison(_message.Message):
+    __slots__ = ("key", "condition", "value")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    CONDITION_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    key: bytes
+    condition: Condition
+    value: bytes
+    def __init__(self, key: _Optional[bytes] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., value: _Optional[bytes] = ...) -> None: ...
+
+class TransactRequest(_message.Message):
+    __slots__ = ("when", "then", "otherwise", "request_id", "anchor")
+    WHEN_FIELD_NUMBER: _ClassVar[int]
+    THEN_FIELD_NUMBER: _ClassVar[int]
+    OTHERWISE_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    ANCHOR_FIELD_NUMBER: _ClassVar[int]
+    when: _containers.RepeatedCompositeFieldContainer[Comparison]
+    then: _containers.RepeatedCompositeFieldContainer[Operation]
+    otherwise: _containers.RepeatedCompositeFieldContainer[Operation]
+    request_id: bytes
+    anchor: int
+    def __init__(self, when: _Optional[_Iterable[_Union[Comparison, _Mapping]]] = ..., then: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ..., otherwise: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ...) -> None: ...
+
+class TransactResponse(_message.Message):
+    __slots__ = ("succeeded", "results", "header")
+    SUCCEEDED_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    succeeded: bool
+    results: _containers.RepeatedCompositeFieldContainer[OperationResult]
+    header: Header
+    def __init__(self, succeeded: bool = ..., results: _Optional[_Iterable[_Union[OperationResult, _Mapping]]] = ..., header: _Optional[_Union[Header, _Mapping]] = ...) -> None: ...
 
 class ResolveRequest(_message.Message):
     __slots__ = ("request_id", "anchor", "key")
@@ -345,11 +411,13 @@ class MutationResult(_message.Message):
     def __init__(self, version: _Optional[int] = ..., existed: bool = ..., number: _Optional[int] = ..., error: _Optional[_Union[OperationError, _Mapping]] = ...) -> None: ...
 
 class ResolveResponse(_message.Message):
-    __slots__ = ("outcome", "results", "header")
+    __slots__ = ("outcome", "results", "header", "succeeded")
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     RESULTS_FIELD_NUMBER: _ClassVar[int]
     HEADER_FIELD_NUMBER: _ClassVar[int]
+    SUCCEEDED_FIELD_NUMBER: _ClassVar[int]
     outcome: RequestOutcome
     results: _containers.RepeatedCompositeFieldContainer[MutationResult]
     header: Header
-    def __init__(self, outcome: _Optional[_Union[RequestOutcome, str]] = ..., results: _Optional[_Iterable[_Union[MutationResult, _Mapping]]] = ..., header: _Optional[_Union[Header, _Mapping]] = ...) -> None: ...
+    succeeded: bool
+    def __init__(self, outcome: _Optional[_Union[RequestOutcome, str]] = ..., results: _Optional[_Iterable[_Union[MutationResult, _Mapping]]] = ..., header: _Optional[_Union[Header, _Mapping]] = ..., succeeded: bool = ...) -> None: ...

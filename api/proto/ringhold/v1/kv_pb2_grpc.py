@@ -65,6 +65,16 @@ class KVStub(object):
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.IncrementRequest.SerializeToString,
                 response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.IncrementResponse.FromString,
                 _registered_method=True)
+        self.Touch = channel.unary_unary(
+                '/ringhold.v1.KV/Touch',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TouchRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TouchResponse.FromString,
+                _registered_method=True)
+        self.Transact = channel.unary_unary(
+                '/ringhold.v1.KV/Transact',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TransactRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TransactResponse.FromString,
+                _registered_method=True)
         self.Batch = channel.unary_unary(
                 '/ringhold.v1.KV/Batch',
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.BatchRequest.SerializeToString,
@@ -125,6 +135,21 @@ class KVServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Touch(self, request, context):
+        """Touch replaces or removes the TTL of a record, which keeps its version. It fails with KEY_NOT_FOUND if there is none.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Transact(self, request, context):
+        """Transact compares records of one partition, and executes one of two lists of operations, all in one atomic step. If
+        an operation is refused, the call fails with its error, and nothing changes.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Batch(self, request, context):
         """Batch executes several operations. Each operation succeeds or fails on its own; there is no isolation between them.
         Mutations of one key under the same request_id take effect in the order of the request.
@@ -173,6 +198,16 @@ def add_KVServicer_to_server(servicer, server):
                     servicer.Increment,
                     request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.IncrementRequest.FromString,
                     response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.IncrementResponse.SerializeToString,
+            ),
+            'Touch': grpc.unary_unary_rpc_method_handler(
+                    servicer.Touch,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TouchRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TouchResponse.SerializeToString,
+            ),
+            'Transact': grpc.unary_unary_rpc_method_handler(
+                    servicer.Transact,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TransactRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TransactResponse.SerializeToString,
             ),
             'Batch': grpc.unary_unary_rpc_method_handler(
                     servicer.Batch,
@@ -348,6 +383,60 @@ class KV(object):
             '/ringhold.v1.KV/Increment',
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.IncrementRequest.SerializeToString,
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.IncrementResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Touch(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ringhold.v1.KV/Touch',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TouchRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TouchResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Transact(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ringhold.v1.KV/Transact',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TransactRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TransactResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -1,0 +1,68 @@
+"""Records with a TTL. See docs/decisions/0048-records-expire-by-applied-log-time.md.
+
+A record has expired if its expiry is not after the *applied* log time of its group. So it expires at the same entry on
+all replicas, and no later leader can see it again (P2, P7). From then on reads leave it out. The next command that
+names its key removes it.
+"""
+
+from typing import NamedTuple
+
+from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ..storage.checksums import Damaged, add_checksum
+from ..storage.engine import Reader
+from ..storage.keyspace import expiry_key, row_key, split_expiry_key
+from .encoding import split_expiry, with_expiry
+from .staged import StagedBatch
+
+
+class ReadTime(NamedTuple):
+    """The log time of a read: the applied one, and that of the replica's clock, which is later on an idle leader.
+
+    `has_expired_rows` is False if it is known that all expired records have been removed.
+    """
+
+    applied_ms: int
+    now_ms: int
+    has_expired_rows: bool = True
+
+    def as_read(self, row: bytes) -> bytes | None:
+        """The payload of a row with the time that is left, at least 1 ms, as its expiry. None if it has expired."""
+        plain, expiry_ms = split_expiry(row)
+        if not expiry_ms:
+            return row
+        return with_expiry(plain, max(1, expiry_ms - self.now_ms)) if expiry_ms > self.applied_ms else None
+
+
+class ExpiryIndex:
+    """The keys of one group in the order of their expiries. `state.expiring_keys` is their number."""
+
+    def __init__(self, group: int, state: GroupState) -> None:
+        self._group = group
+        self._state = state
+        self._start = expiry_key(group, 0, b"")
+        """No entry has a lower key. Scans begin here, because RocksDB is slow on ranges of deleted rows."""
+
+    def attach(self, key: bytes, row: bytes, expiry_ms: int, staged: StagedBatch) -> None:
+        """Let a record expire. `row` is its payload without an expiry."""
+        entry = expiry_key(self._group, expiry_ms, key)
+        staged.changes[row_key(self._group, key)] = add_checksum(with_expiry(row, expiry_ms))
+        staged.changes[entry] = b""
+        self._start = min(self._start, entry)
+        self._state.expiring_keys += 1
+
+    def detach(self, key: bytes, row: bytes, expiry_ms: int, staged: StagedBatch) -> None:
+        """The inverse of `attach`. Raises Damaged."""
+        if not self._state.expiring_keys:
+            raise Damaged("the group has more expiring records than its state says")
+        staged.changes[row_key(self._group, key)] = add_checksum(row)
+        staged.changes[expiry_key(self._group, expiry_ms, key)] = None
+        self._state.expiring_keys -= 1
+
+    def due_keys(self, engine: Reader, log_time_ms: int, limit: int) -> list[bytes]:
+        """The first keys whose expiry is not after `log_time_ms`. The engine must have all that was applied."""
+        end = expiry_key(self._group, log_time_ms + 1, b"")
+        if self._start >= end:
+            return []
+        entries = engine.scan(self._start, end, limit=limit)
+        self._start = entries[0][0] if entries else end
+        return [split_expiry_key(entry)[1] for entry, _ in entries]

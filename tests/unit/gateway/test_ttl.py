@@ -1,0 +1,129 @@
+"""Records with a TTL: when they expire, what reads see, and when their rows are removed."""
+
+import pytest
+from simulation.stored_state import check_group, rows_of_kind
+from support.small_cluster import PARTITIONS, SmallCluster, small_cluster
+from support.virtual_time import eventually, pass_time, virtual_time
+
+from ringhold.api.errors import ConditionNotMet, InvalidRequest, KeyNotFound
+from ringhold.api.limits import TTL_MS_MAX
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.replication import expiry
+from ringhold.node.storage.keyspace import Kind
+
+GROUPS = range(1, PARTITIONS + 1)
+
+
+def set_of(key: bytes, ttl_ms: int) -> kv_pb2.SetRequest:
+    return kv_pb2.SetRequest(key=key, value=b"1", indexes=[kv_pb2.IndexEntry(name="i", value=b"v")], ttl_ms=ttl_ms)
+
+
+async def store(cluster: SmallCluster, *sets: kv_pb2.SetRequest) -> None:
+    batch = kv_pb2.BatchRequest(operations=[kv_pb2.Operation(set=each) for each in sets])
+    answer = await cluster.nodes["a"].gateway.batch(batch, cluster.deadline)
+    assert all(result.HasField("set") for result in answer.results)
+
+
+async def ttl_ms_of(cluster: SmallCluster, key: bytes) -> int:
+    return (await cluster.nodes["a"].gateway.get(kv_pb2.GetRequest(key=key), cluster.deadline)).ttl_ms
+
+
+def stored(cluster: SmallCluster, kind: Kind) -> int:
+    return sum(len(rows_of_kind(node.engine, kind, group)) for node in cluster.nodes.values() for group in GROUPS)
+
+
+@pytest.mark.parametrize("owner", ["a", "b"])
+@virtual_time
+async def test_a_record_expires_in_an_idle_cluster(owner: str) -> None:
+    """Not before its time, and then on all replicas, with its index entries. Reads say how much time is left."""
+    async with small_cluster(replication_factor=3) as cluster:
+        key = cluster.key_at(owner)
+        await store(cluster, set_of(key, 2_000))
+        await pass_time(1.9)
+        assert 50 < await ttl_ms_of(cluster, key) <= 101
+        page = await cluster.nodes["a"].gateway.scan(kv_pb2.ScanRequest(prefix=b""), cluster.deadline)
+        assert 50 < page.records[0].ttl_ms <= 101
+        await pass_time(0.45)
+        with pytest.raises(KeyNotFound):
+            await ttl_ms_of(cluster, key)
+        await eventually(cluster.is_in_sync)
+        assert [stored(cluster, kind) for kind in (Kind.ROW, Kind.INDEX, Kind.EXPIRY)] == [0, 0, 0]
+
+
+@virtual_time
+async def test_what_mutations_do_to_a_ttl() -> None:
+    """Set replaces it, Increment keeps it, and Touch changes nothing else."""
+    async with small_cluster() as cluster:
+        gateway, key, deadline = cluster.nodes["a"].gateway, cluster.key_at("b"), cluster.deadline
+        with pytest.raises(KeyNotFound):
+            await gateway.touch(kv_pb2.TouchRequest(key=key, ttl_ms=1), deadline)
+        await store(cluster, set_of(key, 1_000))
+        assert (await gateway.increment(kv_pb2.IncrementRequest(key=key, delta=1), deadline)).number == 2
+        assert 900 < await ttl_ms_of(cluster, key) <= 1_000
+        with pytest.raises(ConditionNotMet):
+            await gateway.touch(kv_pb2.TouchRequest(key=key, condition=kv_pb2.Condition(version=1)), deadline)
+        for ttl_ms in (0, 5_000):
+            assert (await gateway.touch(kv_pb2.TouchRequest(key=key, ttl_ms=ttl_ms), deadline)).version == 2
+            await pass_time(2)
+            assert await ttl_ms_of(cluster, key) == pytest.approx(max(0, ttl_ms - 2_000), rel=0.02)
+        await store(cluster, set_of(key, 0))
+        assert (await ttl_ms_of(cluster, key), stored(cluster, Kind.EXPIRY)) == (0, 0)
+        with pytest.raises(InvalidRequest, match="at most 100 years"):
+            await gateway.set(set_of(key, TTL_MS_MAX + 1), deadline)
+        with pytest.raises(InvalidRequest, match="at most 100 years"):
+            await gateway.touch(kv_pb2.TouchRequest(key=key, ttl_ms=2**64 - 1), deadline)
+
+
+@pytest.mark.parametrize("consistency", [kv_pb2.CONSISTENCY_LINEARIZABLE, kv_pb2.CONSISTENCY_STALE])
+@virtual_time
+async def test_expired_records_are_invisible_before_they_are_removed(
+    consistency: kv_pb2.Consistency, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """To reads, queries, scans, counts and conditions. Pages are still full."""
+    monkeypatch.setattr(expiry, "KEYS_PER_ROUND_MAX", 0)
+    async with small_cluster() as cluster:
+        gateway, deadline = cluster.nodes["a"].gateway, cluster.deadline
+        await store(cluster, *(set_of(b"{t}%03d" % number, 100) for number in range(100)))
+        await pass_time(0.1)
+        await store(cluster, set_of(b"{t}x", 0), set_of(b"{t}y", 9_000))
+        assert stored(cluster, Kind.ROW) == 102
+        with pytest.raises(KeyNotFound):
+            await gateway.get(kv_pb2.GetRequest(key=b"{t}000", consistency=consistency), deadline)
+        query = kv_pb2.GetByIndexRequest(index="i", equals=b"v", limit=2, consistency=consistency)
+        assert [each.key for each in (await gateway.get_by_index(query, deadline)).matches] == [b"{t}x", b"{t}y"]
+        scan = kv_pb2.ScanRequest(prefix=b"", limit=2, consistency=consistency)
+        assert [each.key for each in (await gateway.scan(scan, deadline)).records] == [b"{t}x", b"{t}y"]
+        scan.count_only = True
+        assert (await gateway.scan(scan, deadline)).count == 2
+        assert not (await gateway.delete(kv_pb2.DeleteRequest(key=b"{t}001"), deadline)).existed
+        again = kv_pb2.IncrementRequest(key=b"{t}002", delta=5, condition=kv_pb2.Condition(absent=True))
+        version = (await gateway.increment(again, deadline)).version
+        found = await gateway.get(kv_pb2.GetRequest(key=b"{t}002"), deadline)
+        assert (found.value, found.create_version, found.ttl_ms, list(found.indexes)) == (b"5", version, 0, [])
+        assert not any(check_group(node.engine, group) for node in cluster.nodes.values() for group in GROUPS)
+
+
+@virtual_time
+async def test_many_records_are_removed_in_rounds() -> None:
+    """A round removes a limited number, and the next one follows at once."""
+    async with small_cluster("a") as cluster:
+        await store(cluster, *(set_of(b"%d" % number, 100) for number in range(1_000)))
+        groups = cluster.nodes["a"].groups
+        for left, within_s in ((1_000 - expiry.KEYS_PER_ROUND_MAX, 1.0), (0, 0.11)):
+            await eventually(lambda n=left: sum(groups.state_machine(g).state.keys for g in GROUPS) == n, within_s)  # type: ignore[misc]
+
+
+@virtual_time
+async def test_a_new_leader_extends_a_ttl_by_seconds_at_most() -> None:
+    """Also in an idle group. The first leader does not shorten it again when it returns."""
+    async with small_cluster(replication_factor=3) as cluster:
+        key, groups = cluster.key_at("b"), cluster.nodes["b"].groups
+        await store(cluster, set_of(key, 100_000))
+        await pass_time(28)
+        groups.set_leadership_blocker("test", True)
+        await eventually(lambda: not groups.led_groups)
+        left_ms, began = await ttl_ms_of(cluster, key), cluster.clock.now()
+        assert 72_000 <= left_ms <= 72_000 + expiry.TIME_ENTRY_INTERVAL_MS
+        groups.set_leadership_blocker("test", False)
+        await eventually(lambda: all(map(cluster.is_led, range(PARTITIONS))))
+        assert await ttl_ms_of(cluster, key) >= left_ms - (cluster.clock.now() - began) * 1000
