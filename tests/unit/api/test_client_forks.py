@@ -17,6 +17,7 @@ ARGUMENTS = {{
     "topology": [], "status": [], "change": [RecommissionNode("node")], "plan": [],
     "whoami": [], "list_access": [], "change_access": [DeleteUser("u")], "explain": ["k"],
     "set_replication_factor": [3], "scan": [], "count": [], "get_many": [["k"]],
+    "touch": ["k", 1], "transact": [],
 }}
 OPTIONS = {{"plan": {{"add": 1}}, "resolve": {{"request_id": b"id", "anchor": 1, "key": "k"}}}}
 
