@@ -18,8 +18,20 @@ from ..config import ConfigError, NodeConfig
 from .described_settings import PREFIX, described_settings
 from .errors import CommandFailed, ExitCode
 
-OTHER_VARIABLES = ("RINGHOLD_CONFIG", "RINGHOLD_ENDPOINTS")
+OTHER_VARIABLES = (
+    "RINGHOLD_CONFIG",
+    "RINGHOLD_CONTEXT",
+    "RINGHOLD_CONTEXTS_FILE",
+    "RINGHOLD_ENDPOINTS",
+    "RINGHOLD_TOKEN",
+    "RINGHOLD_TOKEN_FILE",
+)
 """Variables with the prefix that are not settings of a node."""
+
+FILE_CHARACTERS_MAX = 64 * 1024
+
+STATEMENT_END = re.compile("|".join(('"""', "'''", "]", "}")))
+"""A statement of several lines ends with one of these."""
 
 SERVICE_LINK = re.compile(r"RINGHOLD_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP|SCTP)(_\w+)?)?)")
 """Service links: variables that Kubernetes sets in every pod for a Service whose name starts with `ringhold`."""
@@ -65,6 +77,8 @@ def given_settings(flags: Mapping[str, str], file: Path | None) -> Mapping[str, 
 def settings_in_file(file: Path) -> dict[str, Given]:
     try:
         text = file.read_text(encoding="utf-8-sig")
+        if len(text) > FILE_CHARACTERS_MAX:
+            raise usage_error(f"{file} has more than {FILE_CHARACTERS_MAX:,} characters")
         document, lines = tomllib.loads(text), key_lines(text)
     except OSError as error:
         raise usage_error(f"{file} can't be read: {error.strerror}") from error
@@ -89,6 +103,8 @@ def key_lines(text: str) -> dict[str, int]:
     start = 1
     for number, line in enumerate(text.split("\n"), 1):
         statement += f"{line}\n"
+        if number > start and not STATEMENT_END.search(line):
+            continue  # parsing a long value again for each of its lines would take quadratic time
         try:
             part = tomllib.loads(table + statement)
         except tomllib.TOMLDecodeError:

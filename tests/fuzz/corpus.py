@@ -34,10 +34,14 @@ def corpus_of(target: str) -> list[Path]:
 
 def add_findings(target: str, folder: Path) -> list[str]:
     """Add the inputs that libFuzzer has written after an error. Returns a description of each."""
-    found = [path.read_bytes() for path in folder.iterdir()]
-    for data in found:
-        (CORPUS / target / f"{FINDING}{name_of(data)}").write_bytes(data)
-    return [describe_error(target, data) for data in found]
+    descriptions = []
+    for path in folder.iterdir():
+        data = path.read_bytes()
+        name = f"{FINDING}{name_of(data)}"
+        (CORPUS / target / name).write_bytes(data)
+        is_error = path.name.startswith("crash-")  # to repeat any other could take forever
+        descriptions.append(describe_error(target, data) if is_error else f"{name} took too much time or memory")
+    return descriptions
 
 
 def describe_error(target: str, data: bytes) -> str:
@@ -46,7 +50,7 @@ def describe_error(target: str, data: bytes) -> str:
         TARGETS[target](data)
     except Exception:
         return traceback.format_exc(limit=-8)
-    return "no error: the input took too much time or memory, or its effect depends on earlier ones"
+    return "no error: the effect of the input depends on earlier ones"
 
 
 def keep_useful(target: str, folder: Path) -> None:

@@ -16,7 +16,7 @@ from support.serve_settings import node_config
 from ringhold.api.limits import Limits
 from ringhold.node.cli.described_settings import described_settings
 from ringhold.node.cli.errors import CommandFailed
-from ringhold.node.cli.settings import load_config
+from ringhold.node.cli.settings import load_config, settings_in_environment, settings_in_file
 from ringhold.node.config import NodeConfig
 from ringhold.node.logs import configure_logs, get_logger
 from ringhold.ring.node import NodeDescriptor
@@ -373,3 +373,19 @@ def test_tls_alone_does_not_admit_other_machines(tmp_path: Path) -> None:
     assert NodeConfig.model_validate(tls).needs_users
     for setting in ("tls_client_auth", "insecure"):
         assert not NodeConfig.model_validate({**tls, setting: True}).needs_users
+
+
+def test_the_variables_of_clients_do_not_keep_a_node_from_starting() -> None:
+    """The guide on users exports a token in the shell."""
+    names = ("TOKEN", "TOKEN_FILE", "CONTEXT", "CONTEXTS_FILE")
+    assert settings_in_environment({f"RINGHOLD_{name}": "x" for name in names}) == {}
+
+
+def test_a_long_file_is_read_once_or_refused(tmp_path: Path) -> None:
+    """A value of 60,000 lines took many minutes."""
+    file = tmp_path / "long.toml"
+    file.write_text("seeds = [" + "\n" * 60_000 + "]\nzone = 'a'")
+    assert settings_in_file(file)["zone"].source == f"{file}:60002"
+    file.write_text("\n" * 70_000)
+    with pytest.raises(CommandFailed, match="has more than 65,536 characters"):
+        settings_in_file(file)
