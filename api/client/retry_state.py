@@ -25,14 +25,7 @@ ANCHOR_MIN = 1
 """The anchor if the log time of the partition is unknown. The leader refuses it as too old and returns its log time."""
 
 LOGGED_REFUSALS = frozenset(
-    {
-        "REQUEST_ID_REUSED",
-        "REQUEST_ABORTED",
-        "CONDITION_NOT_MET",
-        "NOT_A_NUMBER",
-        "NUMBER_OUT_OF_RANGE",
-        "ANSWER_TOO_LARGE",
-    }
+    {"REQUEST_ID_REUSED", "REQUEST_ABORTED", "CONDITION_NOT_MET", "NOT_A_NUMBER", "NUMBER_OUT_OF_RANGE"}
 )
 """Refusals that come from the group's log."""
 
@@ -185,5 +178,5 @@ def log_time_in(error: RingholdError) -> int:
 
 def _is_logged(error: RingholdError) -> bool:
     # The group's log has the outcome of this mutation: its key has no record, another mutation has its request_id, it
-    # was resolved before it was applied, or the record did not allow it.
-    return isinstance(error, KeyNotFound) or error.reason in LOGGED_REFUSALS
+    # was resolved before it was applied, the record did not allow it, or an operation of a transaction was refused.
+    return isinstance(error, KeyNotFound) or error.reason in LOGGED_REFUSALS or "branch" in error.details

@@ -43,3 +43,13 @@ def test_an_unknown_outcome_is_stated_once() -> None:
     message = "no outcome in time: the mutation may or may not have been applied"
     assert state.record_error(error_for("IN_DOUBT", message)) is None
     assert state.deadline_error().message == message
+
+
+def test_only_the_refusal_of_a_transaction_ends_a_doubt_by_its_size() -> None:
+    """It comes from the log, and names the branch. A gateway uses the same reason without asking the log."""
+    for details, reason in (({"branch": "then"}, "ANSWER_TOO_LARGE"), ({}, "IN_DOUBT")):
+        retries = MutationRetryState(b"id", b"k", 7)
+        retries.record_error(error_for("NO_ANSWER", "lost"))
+        final = retries.record_error(error_for("ANSWER_TOO_LARGE", "too large", details))
+        assert final is not None
+        assert final.reason == reason
