@@ -1,4 +1,4 @@
-"""The import time of `ringhold`, and the names that it exports."""
+"""What `ringhold` imports, and the names that it exports."""
 
 import json
 import subprocess
@@ -11,24 +11,24 @@ import ringhold
 HEAVY = ["aiohttp", "typer", "pydantic", "uhashring", "sqlitedict", "structlog", "rich"]
 
 
-def loaded_by(program: str) -> dict[str, float]:
-    """Returns the modules that a program loads in a new interpreter, and under "" the CPU seconds that it takes."""
-    measure = (
-        "import sys, time, json; start = time.process_time()\n"
-        f"{program}\n"
-        "took = time.process_time() - start\n"
-        "print(json.dumps({**dict.fromkeys(sys.modules, 0.0), '': took}))"
+MODULES_MAX = 320
+"""It stands for the time of the import, which depends on the machine."""
+
+
+def loaded_by(program: str) -> set[str]:
+    """Returns the modules that a program loads in a new interpreter."""
+    listing = (
+        f"import sys, json; before = set(sys.modules)\n{program}\nprint(json.dumps([*sys.modules.keys() - before]))"
     )
-    done = subprocess.run([sys.executable, "-c", measure], check=True, capture_output=True, text=True, timeout=60)
-    found: dict[str, float] = json.loads(done.stdout)
-    return found
+    done = subprocess.run([sys.executable, "-c", listing], check=True, capture_output=True, text=True, timeout=60)
+    return set(json.loads(done.stdout))
 
 
-def test_importing_the_client_is_fast() -> None:
-    """It takes at most 0.3 s of CPU time, and loads no modules that only nodes and the command line need."""
-    runs = [loaded_by("import ringhold; ringhold.Client") for _ in range(3)]
-    assert not set(HEAVY) & set(runs[0])
-    assert min(run[""] for run in runs) <= 0.3
+def test_importing_the_client_loads_little() -> None:
+    """It loads no modules that only nodes and the command line need."""
+    modules = loaded_by("import ringhold; ringhold.Client")
+    assert not {*HEAVY, "cryptography", "ringhold.node"} & modules
+    assert len(modules) <= MODULES_MAX
 
 
 def test_importing_the_package_does_not_load_grpc() -> None:
