@@ -29,6 +29,7 @@ class Code(IntEnum):
     PERMISSION_DENIED = 7
     RESOURCE_EXHAUSTED = 8
     FAILED_PRECONDITION = 9
+    OUT_OF_RANGE = 11
     UNIMPLEMENTED = 12
     UNAVAILABLE = 14
     DATA_LOSS = 15
@@ -101,6 +102,15 @@ class ConditionNotMet(RingholdError):
         return number_in(self.details, "current_version") or 0
 
 
+class Compacted(RingholdError):
+    """Changes after the token of a watch are no longer kept. Start a new watch, then read the records again.
+
+    `details` has the `partition`, and the `oldest_version` that it still has.
+    """
+
+    code = Code.OUT_OF_RANGE
+
+
 class ChangeRefused(RingholdError):
     """The cluster does not allow the change in its present state. Nothing was changed."""
 
@@ -153,7 +163,7 @@ class InDoubt(RingholdError, TimeoutError):
 
 
 class Incomplete(RingholdError):
-    """Some partitions did not answer an index query or a scan. `details["missing"]` lists them."""
+    """Some partitions did not answer a request that involves many. `details["missing"]` lists them."""
 
     code = Code.UNAVAILABLE
 
@@ -193,6 +203,10 @@ class Unsupported(RingholdError):
     """The endpoint does not know the call. It has another version, or is not a Ringhold node."""
 
     code = Code.UNIMPLEMENTED
+
+
+TRANSIENT_ERRORS = (Unavailable, Overloaded, Incomplete)
+"""The errors of a read that a later attempt may not have."""
 
 
 def number_in(details: Mapping[str, str], name: str) -> int | None:
@@ -260,6 +274,8 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     "MESSAGE_TOO_LARGE": InvalidRequest,
     "MESSAGE_MALFORMED": InvalidRequest,
     "BAD_PAGE_TOKEN": InvalidRequest,
+    "BAD_WATCH_TOKEN": InvalidRequest,
+    "TOO_MANY_EXAMINED": InvalidRequest,
     "REQUEST_ID_REUSED": InvalidRequest,
     # Not a Conflict: a retry never succeeds. Like an expired or a reused request_id, this one can't be used again.
     "REQUEST_ABORTED": InvalidRequest,
@@ -271,6 +287,8 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     "CONDITION_NOT_MET": ConditionNotMet,
     "NOT_A_NUMBER": Conflict,
     "NUMBER_OUT_OF_RANGE": Conflict,
+    "COMPACTED": Compacted,
+    "LOCK_LOST": Conflict,
     "SCRUB_RUNNING": Conflict,
     "OTHER_NODE": InvalidRequest,
     "CHANGE_INVALID": InvalidRequest,

@@ -48,6 +48,8 @@ class Limits:
     """Size of a page of an index query or a scan."""
     page_counted_max: int = limit(50_000)
     """Records that one page of a count covers."""
+    page_examined_max: int = limit(10_000)
+    """Index entries that a node examines for one page of a query with further conditions."""
     message_bytes_max: int = limit(4 * MIB)
     """Size of a gRPC message."""
     requests_in_flight_max: int = limit(4_096)

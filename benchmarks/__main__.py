@@ -11,7 +11,21 @@ from typing import TypeAlias
 
 from rich.console import Console
 
-from . import batches, bulk, clients, failover, fairness, lifecycle, openloop, pages, revocation, unary
+from . import (
+    batches,
+    bulk,
+    clients,
+    expiry,
+    failover,
+    fairness,
+    lifecycle,
+    openloop,
+    pages,
+    revocation,
+    scans,
+    unary,
+    watchers,
+)
 from .errors import BenchmarkFailed, InvalidRun
 from .load import require_h2load
 from .machine import describe_machine
@@ -26,6 +40,9 @@ TABLES: Mapping[str, RunTable] = {
     "batches": batches.run_table,
     "bulk": bulk.run_table,
     "pages": pages.run_table,
+    "scans": scans.run_table,
+    "watchers": watchers.run_table,
+    "expiry": expiry.run_table,
     "openloop": openloop.run_table,
     "clients": clients.run_table,
     "fairness": fairness.run_table,

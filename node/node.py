@@ -26,14 +26,17 @@ from .admin.explanation import KeyExplainer
 from .admin.node_description import ConnectionSecurity, describe_node
 from .admin.status import ClusterStatusCollector, DescriptionCollector
 from .datadir.disk_space import Device, DiskSpaceChanged, DiskSpaceMonitor
+from .gateway.change_feed import ChangeFeed
 from .gateway.gateway import Gateway
 from .gateway.index_query import IndexQueries
 from .gateway.leader_cache import LeaderCache
+from .gateway.local_history import LocalHistory
 from .gateway.local_query import LocalQueries
 from .gateway.ordered_commands import OrderedCommands
 from .gateway.peer_service import PeerRequestReceived, PeerService
 from .gateway.retries import RetryConfig, RetryPolicy
 from .gateway.router import Router
+from .gateway.watches import Watches
 from .local.known_members import KnownMembers, load_known_members
 from .local.reported_positions import ReportedPositions
 from .local.topology_store import SaveCluster, TopologyReplaced, TopologyStore
@@ -246,9 +249,13 @@ class RunningNode:
         """Requests: those of clients, for any key, and those of other nodes, for the groups of this node."""
         node_id, limits, clock, rng = self.settings.node.id, self.settings.limits, parts.clock, parts.rng
         self.local_queries = LocalQueries(self.groups)
+        local_history = LocalHistory(
+            groups=self.groups, local_queries=self.local_queries, engine=parts.engine, clock=clock
+        )
         service = PeerService(
             groups=self.groups,
             local_queries=self.local_queries,
+            local_history=local_history,
             limits=self.settings.limits,
             supervisor=self.supervisor,
             publish=self._handle_event,
@@ -281,10 +288,20 @@ class RunningNode:
         ordered_commands = OrderedCommands(
             node_id=node_id, groups=self.groups, router=self.router, retry_policy=retry_policy
         )
+        feed = ChangeFeed(
+            node_id=node_id,
+            router=self.router,
+            local_history=local_history,
+            supervisor=self.supervisor,
+            clock=clock,
+            rng=rng,
+        )
+        watches = Watches(feed=feed, topology=lambda: self.topology_store.topology, limits=limits, clock=clock, rng=rng)
         self.gateway = Gateway(
             router=self.router,
             ordered_commands=ordered_commands,
             index_queries=index_queries,
+            watches=watches,
             topology=lambda: self.topology_store.topology,
             limits=limits,
             rng=rng,
@@ -391,6 +408,7 @@ class RunningNode:
         if not self._is_draining:
             self._is_draining = True
             self.scrubber.close()
+            self.gateway.watches.close()
             self._log("node_draining", pending_commands=self.groups.pending_commands)
             self.supervisor.spawn("readiness", self._report_ready(self.is_ready))
 

@@ -29,11 +29,12 @@ class InvalidAccessRules(ValueError):
 
 
 class Right(StrEnum):
-    """What a grant allows. `READ` and `WRITE` concern keys, `QUERY` indexes, and the others the whole cluster."""
+    """What a grant allows. `READ`, `WRITE` and `WATCH` concern keys, `QUERY` indexes, and the others the cluster."""
 
     READ = "read"
     WRITE = "write"
     QUERY = "query"
+    WATCH = "watch"
     CLUSTER_VIEW = "cluster.view"
     CLUSTER_CHANGE = "cluster.change"
     METRICS = "metrics"
@@ -44,7 +45,7 @@ class Right(StrEnum):
     """That of Enum is a Python function, which each request would call."""
 
 
-SCOPED_RIGHTS = frozenset({Right.READ, Right.WRITE, Right.QUERY})
+SCOPED_RIGHTS = frozenset({Right.READ, Right.WRITE, Right.QUERY, Right.WATCH})
 
 
 @dataclass(frozen=True, slots=True)

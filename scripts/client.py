@@ -12,48 +12,64 @@ from itertools import accumulate
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-SOURCE = ROOT / "api" / "client" / "asynchronous.py"
-TARGET = ROOT / "api" / "client" / "blocking.py"
-HEADER = "# Written by `make client` from asynchronous.py: change that module instead.\n"
+CLIENT = ROOT / "api" / "client"
+SOURCE = CLIENT / "asynchronous.py"
+SOURCES = (SOURCE, *(CLIENT / f"async_{name}.py" for name in ("recipes", "view", "watch")))
+HEADER = "# Written by `make client` from {}: change that module instead.\n"
+
+MAPPING = '''def mapping(self, prefix: Text = b"", codec: Codec[Any] | CodecName = "bytes") -> RecordMapping[Any]:
+        """Returns the values under a prefix as a dictionary. See `namespace` and `with_codec`."""
+        return RecordMapping(self.namespace(prefix).with_codec(codec))'''
 
 PHRASES = {
     "The client for asyncio. After a change run `make client`, which writes blocking.py from this module.": (
         "The client for programs with threads."
     ),
     "A client for asyncio. The tasks of an event loop can": "A client for programs with threads. Threads can",
-    "Awaitable[list[Item] | None]": "list[Item] | None",
-    "Awaitable[TransactionResult]": "TransactionResult",
-    "import asyncio": "import time",
-    "asyncio.sleep": "time.sleep",
+    "# `make client` adds `mapping` here. The methods of a dictionary can only block.": MAPPING,
+    "from . import wire\n": "from . import wire\nfrom .mapping import RecordMapping\n",
 }
-"""Text that differs by more than a name. Each phrase must occur."""
+"""Text of SOURCE that differs by more than a name. Each phrase must occur."""
 
+AWAITABLE = re.compile(r"Awaitable\[((?:[^][]|\[\w+\])*)\]")
+
+CLASSES = (
+    "Client",
+    "Counter",
+    "Election",
+    "Iterator",
+    "Lock",
+    "Matches",
+    "RateLimiter",
+    "Results",
+    "Transaction",
+    "View",
+    "Watch",
+)
 NAMES = {
-    "AsyncClient": "Client",
-    "AsyncConnections": "BlockingConnections",
-    "AsyncIterator": "Iterator",
-    "AsyncMatches": "Matches",
-    "AsyncResults": "Results",
-    "AsyncTransaction": "Transaction",
+    **{f"Async{name}": name for name in CLASSES},
+    **{f"Async{name}": f"Blocking{name}" for name in ("Connections", "Repeater")},
+    **{f"async_{name}": f"blocking_{name}" for name in ("connections", "recipes", "view", "watch")},
+    "asynchronous": "blocking",
     "StopAsyncIteration": "StopIteration",
     "__aenter__": "__enter__",
     "__aexit__": "__exit__",
     "__anext__": "__next__",
-    "async_connections": "blocking_connections",
 }
 """Names in code, in quoted types and in strings."""
 
 
-def blocking(source: str) -> str:
+def blocking(source: str, path: Path = SOURCE) -> str:
     """The blocking form of a module. Fails if a word about asyncio is left, for example in a docstring."""
-    for phrase, replacement in PHRASES.items():
+    for phrase, replacement in PHRASES.items() if path == SOURCE else ():
         if phrase not in source:
             sys.exit(f"{SOURCE.name} no longer contains {phrase!r}: adapt PHRASES in scripts/client.py")
         source = source.replace(phrase, replacement)
-    module = formatted(without_async(source))
+    source = source.replace("import asyncio", "import time").replace("asyncio.sleep", "time.sleep")
+    module = formatted(without_async(AWAITABLE.sub(r"\1", source)))
     if left := re.findall(r".*(?:async|await).*", module, re.IGNORECASE):
         sys.exit("\n".join(["add the blocking form to NAMES or PHRASES in scripts/client.py:", *left]))
-    return HEADER + module
+    return HEADER.format(path.name) + module
 
 
 def without_async(source: str) -> str:
@@ -74,18 +90,19 @@ def without_async(source: str) -> str:
 def formatted(source: str) -> str:
     """The module as `make lint` wants it, without the imports that only the asynchronous form uses."""
     for command in (["check", "--fix", "--select=F401,I001"], ["format"]):
-        ruff = [sys.executable, "-m", "ruff", *command, "--quiet", f"--stdin-filename={TARGET}", "-"]
+        ruff = [sys.executable, "-m", "ruff", *command, "--quiet", f"--stdin-filename={SOURCE}", "-"]
         source = subprocess.run(ruff, input=source, stdout=subprocess.PIPE, text=True, check=True, cwd=ROOT).stdout
     return source
 
 
 def main() -> int:
-    client = blocking(SOURCE.read_text())
-    if "--check" not in sys.argv[1:]:
-        TARGET.write_text(client)
-    elif client != TARGET.read_text():
-        print(f"stale: {TARGET.relative_to(ROOT)}; run `make client`", file=sys.stderr)
-        return 1
+    for source in SOURCES:
+        module, target = blocking(source.read_text(), source), source.with_stem(NAMES[source.stem])
+        if "--check" not in sys.argv[1:]:
+            target.write_text(module)
+        elif module != target.read_text():
+            print(f"stale: {target.relative_to(ROOT)}; run `make client`", file=sys.stderr)
+            return 1
     return 0
 
 

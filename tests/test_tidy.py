@@ -110,7 +110,7 @@ reports an exception of its handler to the client and the log, as grpc.aio does.
 REQUEST_BORDERS = ("node/server/calls.py", "node/peers/exchange.py")
 """These pass every unexpected exception of a request to the supervisor, and answer the request."""
 
-TASK_OWNERS = (*SUPERVISORS, "node/cli/", "node/peers/network_transport.py")
+TASK_OWNERS = (*SUPERVISORS, "node/cli/", "node/peers/network_transport.py", "api/client/async_connections.py")
 """These create tasks, and wait for all of them."""
 
 EVERYWHERE = [

@@ -2,8 +2,14 @@
 
 from ...ring.access import DeleteAllUsers, DeleteRole, DeleteUser, Grant, RevokeToken, Right, Role, Token, User
 from .access import AccessChange, AccessList, AuthenticatedUser, TokenDescription
+from .async_recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
+from .async_view import AsyncView
+from .async_watch import AsyncWatch
 from .asynchronous import AsyncClient, AsyncMatches, AsyncResults, AsyncTransaction
 from .blocking import Client, Matches, Results, Transaction
+from .blocking_recipes import Counter, Election, Lock, RateLimiter
+from .blocking_view import View
+from .blocking_watch import Watch
 from .cluster_operations import (
     AddNodes,
     ClusterOperation,
@@ -16,13 +22,18 @@ from .cluster_operations import (
 )
 from .config import ClientConfig
 from .index_values import decode_index_value, encode_index_value
-from .operations import Compare, Consistency, Delete, Get, Increment, Operation, Set, Touch
+from .mapping import RecordMapping
+from .operations import Between, Compare, Consistency, Delete, Get, Increment, Operation, Set, StartsWith, Touch
 from .results import (
+    Change,
+    ChangeKind,
     ClusterChange,
     ClusterStatus,
     ClusterTopology,
     Explanation,
     HealthProblem,
+    Holder,
+    IndexSize,
     Match,
     Move,
     MutationResult,
@@ -37,38 +48,55 @@ from .results import (
     TransactionResult,
     UnhealthyReplica,
     UnreachableNode,
+    WithPrevious,
 )
 from .retry_groups import OperationResult
 from .tls import Tls
+from .value_codecs import Codec
 
 __all__ = [
     "AccessChange",
     "AccessList",
     "AddNodes",
     "AsyncClient",
+    "AsyncCounter",
+    "AsyncElection",
+    "AsyncLock",
     "AsyncMatches",
+    "AsyncRateLimiter",
     "AsyncResults",
     "AsyncTransaction",
+    "AsyncView",
+    "AsyncWatch",
     "AuthenticatedUser",
+    "Between",
+    "Change",
+    "ChangeKind",
     "Client",
     "ClientConfig",
     "ClusterChange",
     "ClusterOperation",
     "ClusterStatus",
     "ClusterTopology",
+    "Codec",
     "Compare",
     "Consistency",
     "CordonNode",
+    "Counter",
     "DecommissionNode",
     "Delete",
     "DeleteAllUsers",
     "DeleteRole",
     "DeleteUser",
+    "Election",
     "Explanation",
     "Get",
     "Grant",
     "HealthProblem",
+    "Holder",
     "Increment",
+    "IndexSize",
+    "Lock",
     "Match",
     "Matches",
     "Move",
@@ -80,8 +108,10 @@ __all__ = [
     "OperationResult",
     "Partition",
     "PlannedMove",
+    "RateLimiter",
     "RecommissionNode",
     "Record",
+    "RecordMapping",
     "RemoveNode",
     "RequestOutcome",
     "Resolution",
@@ -91,6 +121,7 @@ __all__ = [
     "Role",
     "Set",
     "SetReplicationFactor",
+    "StartsWith",
     "Tls",
     "Token",
     "TokenDescription",
@@ -101,6 +132,9 @@ __all__ = [
     "UnhealthyReplica",
     "UnreachableNode",
     "User",
+    "View",
+    "Watch",
+    "WithPrevious",
     "decode_index_value",
     "encode_index_value",
 ]

@@ -45,8 +45,10 @@ def to_bytes(name: str, text: Text) -> bytes:
     raise wrong_type(name, "bytes or str", text)
 
 
-def check_seconds(name: str, value: float) -> float:
-    """Checks a duration. It may be negative: then the caller's own deadline has already passed."""
+def check_seconds(name: str, value: Duration) -> float:
+    """Returns a duration in seconds. It may be negative: then the caller's own deadline has already passed."""
+    if isinstance(value, timedelta):
+        return value.total_seconds()
     if not isinstance(value, int | float) or isinstance(value, bool):
         raise wrong_type(name, "a number of seconds", value)
     if isnan(value):
@@ -60,10 +62,16 @@ def to_ttl_ms(ttl: Duration) -> int:
     >>> to_ttl_ms(1.5), to_ttl_ms(timedelta(microseconds=1))
     (1500, 1)
     """
-    seconds = ttl.total_seconds() if isinstance(ttl, timedelta) else check_seconds("ttl", ttl)
+    seconds = check_seconds("ttl", ttl)
     if not 0 < seconds * 1000 <= TTL_MS_MAX:
         raise InvalidRequest("TTL_INVALID", f"ttl is {seconds} s, it must be above 0 and at most 100 years, or None")
     return ceil(seconds * 1000)
+
+
+def check_keys(keys: Iterable[Text]) -> Iterable[Text]:
+    if isinstance(keys, str | bytes) or not isinstance(keys, Iterable):
+        raise wrong_type("keys", "a list of keys", keys)
+    return keys
 
 
 def check_int(name: str, value: int) -> int:

@@ -9,10 +9,10 @@ import grpc
 
 from ..channels import open_async_channel
 from ..errors import RingholdError
-from ..proto.ringhold.v1.kv_pb2 import BatchRequest
+from ..proto.ringhold.v1.kv_pb2 import BatchRequest, GetChangesRequest
 from ..status import from_rpc_error
 from .calls import AttemptFailed, Call, Effect, Event, ResponseReceived, SendRequest
-from .channels import Stubs, channel_options, now_s, stubs_on
+from .channels import Stubs, WatchChannels, channel_options, now_s, stubs_on
 from .coalescer import Coalescer
 from .config import ClientConfig
 from .lifetime import Lifetime, never_free
@@ -48,7 +48,8 @@ class AsyncConnections:
         self._metadata: Metadata = ()
         self._converted_metadata = grpc.aio.Metadata()
         """What grpc.aio makes of the metadata. It would do so for each call, though all have the same."""
-        self._connections: dict[str, Connection] = {}
+        self._watch_channels = WatchChannels()
+        self._connections: dict[tuple[str, int], Connection] = {}
         self._replaced: list[Connection] = []
         """Connections with former certificates. They may still have calls."""
 
@@ -90,10 +91,14 @@ class AsyncConnections:
         """Returns the response or the error, within `send.timeout_s`."""
         if send.may_coalesce and self._config.coalesce and type(send.request) in OPERATION_KINDS:
             return self._connection_to(send.address).coalescer.send(send)
-        return self._send_alone(send)
+        return self._send_watch(send) if type(send.request) is GetChangesRequest else self._send_alone(send)
 
-    async def _send_alone(self, send: SendRequest) -> Event:
-        stub = self._connection_to(send.address).stubs[type(send.request)]
+    async def _send_watch(self, send: SendRequest) -> Event:
+        with self._watch_channels.assign() as number:
+            return await self._send_alone(send, number)
+
+    async def _send_alone(self, send: SendRequest, channel_number: int = 0) -> Event:
+        stub = self._connection_to(send.address, channel_number).stubs[type(send.request)]
         if send.metadata is not self._metadata:
             self._metadata, self._converted_metadata = send.metadata, grpc.aio.Metadata(*send.metadata)
         try:
@@ -110,12 +115,12 @@ class AsyncConnections:
             self._connections = {}
         return explain_failure(failure, self._tls)
 
-    def _connection_to(self, address: str) -> Connection:
+    def _connection_to(self, address: str, number: int = 0) -> Connection:
         self._lifetime.check()
-        if address not in self._connections:
+        if (address, number) not in self._connections:
             channel = open_async_channel(
                 address,
-                channel_options(self._config),
+                channel_options(self._config, number),
                 tls=self._tls.channel if self._tls else None,
                 use_proxy=self._config.use_proxy,
             )
@@ -123,5 +128,24 @@ class AsyncConnections:
             coalescer = Coalescer(
                 config=self._config, batch=stubs[BatchRequest], send_alone=self._send_alone, to_error=self._to_error
             )
-            self._connections[address] = Connection(channel, stubs, coalescer)
-        return self._connections[address]
+            self._connections[address, number] = Connection(channel, stubs, coalescer)
+        return self._connections[address, number]
+
+
+class AsyncRepeater:
+    """Runs `step` in a task, again and again. It returns the pause before the next time, or None to end."""
+
+    def __init__(self, pause_s: float, step: Callable[[], Awaitable[float | None]]) -> None:
+        self._task = asyncio.create_task(self._run(pause_s, step))
+
+    async def _run(self, pause_s: float | None, step: Callable[[], Awaitable[float | None]]) -> None:
+        while pause_s is not None:
+            await asyncio.sleep(pause_s)
+            pause_s = await step()
+
+    async def stop(self) -> None:
+        """Returns when no step runs."""
+        self._task.cancel()
+        (ended,) = await asyncio.gather(self._task, return_exceptions=True)
+        if isinstance(ended, Exception):
+            raise ended

@@ -9,10 +9,15 @@ from types import TracebackType
 from typing import Any, Literal, Self, TypeVar, Unpack, overload
 
 from ...ring.access import AccessOperation
-from ..errors import InDoubt, KeyNotFound, RingholdError
-from ..proto.ringhold.v1.kv_pb2 import TransactRequest
+from ..errors import TRANSIENT_ERRORS, Incomplete, InDoubt, KeyNotFound, RingholdError
+from ..proto.ringhold.v1.kv_pb2 import ListIndexesRequest, TransactRequest
+from . import wire
 from .access import AccessChange, AccessList, AuthenticatedUser, new_token, token_operation, user_operation
+from .arguments import check_bool, to_bytes
 from .blocking_connections import BlockingConnections
+from .blocking_recipes import Counter, Election, Lock, RateLimiter
+from .blocking_view import View
+from .blocking_watch import Watch
 from .calls import Call, Fail, Finish, SendRequest, Sleep, SleepEnded
 from .cluster_operations import (
     ClusterOperation,
@@ -26,17 +31,22 @@ from .cluster_operations import (
 from .config import ClientConfig
 from .contexts import environment_settings
 from .core import ClientCore, Pages
+from .mapping import RecordMapping
 from .operations import (
     Compare,
     Consistency,
+    DeleteOptions,
     Duration,
     FindOptions,
+    IncrementOptions,
     Indexes,
     IndexValue,
     NoDefault,
     Operation,
     ScanOptions,
+    SetOptions,
     Text,
+    Where,
     condition_of,
 )
 from .results import (
@@ -45,14 +55,16 @@ from .results import (
     ClusterTopology,
     Explanation,
     Found,
+    IndexSize,
     Match,
     Record,
     Resolution,
     TransactionResult,
+    WithPrevious,
 )
 from .retry_groups import OperationResult
 from .tls import ClientTls, Tls
-from .wire import branch_of, comparison_of
+from .value_codecs import CODECS, Codec, CodecName, Decoded
 
 Result = TypeVar("Result")
 Default = TypeVar("Default")
@@ -65,7 +77,9 @@ class Client:
     `endpoints` are the gRPC addresses (host:port) of two or more nodes. The client learns the others from the cluster.
     Without them, environment variables and the user's configuration file say how to connect; see docs/client.md.
     It connects at the first call. Each call returns a result or raises an error of `ringhold.api.errors` within
-    `timeout_s`. Keys and values are bytes, or str, which is encoded as UTF-8. Index values are bytes, str, numbers,
+    `timeout_s`, in seconds or as a timedelta.
+
+    Keys and values are bytes, or str, which is encoded as UTF-8. Index values are bytes, str, numbers,
     bools, dates, datetimes or UUIDs. Results are always bytes; `Match.decoded_index_value` is the value itself.
 
     `tls` turns on TLS: a `Tls` names the files, True means the CAs of the system. `token` is needed if the cluster has
@@ -78,7 +92,7 @@ class Client:
         *,
         tls: Tls | bool = False,
         token: str | None = None,
-        timeout_s: float = 10.0,
+        timeout_s: Duration = 10.0,
         config: ClientConfig | None = None,
     ) -> None:
         if endpoints is None:
@@ -106,7 +120,7 @@ class Client:
 
     @overload
     def get(
-        self, key: Text, *, consistency: Consistency = "linearizable", timeout_s: float | None = None
+        self, key: Text, *, consistency: Consistency = "linearizable", timeout_s: Duration | None = None
     ) -> Record: ...
 
     @overload
@@ -116,7 +130,7 @@ class Client:
         *,
         default: Default,
         consistency: Consistency = "linearizable",
-        timeout_s: float | None = None,
+        timeout_s: Duration | None = None,
     ) -> Record | Default: ...
 
     def get(
@@ -125,7 +139,7 @@ class Client:
         *,
         default: Any = NoDefault.NO_DEFAULT,
         consistency: Consistency = "linearizable",
-        timeout_s: float | None = None,
+        timeout_s: Duration | None = None,
     ) -> Any:
         """Returns the record of `key`. If there is none, returns `default`, or raises KeyNotFound if it is not given.
 
@@ -140,12 +154,14 @@ class Client:
                 raise
             return default
 
-    def exists(self, key: Text, *, consistency: Consistency = "linearizable", timeout_s: float | None = None) -> bool:
+    def exists(
+        self, key: Text, *, consistency: Consistency = "linearizable", timeout_s: Duration | None = None
+    ) -> bool:
         """Returns whether `key` has a record. The node sends the whole record, so this costs as much as `get`."""
         return self.get(key, default=None, consistency=consistency, timeout_s=timeout_s) is not None
 
     def get_many(
-        self, keys: Iterable[Text], *, consistency: Consistency = "linearizable", timeout_s: float | None = None
+        self, keys: Iterable[Text], *, consistency: Consistency = "linearizable", timeout_s: Duration | None = None
     ) -> list[Record | None]:
         """Returns the record of each key, in the order of the keys. It is None if the key does not exist.
 
@@ -165,6 +181,28 @@ class Client:
                         records.append(result)
         return records
 
+    @overload
+    def set(
+        self,
+        key: Text,
+        value: Text,
+        indexes: Indexes | None = None,
+        *,
+        return_previous: Literal[False] = False,
+        **options: Unpack[SetOptions],
+    ) -> int: ...
+
+    @overload
+    def set(
+        self,
+        key: Text,
+        value: Text,
+        indexes: Indexes | None = None,
+        *,
+        return_previous: Literal[True],
+        **options: Unpack[SetOptions],
+    ) -> WithPrevious: ...
+
     def set(
         self,
         key: Text,
@@ -175,10 +213,11 @@ class Client:
         if_absent: bool = False,
         if_present: bool = False,
         if_version: int | None = None,
+        return_previous: bool = False,
         request_id: bytes | None = None,
         anchor: int | None = None,
-        timeout_s: float | None = None,
-    ) -> int:
+        timeout_s: Duration | None = None,
+    ) -> int | WithPrevious:
         """Creates the record of `key`, or replaces its value and all index entries. Returns the new version.
 
         `indexes` maps the name of an index to one value or to several. With `if_absent`, `if_present` or `if_version`
@@ -187,11 +226,26 @@ class Client:
 
         The record expires after `ttl`, in seconds or as a timedelta. Without it, it does not, even if it had a TTL.
 
+        With `return_previous` the result is a pair of the version and the record before, None if there was none.
+
         Raises InDoubt if the outcome is unknown. Then either call `set` again with the `request_id` and `anchor` of the
         error, which takes effect at most once, or call `resolve`.
         """
         condition = condition_of(if_absent, if_present, if_version)
+        if return_previous is not False and check_bool("return_previous", return_previous):
+            request = wire.set_request(key, value, indexes, ttl)
+            return self._run(self._core.mutate_with_previous(request, request_id, anchor, timeout_s, condition))
         return self._run(self._core.set(key, value, indexes, request_id, anchor, timeout_s, condition, ttl))
+
+    @overload
+    def delete(
+        self, key: Text, *, return_previous: Literal[False] = False, **options: Unpack[DeleteOptions]
+    ) -> int: ...
+
+    @overload
+    def delete(
+        self, key: Text, *, return_previous: Literal[True], **options: Unpack[DeleteOptions]
+    ) -> WithPrevious: ...
 
     def delete(
         self,
@@ -199,16 +253,30 @@ class Client:
         *,
         if_present: bool = False,
         if_version: int | None = None,
+        return_previous: bool = False,
         request_id: bytes | None = None,
         anchor: int | None = None,
-        timeout_s: float | None = None,
-    ) -> int:
+        timeout_s: Duration | None = None,
+    ) -> int | WithPrevious:
         """Removes `key`. Returns the version of the removal, or 0 if the key did not exist.
 
-        See `set` for the conditions and for InDoubt.
+        See `set` for the conditions, `return_previous` and InDoubt.
         """
         condition = condition_of(False, if_present, if_version)
+        if return_previous is not False and check_bool("return_previous", return_previous):
+            request = wire.delete_request(key)
+            return self._run(self._core.mutate_with_previous(request, request_id, anchor, timeout_s, condition))
         return self._run(self._core.delete(key, request_id, anchor, timeout_s, condition))
+
+    @overload
+    def increment(
+        self, key: Text, by: int = 1, *, return_previous: Literal[False] = False, **options: Unpack[IncrementOptions]
+    ) -> int: ...
+
+    @overload
+    def increment(
+        self, key: Text, by: int = 1, *, return_previous: Literal[True], **options: Unpack[IncrementOptions]
+    ) -> WithPrevious: ...
 
     def increment(
         self,
@@ -218,17 +286,21 @@ class Client:
         if_absent: bool = False,
         if_present: bool = False,
         if_version: int | None = None,
+        return_previous: bool = False,
         request_id: bytes | None = None,
         anchor: int | None = None,
-        timeout_s: float | None = None,
-    ) -> int:
+        timeout_s: Duration | None = None,
+    ) -> int | WithPrevious:
         """Adds `by`, which may be negative, to the number in the record of `key`. Returns the new number.
 
         The value is the number in decimal digits. A key without a record counts from 0. Index entries and the TTL are
         kept. Raises Conflict if the value is not a number, or if the sum does not fit into 64 bits. See `set` for the
-        conditions and for InDoubt.
+        conditions, `return_previous` and InDoubt.
         """
         condition = condition_of(if_absent, if_present, if_version)
+        if return_previous is not False and check_bool("return_previous", return_previous):
+            request = wire.increment_request(key, by)
+            return self._run(self._core.mutate_with_previous(request, request_id, anchor, timeout_s, condition))
         return self._run(self._core.increment(key, by, request_id, anchor, timeout_s, condition))
 
     def touch(
@@ -239,7 +311,7 @@ class Client:
         if_version: int | None = None,
         request_id: bytes | None = None,
         anchor: int | None = None,
-        timeout_s: float | None = None,
+        timeout_s: Duration | None = None,
     ) -> int:
         """Lets the record of `key` expire after `ttl` from now, or never if it is None. Returns its unchanged version.
 
@@ -260,7 +332,7 @@ class Client:
         request_id: bytes | None = None,
         anchor: int | None = None,
         key: Text | None = None,
-        timeout_s: float | None = None,
+        timeout_s: Duration | None = None,
     ) -> Resolution:
         """Determines the outcome of a mutation that raised `error`. If it has not been applied yet, it never will be.
 
@@ -271,7 +343,7 @@ class Client:
         return self._run(self._core.resolve(error, request_id, anchor, key, timeout_s))
 
     def batch(
-        self, operations: Iterable[Operation], *, request_id: bytes | None = None, timeout_s: float | None = None
+        self, operations: Iterable[Operation], *, request_id: bytes | None = None, timeout_s: Duration | None = None
     ) -> list[OperationResult]:
         """Executes operations and returns one result for each, in their order.
 
@@ -312,17 +384,21 @@ class Client:
         prefix: Text | None = None,
         start: IndexValue | None = None,
         end: IndexValue | None = None,
+        where: Where | None = None,
         limit: int | None = None,
         descending: bool = False,
         with_records: bool = True,
         allow_partial: bool = False,
         page_size: int = 200,
         consistency: Consistency = "linearizable",
-        timeout_s: float | None = None,
+        timeout_s: Duration | None = None,
     ) -> "Matches[Any]":
         """Finds keys in index `name` by `value`, by `prefix`, or by start <= value < end. Without these, finds all.
 
         A range only finds values of the type of its bounds, where int, float and Decimal are one type.
+
+        `where` maps the names of further indexes to a value, `Between` or `StartsWith`. All of them must match. Each
+        entry of `name` is examined, so it should be the index with the fewest matches.
 
         The matches are ordered by index value, then by key. The iterator fetches pages on demand, each within
         `timeout_s`. It raises Incomplete if a partition does not answer. With `allow_partial` it continues without the
@@ -332,7 +408,18 @@ class Client:
         self._connections.check_usable()
         page_timeout_s = self._core.call_timeout_s(timeout_s)
         pages = self._core.find(
-            name, value, prefix, start, end, limit, descending, with_records, allow_partial, page_size, consistency
+            name,
+            value,
+            prefix,
+            start,
+            end,
+            limit,
+            descending,
+            with_records,
+            allow_partial,
+            page_size,
+            consistency,
+            where,
         )
         return Matches(pages, lambda: self._page(pages, page_timeout_s))
 
@@ -357,7 +444,7 @@ class Client:
         allow_partial: bool = False,
         page_size: int = 200,
         consistency: Consistency = "linearizable",
-        timeout_s: float | None = None,
+        timeout_s: Duration | None = None,
     ) -> "Results[Any]":
         """Returns the records whose keys have a `prefix`, or start <= key < end. Without these, returns all.
 
@@ -375,29 +462,142 @@ class Client:
         prefix: Text | None = None,
         start: Text | None = None,
         end: Text | None = None,
-        timeout_s: float | None = None,
+        timeout_s: Duration | None = None,
     ) -> int:
         """Returns the number of records whose keys have a `prefix`, or start <= key < end. Without these, counts all.
 
         The cluster counts page by page, each within `timeout_s`. A record that is created or deleted in the meantime
         may be counted or not. Raises Incomplete if a partition does not answer.
         """
-        pages = self._core.count(prefix, start, end)
-        records = 0
-        while (page := self._page(pages, self._core.call_timeout_s(timeout_s))) is not None:
-            records += sum(page)
-        return records
+        request = wire.scan_request(prefix, start, end)
+        request.count_only = True
+        return sum([page.count for page in self._all_pages(request, timeout_s)])
 
-    def topology(self, *, timeout_s: float | None = None) -> ClusterTopology:
+    def count_matches(
+        self,
+        name: str,
+        value: IndexValue | None = None,
+        *,
+        prefix: Text | None = None,
+        start: IndexValue | None = None,
+        end: IndexValue | None = None,
+        where: Where | None = None,
+        timeout_s: Duration | None = None,
+    ) -> int:
+        """Returns the number of matches that `find` has. They are counted like the records of `count`."""
+        request = wire.query_request(name, value, prefix, start, end, where)
+        request.count_only = True
+        return sum([page.count for page in self._all_pages(request, timeout_s)])
+
+    def indexes(self, *, timeout_s: Duration | None = None) -> dict[str, IndexSize]:
+        """Returns the indexes that have entries, by name. All entries are counted, like the records of `count`."""
+        sizes: dict[str, IndexSize] = {}
+        for page in self._all_pages(ListIndexesRequest(), timeout_s):
+            for index in page.indexes:
+                before = sizes.get(index.name, IndexSize(0, 0))
+                sizes[index.name] = IndexSize(before.entries + index.entries, before.size_bytes + index.bytes)
+        return dict(sorted(sizes.items()))
+
+    def delete_range(
+        self,
+        *,
+        prefix: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
+        dry_run: bool = False,
+        timeout_s: Duration | None = None,
+    ) -> int:
+        """Removes the records whose keys have a `prefix`, or start <= key < end. Returns their number.
+
+        With `dry_run` they are only counted. They are removed page by page, each within `timeout_s`. A record that is
+        written in the meantime may be removed or not. Raises Incomplete if only some may be removed: call it again.
+        """
+        timeout_s = self._core.call_timeout_s(timeout_s)
+        request, count = wire.delete_range_request(prefix, start, end, dry_run), 0
+        try:
+            for page in self._all_pages(request, timeout_s):
+                count += page.count
+        except TRANSIENT_ERRORS as error:
+            if dry_run or not request.page_token:
+                raise
+            message = f"at least {count} records were deleted, and others may be left ({error.reason})"
+            raise Incomplete("INCOMPLETE", message, {**error.details, "deleted": str(count)}) from error
+        return count
+
+    def watch(
+        self,
+        key: Text | None = None,
+        *,
+        prefix: Text | None = None,
+        index: tuple[str, IndexValue] | None = None,
+        token: bytes | None = None,
+        with_previous: bool = False,
+        timeout_s: Duration | None = None,
+    ) -> Watch:
+        """Watches a `key`, the keys with a `prefix`, or the records with an `index` entry. Without these, watches all.
+
+        The iterator has every change after this call, or after the `token` of an earlier watch with the same selection.
+        It continues by itself when nodes fail. With `timeout_s` it raises an error after that time without an answer.
+        """
+        self._connections.check_usable()
+        request = wire.changes_request(key, prefix, index, token, with_previous)
+        if not token:
+            request.token = (self._run(self._core.changes(request, timeout_s))).token
+        return Watch(
+            request=request,
+            fetch=lambda each: self._run(self._core.changes(each, timeout_s)),
+            interval_s=self._core.config.watch_interval_s,
+            outlasts_failures=timeout_s is None,
+        )
+
+    def namespace(self, prefix: Text) -> View[bytes]:
+        """Returns a view of the keys with a prefix, which it adds to arguments and removes from results."""
+        self._connections.check_usable()
+        return View(client=self, prefix=to_bytes("prefix", prefix), codec=CODECS["bytes"])
+
+    @overload
+    def with_codec(self, codec: Codec[Decoded]) -> View[Decoded]: ...
+
+    @overload
+    def with_codec(self, codec: CodecName) -> View[Any]: ...
+
+    def with_codec(self, codec: Codec[Any] | CodecName) -> View[Any]:
+        """Returns a view that converts values: "bytes", "text", "json", "msgpack", or by a `Codec`."""
+        return self.namespace(b"").with_codec(codec)
+
+    def mapping(self, prefix: Text = b"", codec: Codec[Any] | CodecName = "bytes") -> RecordMapping[Any]:
+        """Returns the values under a prefix as a dictionary. See `namespace` and `with_codec`."""
+        return RecordMapping(self.namespace(prefix).with_codec(codec))
+
+    def lock(self, name: Text, ttl: Duration = 10.0) -> Lock:
+        """Returns a lock under the key `name`, not yet acquired. If its holder fails, it is free after `ttl`."""
+        self._connections.check_usable()
+        return Lock(client=self, name=name, ttl=ttl)
+
+    def election(self, name: Text, ttl: Duration = 10.0) -> Election:
+        """Returns the election under the key `name`. If its leader fails, another one is elected after `ttl`."""
+        return Election(self.lock(name, ttl))
+
+    def counter(self, name: Text) -> Counter:
+        """Returns the counter under the key `name`."""
+        self._connections.check_usable()
+        return Counter(self, name)
+
+    def rate_limiter(self, name: Text, limit: int, per: Duration) -> RateLimiter:
+        """Returns the rate limiter under the key `name`, which grants `limit` permits in each window of `per`."""
+        self._connections.check_usable()
+        return RateLimiter(client=self, name=name, limit=limit, per=per)
+
+    def topology(self, *, timeout_s: Duration | None = None) -> ClusterTopology:
         """Returns the nodes, and the replicas and the leader of each partition, as one of the nodes knows them."""
         return self._run(self._core.topology(timeout_s))
 
-    def status(self, *, timeout_s: float | None = None) -> ClusterStatus:
+    def status(self, *, timeout_s: Duration | None = None) -> ClusterStatus:
         """Returns the health and the load of the cluster and of every node."""
         return self._run(self._core.status(timeout_s))
 
     def change(
-        self, *operations: ClusterOperation, dry_run: bool = False, timeout_s: float | None = None
+        self, *operations: ClusterOperation, dry_run: bool = False, timeout_s: Duration | None = None
     ) -> ClusterChange:
         """Applies all of the operations to the cluster, or none of them. Returns the replicas that will move.
 
@@ -415,7 +615,7 @@ class Client:
         remove: str | Iterable[str] = (),
         decommission: str | Iterable[str] = (),
         replication_factor: int | None = None,
-        timeout_s: float | None = None,
+        timeout_s: Duration | None = None,
     ) -> ClusterChange:
         """Returns what `change` would do, without changing the cluster.
 
@@ -423,43 +623,43 @@ class Client:
         """
         return self._run(self._core.plan(add, remove, decommission, replication_factor, timeout_s))
 
-    def decommission(self, node: str, *, timeout_s: float | None = None) -> ClusterChange:
+    def decommission(self, node: str, *, timeout_s: Duration | None = None) -> ClusterChange:
         """Moves all replicas off a node, then removes it permanently. See `change` for errors."""
         return self.change(DecommissionNode(node), timeout_s=timeout_s)
 
-    def recommission(self, node: str, *, timeout_s: float | None = None) -> ClusterChange:
+    def recommission(self, node: str, *, timeout_s: Duration | None = None) -> ClusterChange:
         """Cancels the decommissioning of a node that has not been removed yet."""
         return self.change(RecommissionNode(node), timeout_s=timeout_s)
 
-    def remove_node(self, node: str, *, timeout_s: float | None = None) -> ClusterChange:
+    def remove_node(self, node: str, *, timeout_s: Duration | None = None) -> ClusterChange:
         """Removes a dead node and rebuilds its replicas on other nodes. Raises ChangeRefused if the node is alive."""
         return self.change(RemoveNode(node), timeout_s=timeout_s)
 
-    def cordon(self, node: str, *, timeout_s: float | None = None) -> ClusterChange:
+    def cordon(self, node: str, *, timeout_s: Duration | None = None) -> ClusterChange:
         """Stops placing new replicas on a node. It keeps the ones that it has."""
         return self.change(CordonNode(node), timeout_s=timeout_s)
 
-    def uncordon(self, node: str, *, timeout_s: float | None = None) -> ClusterChange:
+    def uncordon(self, node: str, *, timeout_s: Duration | None = None) -> ClusterChange:
         """Allows new replicas on a cordoned node again."""
         return self.change(UncordonNode(node), timeout_s=timeout_s)
 
-    def set_replication_factor(self, number: int, *, timeout_s: float | None = None) -> ClusterChange:
+    def set_replication_factor(self, number: int, *, timeout_s: Duration | None = None) -> ClusterChange:
         """Sets the number of replicas of each partition. With fewer nodes there is one replica per node."""
         return self.change(SetReplicationFactor(number), timeout_s=timeout_s)
 
-    def explain(self, key: Text, *, timeout_s: float | None = None) -> Explanation:
+    def explain(self, key: Text, *, timeout_s: Duration | None = None) -> Explanation:
         """Returns where `key` is stored and the size of its record. Succeeds if the key does not exist."""
         return self._run(self._core.explain(key, timeout_s))
 
-    def whoami(self, *, timeout_s: float | None = None) -> AuthenticatedUser:
+    def whoami(self, *, timeout_s: Duration | None = None) -> AuthenticatedUser:
         """Returns the user of this client, and what it may do."""
         return self._run(self._core.whoami(timeout_s))
 
-    def list_access(self, *, timeout_s: float | None = None) -> AccessList:
+    def list_access(self, *, timeout_s: Duration | None = None) -> AccessList:
         """Returns all users, roles and tokens. Only administrators may call it."""
         return self._run(self._core.list_access(timeout_s))
 
-    def change_access(self, *operations: AccessOperation, timeout_s: float | None = None) -> AccessChange:
+    def change_access(self, *operations: AccessOperation, timeout_s: Duration | None = None) -> AccessChange:
         """Creates, replaces and deletes users, roles and tokens: all of the operations or none of them.
 
         See `change` for errors. The call returns when the nodes use the new rules. As long as there are no users,
@@ -468,7 +668,7 @@ class Client:
         """
         return self._run(self._core.change_access(operations, timeout_s))
 
-    def create_user(self, name: str, *, roles: Iterable[str] = (), timeout_s: float | None = None) -> str:
+    def create_user(self, name: str, *, roles: Iterable[str] = (), timeout_s: Duration | None = None) -> str:
         """Creates a user with a token, and returns the token. An existing user gets the new roles and another token."""
         token = new_token()
         operations = user_operation(name, roles), token_operation(token, name, None, "")
@@ -481,7 +681,7 @@ class Client:
         *,
         expires_in_s: float | None = None,
         description: str = "",
-        timeout_s: float | None = None,
+        timeout_s: Duration | None = None,
     ) -> str:
         """Creates a token of a user and returns it. Nodes know only its hash, so it can't be shown again."""
         token = new_token()
@@ -493,6 +693,14 @@ class Client:
         if call is None:
             return None
         return self._run(call)
+
+    def _all_pages(self, request: Any, timeout_s: Duration | None) -> Iterator[Any]:
+        while True:
+            page = self._run(self._core.plain_page(request, timeout_s))
+            yield page
+            if not page.next_page_token:
+                return
+            request.page_token = page.next_page_token
 
     def _outcome_of(self, call: Call[Result]) -> Result | RingholdError:
         try:
@@ -526,21 +734,21 @@ class Transaction:
 
     def when(self, *comparisons: Compare) -> Self:
         """Adds comparisons."""
-        self._parts.when.extend([comparison_of(each) for each in comparisons])
+        self._parts.when.extend([wire.comparison_of(each) for each in comparisons])
         return self
 
     def then(self, *operations: Operation) -> Self:
         """Adds operations for the case that all comparisons hold. Each observes those before it."""
-        self._parts.then.extend(branch_of(operations))
+        self._parts.then.extend(wire.branch_of(operations))
         return self
 
     def otherwise(self, *operations: Operation) -> Self:
         """Adds operations for the case that a comparison does not hold."""
-        self._parts.otherwise.extend(branch_of(operations))
+        self._parts.otherwise.extend(wire.branch_of(operations))
         return self
 
     def commit(
-        self, *, request_id: bytes | None = None, anchor: int | None = None, timeout_s: float | None = None
+        self, *, request_id: bytes | None = None, anchor: int | None = None, timeout_s: Duration | None = None
     ) -> TransactionResult:
         """Executes the transaction. If an operation is refused, raises its error, and nothing changes.
 
@@ -586,3 +794,8 @@ class Results(Iterator[Item]):
 
 class Matches(Results[Match[Found]]):
     """An iterator over the matches of a query."""
+
+    @property
+    def examined(self) -> int:
+        """The number of index entries that the nodes have read so far."""
+        return self._pages.examined

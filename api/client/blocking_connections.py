@@ -9,9 +9,10 @@ import grpc
 
 from ..channels import open_channel
 from ..errors import RingholdError
+from ..proto.ringhold.v1.kv_pb2 import GetChangesRequest
 from ..status import from_rpc_error
 from .calls import AttemptFailed, Call, Effect, Event, ResponseReceived, SendRequest
-from .channels import Stubs, channel_options, now_s, stubs_on
+from .channels import Stubs, WatchChannels, channel_options, now_s, stubs_on
 from .config import ClientConfig
 from .lifetime import Lifetime, never_free
 from .tls import ClientTls, explain_failure
@@ -28,10 +29,11 @@ class BlockingConnections:
         self._tls = tls
         self._lifetime = Lifetime()
         self._lock = threading.Lock()
-        self._channels: dict[str, grpc.Channel] = {}
+        self._watch_channels = WatchChannels()
+        self._channels: dict[tuple[str, int], grpc.Channel] = {}
         self._replaced: list[grpc.Channel] = []
         """Channels with former certificates. They may still have calls."""
-        self._stubs: dict[str, Stubs] = {}
+        self._stubs: dict[tuple[str, int], Stubs] = {}
 
     def __str__(self) -> str:
         return str(self._lifetime)
@@ -79,7 +81,13 @@ class BlockingConnections:
 
     def send(self, send: SendRequest) -> Event:
         """Returns the response or the error, within `send.timeout_s`."""
-        stub = self._stubs_of(send.address)[type(send.request)]
+        if type(send.request) is not GetChangesRequest:
+            return self._send(send, 0)
+        with self._watch_channels.assign() as number:
+            return self._send(send, number)
+
+    def _send(self, send: SendRequest, channel_number: int) -> Event:
+        stub = self._stubs_of(send.address, channel_number)[type(send.request)]
         try:
             return ResponseReceived(stub(send.request, timeout=send.timeout_s, metadata=send.metadata))
         except grpc.RpcError as error:
@@ -95,16 +103,34 @@ class BlockingConnections:
                 self._channels, self._stubs = {}, {}
         return explain_failure(failure, self._tls)
 
-    def _stubs_of(self, address: str) -> Stubs:
+    def _stubs_of(self, address: str, number: int) -> Stubs:
         with self._lock:
             self._lifetime.check()
-            if address not in self._stubs:
+            if (address, number) not in self._stubs:
                 channel = open_channel(
                     address,
-                    channel_options(self._config),
+                    channel_options(self._config, number),
                     tls=self._tls.channel if self._tls else None,
                     use_proxy=self._config.use_proxy,
                 )
-                self._channels[address] = channel
-                self._stubs[address] = stubs_on(channel)
-            return self._stubs[address]
+                self._channels[address, number] = channel
+                self._stubs[address, number] = stubs_on(channel)
+            return self._stubs[address, number]
+
+
+class BlockingRepeater:
+    """Runs `step` in a thread, again and again. It returns the pause before the next time, or None to end."""
+
+    def __init__(self, pause_s: float, step: Callable[[], float | None]) -> None:
+        self._is_stopped = threading.Event()
+        self._thread = threading.Thread(target=self._run, args=(pause_s, step), name="ringhold-renewal", daemon=True)
+        self._thread.start()
+
+    def _run(self, pause_s: float | None, step: Callable[[], float | None]) -> None:
+        while pause_s is not None and not self._is_stopped.wait(pause_s):
+            pause_s = step()
+
+    def stop(self) -> None:
+        """Returns when no step runs."""
+        self._is_stopped.set()
+        self._thread.join()

@@ -359,6 +359,13 @@ class StaleReadCall(ReadCall[Result]):
         return self._context.routing.has_replica(partition, self._address)
 
 
+class ChangesCall(ReadCall[Result]):
+    """Waits for changes. These calls stay with one node, because each node that is asked follows the partitions."""
+
+    def _choose_endpoint(self, partition: int | None, now: float) -> str:
+        return self._context.routing.choose_watch_endpoint(self._tried, now)
+
+
 class MutationCall(Call[Result]):
     """A mutation or a transaction. It obtains an anchor, then sends the same request until its outcome is known."""
 
@@ -415,3 +422,10 @@ class MutationCall(Call[Result]):
 
     def _on_deadline(self) -> Effect[Result]:
         return Fail(self._retries.deadline_error())
+
+
+class PreviousRecordCall(MutationCall[Result]):
+    """A mutation that returns the record before it, which a Batch does not."""
+
+    def _may_coalesce(self, partition: int | None) -> bool:
+        return False

@@ -55,6 +55,10 @@ class ClientConfig:
     keepalive_timeout_s: float = 5.0
     """A tested connection is closed if nothing is received for this long."""
 
+    watch_interval_s: float = 1.0
+    """How long a request of a watch waits for a change. Raising it, up to 30: idle watches cost less, and a node that
+    hangs is noticed later. It does not delay changes."""
+
     use_proxy: bool = False
     """Whether to use the proxy in the environment variables `http_proxy`, `https_proxy` and `no_proxy`."""
 
@@ -95,6 +99,7 @@ class ClientConfig:
             elif each.type is int:
                 check_int(each.name, value)
             else:
-                check_seconds(each.name, value)
+                value = check_seconds(each.name, value)
+                object.__setattr__(self, each.name, value)
             if value < 0:
                 raise InvalidRequest("ARGUMENT_INVALID", f"{each.name} is {value}, it must not be negative")

@@ -29,17 +29,47 @@ from .arguments import (
     check_anchor,
     check_bool,
     check_int,
+    check_keys,
     check_request_id,
     check_seconds,
     parse_endpoints,
     to_bytes,
     wrong_type,
 )
-from .calls import Call, CallContext, MutationCall, ReadCall, ResolveCall, StaleReadCall
+from .calls import (
+    Call,
+    CallContext,
+    ChangesCall,
+    MutationCall,
+    PreviousRecordCall,
+    ReadCall,
+    ResolveCall,
+    StaleReadCall,
+)
 from .cluster_operations import AddNodes, ClusterOperation, DecommissionNode, RemoveNode, SetReplicationFactor
 from .config import ClientConfig
-from .operations import UNCONDITIONAL, Conditional, Consistency, Duration, Get, Indexes, IndexValue, Operation, Text
-from .results import ClusterChange, ClusterStatus, ClusterTopology, Explanation, Record, Resolution, TransactionResult
+from .operations import (
+    UNCONDITIONAL,
+    Conditional,
+    Consistency,
+    Duration,
+    Get,
+    Indexes,
+    IndexValue,
+    Operation,
+    Text,
+    Where,
+)
+from .results import (
+    ClusterChange,
+    ClusterStatus,
+    ClusterTopology,
+    Explanation,
+    Record,
+    Resolution,
+    TransactionResult,
+    WithPrevious,
+)
 from .retry_state import ChangeRetryState, ReadRetryState
 from .routing import Routing
 from .split_batch import SplitBatch
@@ -57,7 +87,7 @@ PAGE_SIZE_MAX = 2**32 - 1
 class Pages:
     """The state of one query: the next page token, the number of items left, and the missing partitions.
 
-    `items_of` returns the items of a page: matches, records, keys, or the number of records. `behind_ms` is the maximum
+    `items_of` returns the items of a page: matches, records or keys. `behind_ms` is the maximum
     over the pages so far. It is None if it is unknown for one of them.
     """
 
@@ -77,6 +107,7 @@ class Pages:
         self.missing_partitions: tuple[int, ...] = ()
         self.stale = False
         self.behind_ms: int | None = 0
+        self.examined = 0
         self._fetched = 0
 
     def __str__(self) -> str:
@@ -95,6 +126,7 @@ class Pages:
         """Records a page and returns its items."""
         items = self._items_of(page)
         self._fetched += len(items)
+        self.examined += getattr(page, "examined", 0)
         self.stale = self.stale or page.stale
         behind_ms = wire.behind_ms_of(page)
         is_known = self.behind_ms is not None and behind_ms is not None
@@ -113,7 +145,7 @@ class ClientCore:
         self,
         *,
         endpoints: Sequence[str] | str,
-        timeout_s: float,
+        timeout_s: Duration,
         config: ClientConfig | None,
         rng: random.Random,
         token: str | None = None,
@@ -128,7 +160,7 @@ class ClientCore:
         )
         self._context = CallContext(routing, self.config, rng)
 
-    def get(self, key: Text, timeout_s: float | None, consistency: Consistency = "linearizable") -> Call[Record]:
+    def get(self, key: Text, timeout_s: Duration | None, consistency: Consistency = "linearizable") -> Call[Record]:
         request = wire.get_request(key, consistency)
         kind = StaleReadCall if request.consistency == kv_pb2.CONSISTENCY_STALE else ReadCall
         return kind(
@@ -146,7 +178,7 @@ class ClientCore:
         indexes: Indexes | None,
         request_id: bytes | None,
         anchor: int | None,
-        timeout_s: float | None,
+        timeout_s: Duration | None,
         condition: Conditional = UNCONDITIONAL,
         ttl: Duration | None = None,
     ) -> Call[int]:
@@ -157,7 +189,7 @@ class ClientCore:
         key: Text,
         request_id: bytes | None,
         anchor: int | None,
-        timeout_s: float | None,
+        timeout_s: Duration | None,
         condition: Conditional = UNCONDITIONAL,
     ) -> Call[int]:
         return self._mutation_call(wire.delete_request(key), request_id, anchor, timeout_s, condition)
@@ -168,7 +200,7 @@ class ClientCore:
         by: int,
         request_id: bytes | None,
         anchor: int | None,
-        timeout_s: float | None,
+        timeout_s: Duration | None,
         condition: Conditional = UNCONDITIONAL,
     ) -> Call[int]:
         return self._mutation_call(wire.increment_request(key, by), request_id, anchor, timeout_s, condition)
@@ -179,13 +211,13 @@ class ClientCore:
         ttl: Duration | None,
         request_id: bytes | None,
         anchor: int | None,
-        timeout_s: float | None,
+        timeout_s: Duration | None,
         condition: Conditional = UNCONDITIONAL,
     ) -> Call[int]:
         return self._mutation_call(wire.touch_request(key, ttl), request_id, anchor, timeout_s, condition)
 
     def transact(
-        self, parts: kv_pb2.TransactRequest, request_id: bytes | None, anchor: int | None, timeout_s: float | None
+        self, parts: kv_pb2.TransactRequest, request_id: bytes | None, anchor: int | None, timeout_s: Duration | None
     ) -> Call[TransactionResult]:
         request = kv_pb2.TransactRequest(when=parts.when, then=parts.then, otherwise=parts.otherwise)
         keys = keys_of_transaction(request)
@@ -201,7 +233,7 @@ class ClientCore:
         request: wire.MutationRequest,
         request_id: bytes | None,
         anchor: int | None,
-        timeout_s: float | None,
+        timeout_s: Duration | None,
         condition: Conditional,
     ) -> Call[int]:
         if condition is not UNCONDITIONAL:
@@ -216,13 +248,29 @@ class ClientCore:
             check_anchor(anchor),
         )
 
+    def mutate_with_previous(
+        self,
+        request: kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest,
+        request_id: bytes | None,
+        anchor: int | None,
+        timeout_s: Duration | None,
+        condition: Conditional,
+    ) -> Call[WithPrevious]:
+        request.return_previous = True
+        if condition is not UNCONDITIONAL:
+            wire.add_condition(request, condition)
+        identity = self._request_id(request_id), check_anchor(anchor)
+        return PreviousRecordCall(
+            self._context, request.key, self.call_timeout_s(timeout_s), request, wire.with_previous, *identity
+        )
+
     def resolve(
         self,
         error: InDoubt | None,
         request_id: bytes | None,
         anchor: int | None,
         key: Text | None,
-        timeout_s: float | None,
+        timeout_s: Duration | None,
     ) -> Call[Resolution]:
         request = wire.resolve_request(error, request_id, anchor, key)
         return ResolveCall(
@@ -233,7 +281,9 @@ class ClientCore:
             lambda answer, _: wire.resolution_of(answer),
         )
 
-    def batch(self, operations: Iterable[Operation], request_id: bytes | None, timeout_s: float | None) -> SplitBatch:
+    def batch(
+        self, operations: Iterable[Operation], request_id: bytes | None, timeout_s: Duration | None
+    ) -> SplitBatch:
         if not isinstance(operations, Iterable):
             raise wrong_type("operations", "a list of Get, Set, Delete, Increment and Touch", operations)
         return SplitBatch(
@@ -245,9 +295,7 @@ class ClientCore:
 
     def batches_of_gets(self, keys: Iterable[Text], consistency: Consistency) -> list[list[Get]]:
         """Divides the reads of any number of keys into batches that a node accepts."""
-        if isinstance(keys, str | bytes) or not isinstance(keys, Iterable):
-            raise wrong_type("keys", "a list of keys", keys)
-        gets = [Get(to_bytes("a key", key), consistency) for key in keys]
+        gets = [Get(to_bytes("a key", key), consistency) for key in check_keys(keys)]
         return [gets[first : first + GETS_IN_BATCH_MAX] for first in range(0, len(gets), GETS_IN_BATCH_MAX)]
 
     def find(
@@ -263,9 +311,10 @@ class ClientCore:
         allow_partial: bool,
         page_size: int,
         consistency: Consistency = "linearizable",
+        where: Where | None = None,
     ) -> Pages:
         _check_sizes(limit, page_size)
-        query = wire.query_request(name, value, prefix, start, end)
+        query = wire.query_request(name, value, prefix, start, end, where)
         query.descending = check_bool("descending", descending)
         query.with_records = check_bool("with_records", with_records)
         query.allow_partial = check_bool("allow_partial", allow_partial)
@@ -298,29 +347,40 @@ class ClientCore:
         items_of = wire.keys_of if keys_only else wire.records_of
         return Pages(query=query, items_of=items_of, limit=limit, page_size=page_size)
 
-    def count(self, prefix: Text | None, start: Text | None, end: Text | None) -> Pages:
-        """The pages of a count, each of which has one number."""
-        query = wire.scan_request(prefix, start, end)
-        query.count_only = True
-        return Pages(query=query, items_of=lambda page: [page.count])
-
-    def page(self, pages: Pages, timeout_s: float | None) -> Call[list[Any]] | None:
+    def page(self, pages: Pages, timeout_s: Duration | None) -> Call[list[Any]] | None:
         """The call that fetches the next page of a query. None if there is none."""
         request = pages.next_request()
         if request is None:
             return None
         return self._bulk_call(request, timeout_s, lambda answer, _: pages.accept(answer))
 
-    def topology(self, timeout_s: float | None) -> Call[ClusterTopology]:
+    def plain_page(self, request: Message, timeout_s: Duration | None) -> Call[Any]:
+        """The call that returns the response to a request with a page token, which can be repeated."""
+        return self._bulk_call(request, timeout_s, lambda answer, _: answer)
+
+    def changes(self, request: kv_pb2.GetChangesRequest, timeout_s: Duration | None) -> Call[kv_pb2.GetChangesResponse]:
+        """The time that the request waits is added to the timeout. A node waits for half of an attempt at most."""
+        wait_s = request.wait_ms / 1000
+        attempt_s = self.config.attempt_timeout_s + 2 * wait_s
+        return ChangesCall(
+            self._context,
+            None,
+            self.call_timeout_s(timeout_s) + wait_s,
+            request,
+            lambda answer, _: answer,
+            attempt_timeout_s=attempt_s,
+        )
+
+    def topology(self, timeout_s: Duration | None) -> Call[ClusterTopology]:
         return self._bulk_call(cluster_pb2.TopologyRequest(), timeout_s, lambda answer, _: wire.topology_of(answer))
 
-    def status(self, timeout_s: float | None) -> Call[ClusterStatus]:
+    def status(self, timeout_s: Duration | None) -> Call[ClusterStatus]:
         return self._bulk_call(
             cluster_pb2.StatusRequest(), timeout_s, lambda answer, _: wire.result_of(ClusterStatus, answer)
         )
 
     def change(
-        self, operations: Iterable[ClusterOperation], dry_run: bool, timeout_s: float | None
+        self, operations: Iterable[ClusterOperation], dry_run: bool, timeout_s: Duration | None
     ) -> Call[ClusterChange]:
         request = wire.change_request(operations, dry_run)
 
@@ -346,7 +406,7 @@ class ClientCore:
         remove: str | Iterable[str],
         decommission: str | Iterable[str],
         replication_factor: int | None,
-        timeout_s: float | None,
+        timeout_s: Duration | None,
     ) -> Call[ClusterChange]:
         operations: list[ClusterOperation] = [AddNodes(add)] if check_int("add", add) else []
         operations += map(RemoveNode, _names("remove", remove))
@@ -354,23 +414,23 @@ class ClientCore:
         operations += [] if replication_factor is None else [SetReplicationFactor(replication_factor)]
         return self.change(operations, True, timeout_s)
 
-    def explain(self, key: Text, timeout_s: float | None) -> Call[Explanation]:
+    def explain(self, key: Text, timeout_s: Duration | None) -> Call[Explanation]:
         name = to_bytes("key", key)
         return self._bulk_call(
             cluster_pb2.ExplainRequest(key=name), timeout_s, lambda answer, _: wire.explanation_of(name, answer)
         )
 
-    def whoami(self, timeout_s: float | None) -> Call[AuthenticatedUser]:
+    def whoami(self, timeout_s: Duration | None) -> Call[AuthenticatedUser]:
         return self._bulk_call(
             auth_pb2.WhoAmIRequest(),
             timeout_s,
             lambda answer, _: AuthenticatedUser(answer.user, grants_of(answer.grants)),
         )
 
-    def list_access(self, timeout_s: float | None) -> Call[AccessList]:
+    def list_access(self, timeout_s: Duration | None) -> Call[AccessList]:
         return self._bulk_call(auth_pb2.ListAccessRequest(), timeout_s, lambda answer, _: access_list_of(answer))
 
-    def change_access(self, operations: tuple[AccessOperation, ...], timeout_s: float | None) -> Call[AccessChange]:
+    def change_access(self, operations: tuple[AccessOperation, ...], timeout_s: Duration | None) -> Call[AccessChange]:
         return ReadCall(
             self._context,
             None,
@@ -382,7 +442,7 @@ class ClientCore:
         )
 
     def _bulk_call(
-        self, request: Message, timeout_s: float | None, parse: Callable[[Any, float], Result]
+        self, request: Message, timeout_s: Duration | None, parse: Callable[[Any, float], Result]
     ) -> Call[Result]:
         """A read that involves many nodes."""
         attempt_timeout_s = self.config.bulk_attempt_timeout_s
@@ -390,7 +450,7 @@ class ClientCore:
             self._context, None, self.call_timeout_s(timeout_s), request, parse, attempt_timeout_s=attempt_timeout_s
         )
 
-    def call_timeout_s(self, timeout_s: float | None) -> float:
+    def call_timeout_s(self, timeout_s: Duration | None) -> float:
         """The timeout of a call: `timeout_s`, or the client's default if it is None."""
         return self._timeout_s if timeout_s is None else check_seconds("timeout_s", timeout_s)
 

@@ -114,24 +114,91 @@ Mutation: TypeAlias = Set | Delete | Increment | Touch
 Operation: TypeAlias = Get | Mutation
 
 
+@dataclass(frozen=True, slots=True)
+class Between:
+    """Selects the index values with start <= value < end, in `where`. None means unbounded."""
+
+    start: IndexValue | None = None
+    end: IndexValue | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class StartsWith:
+    """Selects the index values with a prefix, in `where`."""
+
+    prefix: Text
+
+
+Where: TypeAlias = Mapping[str, IndexValue | Between | StartsWith]
+"""Further conditions of a query, by the name of their index. A record must have a matching entry in each."""
+
+
 class NoDefault(Enum):
     """Marks an argument that was not given. Any other value, also None, can be a default."""
 
     NO_DEFAULT = auto()
 
 
-class ScanOptions(TypedDict, total=False):
-    """The options of `Client.scan` that do not determine the type of its result."""
+class MutationOptions(TypedDict, total=False):
+    """The options of every mutation."""
+
+    if_version: int | None
+    request_id: bytes | None
+    anchor: int | None
+    timeout_s: Duration | None
+
+
+class DeleteOptions(MutationOptions, total=False):
+    """The options of `Client.delete` that do not determine the type of its result."""
+
+    if_present: bool
+
+
+class IncrementOptions(DeleteOptions, total=False):
+    """The same for `Client.increment`."""
+
+    if_absent: bool
+
+
+class SetOptions(IncrementOptions, total=False):
+    """The same for `Client.set`."""
+
+    ttl: Duration | None
+
+
+class ReadOptions(TypedDict, total=False):
+    """The options of a read of single keys."""
+
+    consistency: Consistency
+    timeout_s: Duration | None
+
+
+class RangeOptions(TypedDict, total=False):
+    """The options of every method for a range of keys."""
 
     prefix: Text | None
     start: Text | None
     end: Text | None
+    timeout_s: Duration | None
+
+
+class WatchOptions(TypedDict, total=False):
+    """The options of `Client.watch` that select no keys."""
+
+    index: tuple[str, IndexValue] | None
+    token: bytes | None
+    with_previous: bool
+    timeout_s: Duration | None
+
+
+class ScanOptions(RangeOptions, total=False):
+    """The options of `Client.scan` that do not determine the type of its result."""
+
     descending: bool
     limit: int | None
     allow_partial: bool
     page_size: int
     consistency: Consistency
-    timeout_s: float | None
 
 
 class FindOptions(TypedDict, total=False):
@@ -140,9 +207,10 @@ class FindOptions(TypedDict, total=False):
     prefix: Text | None
     start: IndexValue | None
     end: IndexValue | None
+    where: Where | None
     limit: int | None
     descending: bool
     allow_partial: bool
     page_size: int
     consistency: Consistency
-    timeout_s: float | None
+    timeout_s: Duration | None

@@ -5,8 +5,8 @@ The fields have the names and meanings of those in api/proto/ringhold/v1, except
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from enum import Enum
-from typing import Generic
+from enum import Enum, StrEnum
+from typing import Any, Generic, NamedTuple
 
 from typing_extensions import TypeVar
 
@@ -15,9 +15,12 @@ from ..errors import RingholdError
 from .index_values import decode_index_value
 from .operations import IndexValue
 
+Value = TypeVar("Value", default=bytes, covariant=True)  # noqa: PLC0105 (programs see the name)
+"""The type of `Record.value`: bytes, unless a codec has decoded it."""
+
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class Record(Generic[Value]):
     """A key with its value and index entries.
 
     `version` and `create_version` are the revisions of the partition at the last change and at the creation of the key.
@@ -31,7 +34,7 @@ class Record:
     """
 
     key: bytes
-    value: bytes
+    value: Value
     version: int
     create_version: int
     indexes: Mapping[str, list[bytes]] = field(default_factory=dict)
@@ -45,7 +48,7 @@ class Record:
         return {name: list(map(decode_index_value, values)) for name, values in self.indexes.items()}
 
 
-Found = TypeVar("Found", bound=Record | None, default=Record, covariant=True)  # noqa: PLC0105 (programs see the name)
+Found = TypeVar("Found", bound=Record[Any] | None, default=Record, covariant=True)  # noqa: PLC0105 (programs see the name)
 """The type of `Match.record`: `Record`, or None if the query was made with with_records=False."""
 
 
@@ -66,6 +69,51 @@ class Match(Generic[Found]):
     def decoded_index_value(self) -> IndexValue:
         """The value that `decode_index_value` returns, such as a number."""
         return decode_index_value(self.index_value)
+
+
+class WithPrevious(NamedTuple):
+    """The result of a mutation with return_previous=True: what it returns otherwise, and the record before it."""
+
+    result: int
+    previous: Record | None
+
+
+class Holder(NamedTuple):
+    """The holder of a lock or the leader of an election, with its fencing token."""
+
+    name: bytes
+    token: int
+
+
+class ChangeKind(StrEnum):
+    """What has happened to a record. An increment is a SET."""
+
+    SET = "set"
+    DELETE = "delete"
+    EXPIRE = "expire"
+
+
+@dataclass(frozen=True, slots=True)
+class Change(Generic[Value]):
+    """What a watch reports. `version` is the revision of the `partition`.
+
+    `record` is None unless the kind is SET. `previous` is None if there was no record, or if it was not requested.
+    """
+
+    kind: ChangeKind
+    key: bytes
+    partition: int
+    version: int
+    record: Record[Value] | None
+    previous: Record[Value] | None
+
+
+@dataclass(frozen=True, slots=True)
+class IndexSize:
+    """The number of entries of an index, and their size in one replica before compression."""
+
+    entries: int
+    size_bytes: int
 
 
 class RequestOutcome(Enum):

@@ -7,7 +7,7 @@ do not prove that the first attempt was not applied. See docs/protocols/errors.m
 from typing import Protocol
 
 from ..errors import (
-    Incomplete,
+    TRANSIENT_ERRORS,
     InDoubt,
     KeyNotFound,
     Overloaded,
@@ -47,7 +47,7 @@ class ReadRetryState:
 
     def record_error(self, error: RingholdError) -> RingholdError | None:
         error = without_doubt(error)
-        if not isinstance(error, Unavailable | Overloaded | Incomplete):
+        if not isinstance(error, TRANSIENT_ERRORS):
             return error
         self._last = more_informative(self._last, error)
         return None

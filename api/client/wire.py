@@ -24,6 +24,7 @@ from .arguments import (
 from .cluster_operations import AddNodes, ClusterOperation, NodeOperation, SetReplicationFactor
 from .index_values import INDEX_VALUE, INDEX_VALUE_TYPES, encode_index_range, encode_index_value
 from .operations import (
+    Between,
     Compare,
     Conditional,
     Consistency,
@@ -35,11 +36,15 @@ from .operations import (
     IndexValue,
     Operation,
     Set,
+    StartsWith,
     Text,
     Touch,
+    Where,
     condition_of,
 )
 from .results import (
+    Change,
+    ChangeKind,
     ClusterTopology,
     Explanation,
     HealthProblem,
@@ -57,6 +62,7 @@ from .results import (
     TransactionResult,
     UnhealthyReplica,
     UnreachableNode,
+    WithPrevious,
 )
 
 Result = TypeVar("Result")
@@ -87,6 +93,9 @@ VERSION_MAX = 2**64 - 1
 CONSISTENCIES: Mapping[str, kv_pb2.Consistency] = {
     "linearizable": kv_pb2.CONSISTENCY_UNSPECIFIED,
     "stale": kv_pb2.CONSISTENCY_STALE,
+}
+CHANGE_KINDS: Mapping[int, ChangeKind] = {
+    kv_pb2.ChangeKind.Value(f"CHANGE_KIND_{each.name}"): each for each in ChangeKind
 }
 OUTCOMES: Mapping[int, RequestOutcome] = {
     kv_pb2.REQUEST_OUTCOME_APPLIED: RequestOutcome.APPLIED,
@@ -205,6 +214,10 @@ def version_or_number(response: MutationResponse) -> int:
     return response.number if isinstance(response, kv_pb2.IncrementResponse) else response.version
 
 
+def with_previous(response: kv_pb2.SetResponse | kv_pb2.DeleteResponse | kv_pb2.IncrementResponse) -> WithPrevious:
+    return WithPrevious(version_or_number(response), optional_record(response.previous))
+
+
 def get_request(key: Text, consistency: Consistency) -> kv_pb2.GetRequest:
     return kv_pb2.GetRequest(key=to_bytes("key", key), consistency=consistency_of(consistency))
 
@@ -313,6 +326,7 @@ def query_request(
     prefix: Text | None,
     start: IndexValue | None,
     end: IndexValue | None,
+    where: Where | None = None,
 ) -> kv_pb2.GetByIndexRequest:
     """Creates a query for one value, a prefix, or start <= value < end. Without these, for the whole index."""
     if sum((value is not None, prefix is not None, start is not None or end is not None)) > 1:
@@ -322,7 +336,65 @@ def query_request(
         query.equals = encode_index_value(value, "value")
     else:
         select(query, prefix, *encode_index_range(start, end))
+    if not isinstance(where, Mapping | None):
+        raise wrong_type("where", 'a mapping like {"city": "Paris"}', where)
+    for other, wanted in (where or {}).items():
+        added = query.where.add(index=check_index_name(other))
+        match wanted:
+            case Between():
+                select(added, None, *encode_index_range(wanted.start, wanted.end))
+            case StartsWith():
+                added.prefix = to_bytes("prefix", wanted.prefix)
+            case _:
+                added.equals = encode_index_value(wanted, f"where[{other!r}]")
     return query
+
+
+def delete_range_request(
+    prefix: Text | None, start: Text | None, end: Text | None, dry_run: bool
+) -> kv_pb2.DeleteRangeRequest:
+    """Raises InvalidRequest without a selection, so that no forgotten argument deletes everything."""
+    request = kv_pb2.DeleteRangeRequest(dry_run=check_bool("dry_run", dry_run))
+    if (prefix is None) == (start is None and end is None):
+        raise InvalidRequest("QUERY_INVALID", 'delete_range takes either prefix=, or start= and end=; prefix="" is all')
+    select(request, prefix, start, end)
+    return request
+
+
+def changes_request(
+    key: Text | None,
+    prefix: Text | None,
+    index: tuple[str, IndexValue] | None,
+    token: bytes | None,
+    with_previous: bool,
+) -> kv_pb2.GetChangesRequest:
+    """Without a key, a prefix and an index entry, it selects all records."""
+    if (key, prefix, index).count(None) < 2:
+        raise InvalidRequest("QUERY_INVALID", "a watch takes only one of: a key; prefix=; index=")
+    if not isinstance(token, bytes | None):
+        raise wrong_type("token", "bytes", token)
+    request = kv_pb2.GetChangesRequest(token=token, with_previous=check_bool("with_previous", with_previous))
+    if key is not None:
+        request.key = to_bytes("key", key)
+    elif index is None:
+        request.prefix = b"" if prefix is None else to_bytes("prefix", prefix)
+    elif isinstance(index, tuple) and len(index) == 2:
+        request.index.name, request.index.value = check_index_name(index[0]), encode_index_value(index[1], "index")
+    else:
+        raise wrong_type("index", 'a pair like ("city", "Paris")', index)
+    return request
+
+
+def change_of(change: kv_pb2.Change) -> Change:
+    """Raises Unsupported if this version does not know the kind."""
+    if change.kind not in CHANGE_KINDS:
+        raise Unsupported("UNIMPLEMENTED", f"this client does not know changes of kind {change.kind}")
+    record, previous = optional_record(change.record), optional_record(change.previous)
+    return Change(CHANGE_KINDS[change.kind], change.key, change.partition, change.version, record, previous)
+
+
+def optional_record(field: kv_pb2.Record) -> Record | None:
+    return found_record(field, False, 0) if field.version else None
 
 
 def scan_request(prefix: Text | None, start: Text | None, end: Text | None) -> kv_pb2.ScanRequest:
@@ -334,7 +406,12 @@ def scan_request(prefix: Text | None, start: Text | None, end: Text | None) -> k
     return scan
 
 
-def select(query: PageRequest, prefix: Text | None, start: Text | None, end: Text | None) -> None:
+def select(
+    query: PageRequest | kv_pb2.IndexFilter | kv_pb2.DeleteRangeRequest,
+    prefix: Text | None,
+    start: Text | None,
+    end: Text | None,
+) -> None:
     """Sets the prefix or the range of a query."""
     if prefix is not None:
         query.prefix = to_bytes("prefix", prefix)

@@ -16,7 +16,8 @@ from xxhash import xxh3_64_hexdigest
 from ...gossip.core.member import GENERATION_MAX
 from ..storage.durable_files import FolderError, FolderLock, folder_error, write_durably
 
-FORMAT = 1
+FORMAT = 2
+"""The version of the storage format: that of everything in the folder."""
 LOCK_FILE = "node.lock"
 IDENTITY_FILE = "identity.json"
 
@@ -82,6 +83,11 @@ class DataFolder:
             return None
         except OSError as error:
             raise folder_error(self.path, error) from error
+        except OtherFormat as error:
+            raise FolderError(
+                f"the data folder {self.path} has storage format {error}, but this version reads only format {FORMAT}: "
+                "use the version that wrote it, or start a new cluster with empty folders"
+            ) from error
         except (ValueError, RecursionError) as error:
             raise FolderError(f"the identity file {path} is damaged: {error}; restore it from a backup") from error
 
@@ -192,6 +198,10 @@ class DataFolder:
         return identity
 
 
+class OtherFormat(ValueError):
+    """Another version has written the identity file. The argument is its storage format."""
+
+
 def format_identity(identity: Identity) -> bytes:
     """The content of the identity file: readable JSON with a checksum."""
     content = asdict(identity)
@@ -203,11 +213,13 @@ def format_identity(identity: Identity) -> bytes:
 def parse_identity(text: bytes) -> Identity:
     """The inverse of `format_identity`. Raises ValueError with the reason, or RecursionError."""
     document = json.loads(text)
-    if not isinstance(document, dict) or document.get("format") != FORMAT:
+    if not isinstance(document, dict) or not isinstance(document.get("format"), int):
         raise ValueError("its format is unknown")
     content = document.get("identity")
     if not isinstance(content, dict) or document.get("checksum") != _checksum(content):
         raise ValueError("its checksum is wrong")
+    if document["format"] != FORMAT:
+        raise OtherFormat(document["format"])
     if content.keys() | OPTIONAL_FIELDS != {field.name for field in fields(Identity)}:
         raise ValueError("its fields are unknown")
     try:

@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from ...api.keys import prefix_end
 from ...gossip.core.member import Member
 from ...gossip.core.wire import decode
 from ...ring.topology import InvalidTopology, Topology
@@ -21,7 +22,7 @@ from ..local.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topo
 from ..runtime.events import EventLog
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.durable_files import FolderError, folder_error, make_folder, sync_folder, write_durably
-from ..storage.engine import Engine, EngineDamaged, EngineFailed, Row, WriteBatch, prefix_end
+from ..storage.engine import Engine, EngineDamaged, EngineFailed, Row, WriteBatch
 from ..storage.sequenced import POSITION_KEY, SequencedEngine, load_position
 from ..storage.synced_position import (
     NO_POSITION,

@@ -8,10 +8,10 @@ import asyncio
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 from ...api.commands import MUTATIONS_PER_COMMAND_MAX, command_id
-from ...api.errors import DataLoss, InDoubt, InvalidRequest, KeyNotFound, Overloaded, RingholdError, error_for
+from ...api.errors import DataLoss, InDoubt, InvalidRequest, KeyNotFound, RingholdError, error_for
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_operation_error
@@ -27,17 +27,21 @@ from ..statemachine.encoding import (
     Outcome,
     Verdict,
     changed_keys,
-    decode_outcome,
     decode_row,
+    encode_operation,
     encode_transaction,
     kind_of,
 )
-from .index_query import IndexQueries, is_stale
-from .mutations import MutationRequest, fill_result, mutation_result, operation_of, refusal_of
+from .counts import Counts
+from .delete_range import RangeDeletes
+from .index_query import IndexQueries, fill_record, is_stale
+from .mutations import MutationRequest, fill_result, mutation_result, operation_of, previous_not_allowed, refusal_of
 from .ordered_commands import OrderedCommands
+from .outcomes import applied_outcome, dedupe_full, read_outcome, unreadable
 from .router import Router
-from .scan import count_page, scan_page
+from .scan import scan_page
 from .transactions import only_partition, operations_of
+from .watches import Watches
 
 REQUEST_ID_BYTES = 16
 OPERATIONS_PER_SLICE = 128
@@ -62,16 +66,20 @@ class Gateway:
         router: Router,
         ordered_commands: OrderedCommands,
         index_queries: IndexQueries,
+        watches: Watches,
         topology: Callable[[], Topology],
         limits: Limits,
         rng: random.Random,
     ) -> None:
+        self.watches = watches
         self._router = router
         self._ordered_commands = ordered_commands
         self._index_queries = index_queries
         self._topology = topology
         self._limits = limits
         self._rng = rng
+        self._counts = Counts(index_queries, limits)
+        self._range_deletes = RangeDeletes(router=router, limits=limits, rng=rng)
 
     async def get(self, request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
         """Read a record, linearizably or stale. Raises KeyNotFound, Unavailable, InvalidRequest."""
@@ -83,16 +91,29 @@ class Gateway:
 
     async def set(self, request: kv_pb2.SetRequest, deadline: float) -> kv_pb2.SetResponse:
         """Replace a record. Raises ConditionNotMet, Unavailable, InDoubt, Overloaded, InvalidRequest."""
+        if request.return_previous:
+            result, header, previous = await self._read_and_mutate(request, deadline)
+            return kv_pb2.SetResponse(version=result.version, header=header, previous=previous)
         result, header = await self._mutate(request, deadline)
         return kv_pb2.SetResponse(version=result.version, header=header)
 
     async def delete(self, request: kv_pb2.DeleteRequest, deadline: float) -> kv_pb2.DeleteResponse:
         """Delete a record; succeeds if there is none. Raises the same errors as `set`."""
+        if request.return_previous:
+            result, header, previous = await self._read_and_mutate(request, deadline)
+            return kv_pb2.DeleteResponse(
+                existed=result.existed, version=result.version, header=header, previous=previous
+            )
         result, header = await self._mutate(request, deadline)
         return kv_pb2.DeleteResponse(existed=result.existed, version=result.version, header=header)
 
     async def increment(self, request: kv_pb2.IncrementRequest, deadline: float) -> kv_pb2.IncrementResponse:
         """Add to the number in a record. Raises the same errors as `set`, and Conflict if it is not a number."""
+        if request.return_previous:
+            result, header, previous = await self._read_and_mutate(request, deadline)
+            return kv_pb2.IncrementResponse(
+                number=result.number, version=result.version, header=header, previous=previous
+            )
         result, header = await self._mutate(request, deadline)
         return kv_pb2.IncrementResponse(number=result.number, version=result.version, header=header)
 
@@ -129,13 +150,30 @@ class Gateway:
         return resolve_response(applied, header_of(partition, topology, applied.log_time_ms))
 
     async def get_by_index(self, request: kv_pb2.GetByIndexRequest, deadline: float) -> kv_pb2.GetByIndexResponse:
-        """Return one page of matches. Raises Incomplete, DataLoss, InvalidRequest."""
+        """Return one page of matches, or their number. Raises Incomplete, DataLoss, InvalidRequest."""
+        if request.count_only:
+            return await self._counts.matches(request, self._topology(), deadline)
         return await self._index_queries.get_page(request, self._topology(), deadline)
 
     async def scan(self, request: kv_pb2.ScanRequest, deadline: float) -> kv_pb2.ScanResponse:
         """Return one page of records, or their number. Raises Incomplete, DataLoss, InvalidRequest."""
-        get_page = count_page if request.count_only else scan_page
-        return await get_page(request, self._index_queries, self._limits, self._topology(), deadline)
+        if request.count_only:
+            return await self._counts.records(request, self._topology(), deadline)
+        return await scan_page(request, self._index_queries, self._limits, self._topology(), deadline)
+
+    async def list_indexes(self, request: kv_pb2.ListIndexesRequest, deadline: float) -> kv_pb2.ListIndexesResponse:
+        """Count one page of index entries. Raises Incomplete, DataLoss, InvalidRequest."""
+        return await self._counts.indexes(request, self._topology(), deadline)
+
+    async def delete_range(self, request: kv_pb2.DeleteRangeRequest, deadline: float) -> kv_pb2.DeleteRangeResponse:
+        """Delete one page of records, or count it. Raises Incomplete, DataLoss, InvalidRequest."""
+        if not request.dry_run:
+            return await self._range_deletes.delete_page(request, self._topology(), deadline)
+        selection: dict[str, Any] = {kind: getattr(request, kind)} if (kind := request.WhichOneof("match")) else {}
+        page = await self.scan(
+            kv_pb2.ScanRequest(count_only=True, page_token=request.page_token, **selection), deadline
+        )
+        return kv_pb2.DeleteRangeResponse(count=page.count, next_page_token=page.next_page_token)
 
     async def batch(self, request: kv_pb2.BatchRequest, deadline: float) -> kv_pb2.BatchResponse:
         """Run all operations concurrently. Mutations of the same key keep their order.
@@ -181,6 +219,8 @@ class Gateway:
                     case kind:
                         mutation: MutationRequest = getattr(operation, kind)
                         batch_command = batch.command_for(partition_of(mutation.key, partitions), mutation, shared_id)
+                        if getattr(mutation, "return_previous", False):
+                            raise previous_not_allowed()
                         batch_command.add(position, operation_of(mutation, self._limits), grows=kind != "delete")
             except RingholdError as error:
                 batch.fail((position,), error)
@@ -261,6 +301,28 @@ class Gateway:
         if result.refusal:
             raise refusal_of(result, applied.log_time_ms)
         return result, header_of(partition, topology, applied.log_time_ms)
+
+    async def _read_and_mutate(
+        self, request: MutationRequest, deadline: float
+    ) -> tuple[OperationResult, kv_pb2.Header, kv_pb2.Record | None]:
+        """As `_mutate`, and also return the record before. It is a transaction, whose outcome keeps that record."""
+        steps = [encode_operation(READ, request.key), operation_of(request, self._limits)]
+        request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
+        command = Command(request_id, request.anchor, encode_transaction(request.key, (), steps, ()), 1, grows=True)
+        topology = self._topology()
+        partition = partition_of(request.key, topology.partitions)
+        applied = await self._router.propose(group_of_partition(partition), command, deadline)
+        results = applied_outcome(applied, changes=None).results
+        if results and results[-1].refusal:
+            raise refusal_of(results[-1], applied.log_time_ms)
+        previous = None
+        try:
+            read, result = results
+            if read.row is not None:
+                fill_record(previous := kv_pb2.Record(), request.key, decode_row(read.row))
+        except ValueError as error:
+            raise unreadable("the outcome of the command", error) from error
+        return result, header_of(partition, topology, applied.log_time_ms), previous
 
 
 @dataclass(slots=True)
@@ -397,46 +459,6 @@ def not_found(header: kv_pb2.Header) -> KeyNotFound:
     if header.HasField("behind_ms"):
         details["behind_ms"] = str(header.behind_ms)
     return KeyNotFound("KEY_NOT_FOUND", "the replica that was read has no record under this key", details)
-
-
-def unreadable(what: str, error: ValueError) -> RingholdError:
-    """The error for an answer of another node, whose version or data differs from what this node knows."""
-    return error_for("UNKNOWN", f"{what} can't be read: {error}")
-
-
-def read_outcome(applied: Applied) -> Outcome:
-    """Raises InDoubt (UNKNOWN) if the outcome can't be decoded."""
-    try:
-        return decode_outcome(applied.outcome)
-    except ValueError as error:
-        raise unreadable("the outcome of the command", error) from error
-
-
-def applied_outcome(applied: Applied, changes: int | None) -> Outcome:
-    """Return the outcome, which has this number of changes unless None. Raises the error of any verdict but APPLIED."""
-    outcome = read_outcome(applied)
-    if outcome.verdict is Verdict.APPLIED:
-        if len(outcome.results) != changes and changes is not None:
-            error = ValueError(f"it has {len(outcome.results)} results for {changes} changes")
-            raise unreadable("the outcome of the command", error)
-        return outcome
-    details = {"log_time_ms": str(applied.log_time_ms)}
-    match outcome.verdict:
-        case Verdict.EXPIRED:
-            raise error_for("REQUEST_EXPIRED", "the anchor is older than the deduplication window", details)
-        case Verdict.REUSED:
-            raise error_for("REQUEST_ID_REUSED", "this request_id was already used for another mutation", details)
-        case Verdict.ABORTED:
-            message = "this request was aborted by Resolve before it was applied; use a new request_id"
-            raise error_for("REQUEST_ABORTED", message, details)
-        case Verdict.DEDUPE_FULL:
-            raise dedupe_full(details)
-    raise AssertionError(f"unexpected verdict: {outcome.verdict}")
-
-
-def dedupe_full(details: Mapping[str, str]) -> Overloaded:
-    message = "the deduplication table of the partition is full"
-    return Overloaded("DEDUPE_FULL", message, {**details, "retry_after_ms": "1000"})
 
 
 def resolve_response(applied: Applied, header: kv_pb2.Header) -> kv_pb2.ResolveResponse:

@@ -10,7 +10,7 @@ page, or an error that names the missing partitions (P5). The approach resembles
 """
 
 import asyncio
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache, lru_cache, partial
 from math import ceil, exp, lgamma, log, log1p, sqrt
@@ -18,7 +18,7 @@ from typing import TypeAlias
 
 from ...api.errors import Incomplete, InvalidRequest, RingholdError
 from ...api.limits import Limits
-from ...api.proto.ringhold.internal.v1.peer_pb2 import QueryReply, QueryRequest, Request
+from ...api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryReply, QueryRequest, Request
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.topology import Topology, group_of_partition, partition_of_group
 from ..peers.exchange import RequestLost, RequestNotSent
@@ -27,7 +27,7 @@ from ..runtime.clock import Clock
 from ..runtime.event_loop import next_slice
 from ..statemachine.encoding import StoredRecord, decode_row
 from ..statemachine.merge import InvalidAnswer, NodeMatches, Page, merge_page
-from ..statemachine.queries import GroupCount, QuerySpec
+from ..statemachine.queries import FILTERS_MAX, GroupCount, IndexCount, QuerySpec
 from ..storage import keyspace
 from ..storage.keyspace import Bounds
 from . import page_token
@@ -85,6 +85,11 @@ class GatheredPage:
             self.lost_replicas.record(group, node, is_lost=group in lost)
 
     @property
+    def examined(self) -> int:
+        """The number of pairs that all nodes have read."""
+        return sum([answer.examined for answer in self.answers])
+
+    @property
     def lost_groups(self) -> Sequence[int]:
         """The missing groups of which no node has a healthy replica."""
         return [group for group in self.missing if self.lost_replicas.is_group_lost(group)]
@@ -116,18 +121,27 @@ class IndexQueries:
         self, request: kv_pb2.GetByIndexRequest, topology: Topology, deadline: float
     ) -> kv_pb2.GetByIndexResponse:
         """Return one page of matches. Raises InvalidRequest; Incomplete and DataLoss unless `allow_partial`."""
-        bounds = self._bounds(request)
+        bounds, where = selected_pairs(request, self._limits), filters_of(request, self._limits)
         checksum = page_token.query_checksum(
-            request.index, request.WhichOneof("match") or "", bounds, descending=request.descending
+            request.index, request.WhichOneof("match") or "", bounds, *where, descending=request.descending
         )
         if request.page_token:
             last = page_token.decode(request.page_token, checksum)
             bounds = keyspace.bounds_after(bounds, last, descending=request.descending)
-        spec = self._spec(request, bounds)
+        spec = QuerySpec(
+            index=request.index,
+            bounds=bounds,
+            descending=request.descending,
+            limit=page_limit(request.limit, self._limits),
+            bytes_max=self._limits.page_bytes_max,
+            with_records=request.with_records,
+            where=where,
+            examined_max=self._limits.page_examined_max if where else 0,
+        )
         groups = groups_of(topology)
         gathered = await self.gather(groups, spec, request, deadline)
         page = merge_answers(gathered.answers, spec, groups)
-        response = kv_pb2.GetByIndexResponse(next_page_token=next_token(page, checksum))
+        response = kv_pb2.GetByIndexResponse(next_page_token=next_token(page, checksum), examined=gathered.examined)
         describe_coverage(response, gathered, topology)
         try:
             await fill_matches(response, page, with_records=spec.with_records)
@@ -147,37 +161,6 @@ class IndexQueries:
         if spec.limit > MATCHES_PER_SLICE:
             await next_slice()  # for the merge: the answers to many queries arrive in one frame
         return page_so_far
-
-    def _bounds(self, request: kv_pb2.GetByIndexRequest) -> Bounds:
-        """The bounds of the query, as pairs of index value and key. Raises InvalidRequest."""
-        limits = self._limits
-        limits.check_index_name(request.index)
-        match request.WhichOneof("match"):
-            case "equals":
-                limits.check_index_value(request.equals)
-                return keyspace.equals_bounds(request.equals)
-            case "prefix":
-                limits.check_index_value(request.prefix)
-                return keyspace.prefix_bounds(request.prefix)
-            case "range":
-                start = request.range.start if request.range.HasField("start") else None
-                end = request.range.end if request.range.HasField("end") else None
-                for bound in (start, end):
-                    limits.check_index_value(bound or b"")
-                if start is not None and end is not None and start > end:
-                    raise InvalidRequest("QUERY_INVALID", "the range ends before it starts")
-                return keyspace.range_bounds(start, end)
-        raise InvalidRequest("QUERY_INVALID", "the query has no value, prefix or range")
-
-    def _spec(self, request: kv_pb2.GetByIndexRequest, bounds: Bounds) -> QuerySpec:
-        return QuerySpec(
-            index=request.index,
-            bounds=bounds,
-            descending=request.descending,
-            limit=page_limit(request.limit, self._limits),
-            bytes_max=self._limits.page_bytes_max,
-            with_records=request.with_records,
-        )
 
     async def _query_until_complete(
         self, page_so_far: GatheredPage, spec: QuerySpec, deadline: float, *, wait_for_all: bool
@@ -260,7 +243,7 @@ class IndexQueries:
         if not page_so_far.is_stale:
             named = dict(zip(answer.refused, leaders, strict=False))
             refused = set(asked).intersection(answer.refused)
-            self._update_leaders(node, {group: named.get(group) or None for group in sorted(refused)})
+            self._router.record_refusals(node, {group: named.get(group) or None for group in sorted(refused)})
 
     async def _query_peer(self, node: str, request: QueryRequest, timeout_s: float) -> tuple[NodeAnswer, Sequence[str]]:
         """Query another node. Returns its answer and the leaders that it named for the groups it refused.
@@ -273,15 +256,34 @@ class IndexQueries:
         except (NotLeader, RequestLost, RequestNotSent, InvalidAnswer):
             return NodeAnswer(NO_MATCHES, request.groups), NO_LEADERS
 
-    def _update_leaders(self, node: str, leaders: Mapping[int, str | None]) -> None:
-        """Record the leaders that `node` named for the groups it refused, unless the cached leader has changed."""
-        for group, leader in leaders.items():
-            cached = self._leader_cache.get(group)
-            if cached.leader != node:
-                continue
-            self._leader_cache.record_relay(leader, node, self._router.is_reachable)
-            if not self._leader_cache.follow_redirect(group, leader, cached.term):
-                self._leader_cache.mark_unreachable(group, node, self._router.is_reachable)
+
+def selected_pairs(request: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, limits: Limits) -> Bounds:
+    """The bounds of a query or a condition, as pairs of index value and key. Raises InvalidRequest."""
+    limits.check_index_name(request.index)
+    match request.WhichOneof("match"):
+        case "equals":
+            limits.check_index_value(request.equals)
+            return keyspace.equals_bounds(request.equals)
+        case "prefix":
+            limits.check_index_value(request.prefix)
+            return keyspace.prefix_bounds(request.prefix)
+        case "range":
+            start = request.range.start if request.range.HasField("start") else None
+            end = request.range.end if request.range.HasField("end") else None
+            for bound in (start, end):
+                limits.check_index_value(bound or b"")
+            if start is not None and end is not None and start > end:
+                raise InvalidRequest("QUERY_INVALID", "the range ends before it starts")
+            return keyspace.range_bounds(start, end)
+    raise InvalidRequest("QUERY_INVALID", "the query has no value, prefix or range")
+
+
+def filters_of(request: kv_pb2.GetByIndexRequest, limits: Limits) -> list[Bounds]:
+    """The further conditions of a query, as in `QuerySpec.where`. Raises InvalidRequest."""
+    if len(request.where) > FILTERS_MAX:
+        message = f"a query has at most {FILTERS_MAX} further conditions, this one has {len(request.where)}"
+        raise InvalidRequest("QUERY_INVALID", message, {"limit": str(FILTERS_MAX)})
+    return [keyspace.entry_range(each.index, selected_pairs(each, limits)) for each in request.where]
 
 
 def groups_of(topology: Topology) -> Sequence[int]:
@@ -353,6 +355,9 @@ def query_request(groups: Sequence[int], spec: QuerySpec) -> QueryRequest:
         with_records=spec.with_records,
         bytes_max=spec.bytes_max,
         count_only=spec.count_only,
+        where=[EntryRange(start=start, end=end) for start, end in spec.where],
+        examined_max=spec.examined_max,
+        all_indexes=spec.all_indexes,
     )
 
 
@@ -373,6 +378,9 @@ def query_spec(request: QueryRequest) -> QuerySpec:
         bytes_max=request.bytes_max,
         with_records=request.with_records,
         count_only=request.count_only,
+        where=[Bounds(each.start, each.end) for each in request.where],
+        examined_max=request.examined_max,
+        all_indexes=request.all_indexes,
     )
 
 
@@ -384,11 +392,19 @@ def node_answer(reply: QueryReply) -> NodeAnswer:
     matches = list(zip(pairs, rows or [NO_ROW] * len(pairs), strict=True))
     behind_ms = reply.behind_ms if reply.HasField("behind_ms") else None
     return NodeAnswer(
-        NodeMatches(matches, has_more=reply.has_more),
+        NodeMatches(matches, reply.has_more, reply.examined, reply.read_until),
         list(reply.refused_groups),
         behind_ms,
         list(reply.lost_groups),
-        [GroupCount(count.group, count.pairs, count.last) for count in reply.counts],
+        [
+            GroupCount(
+                count.group,
+                count.pairs,
+                count.last,
+                [IndexCount(each.name, each.entries, each.bytes) for each in count.indexes],
+            )
+            for count in reply.counts
+        ],
     )
 
 

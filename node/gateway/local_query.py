@@ -88,6 +88,13 @@ class LocalQueries:
             confirmed = await self._confirm_leaders(error.groups)
         return await self._query_in_slot(groups, spec, partial(self._select_led, confirmed))
 
+    async def readable(self, groups: Sequence[int]) -> Sequence[int]:
+        """Return those `groups` whose rows include every acknowledged write. Read them before the next await."""
+        try:
+            return self._select_with_lease(groups).groups
+        except LeaseMissing as error:
+            return self._select_led(await self._confirm_leaders(error.groups), groups).groups
+
     async def query_stale(self, groups: Sequence[int], spec: QuerySpec) -> NodeAnswer:
         """Return the first matches of those `groups` that have a healthy replica here, all as of one moment.
 
@@ -169,7 +176,8 @@ class LocalQueries:
                     next(steps)
                 except StopIteration as end:
                     if spec.count_only:
-                        return NodeAnswer(NO_MATCHES, refused, behind_ms, counts=end.value)
+                        counts, examined = end.value
+                        return NodeAnswer(NO_MATCHES._replace(examined=examined), refused, behind_ms, counts=counts)
                     return NodeAnswer(end.value, refused, behind_ms)
                 except RowsDamaged as error:
                     is_same_replica = self._groups.replica_set.records[error.group] is records[error.group]

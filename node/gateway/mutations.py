@@ -58,6 +58,12 @@ def operation_of(request: MutationRequest, limits: Limits) -> bytes:
     return encode_increment(key, request.delta, condition)
 
 
+def previous_not_allowed() -> InvalidRequest:
+    """The records of a batch may not fit into its response, when the mutations have taken effect already."""
+    message = "return_previous is only for single mutations; in a transaction, add a Get before the mutation"
+    return InvalidRequest("ARGUMENT_INVALID", message)
+
+
 def checked_ttl(ttl_ms: int) -> int:
     if ttl_ms > TTL_MS_MAX:
         message = f"the TTL is {ttl_ms} ms, at most 100 years are allowed"

@@ -2,12 +2,13 @@
 
     format (1 byte) | checksum of the query (8 bytes) | position | xxh3_64 of all before (8 bytes, big-endian)
 
-The position is the last pair of the page (storage/keyspace.py); for that of a count see scan.py.
+The position is the last pair of the page (storage/keyspace.py); for that of a count see counts.py.
 
 The checksums detect damage and mistakes, not forgery. That is sufficient: a forged token can only change where a page
 starts within the bounds of the query.
 """
 
+from itertools import chain
 from struct import pack
 
 from xxhash import xxh3_64_digest
@@ -20,12 +21,13 @@ HEADER_BYTES = 9
 CHECKSUM_BYTES = 8
 
 
-def query_checksum(index: str, match_kind: str, bounds: Bounds, *, descending: bool) -> bytes:
+def query_checksum(index: str, match_kind: str, *bounds: Bounds, descending: bool) -> bytes:
     """8 bytes that identify a query, so that a token is not used for another one: xxh3_64 of the length-prefixed parts.
 
-    `match_kind` is the name of the field that is set: equals, prefix or range. Scans have no index.
+    `match_kind` is the name of the field that is set: equals, prefix or range. Scans have no index. `bounds` are
+    those of the query and of its further conditions.
     """
-    parts = (index.encode(), match_kind.encode(), bounds.start, bounds.end, b"\x01" if descending else b"\x00")
+    parts = (index.encode(), match_kind.encode(), *chain(*bounds), b"\x01" if descending else b"\x00")
     return xxh3_64_digest(b"".join(pack(">I", len(part)) + part for part in parts))
 
 

@@ -1,4 +1,4 @@
-"""Serves the requests that other nodes send: reads, commands, index queries and scans for the groups of this node."""
+"""Serves the requests of other nodes: reads, commands, queries, scans and changes for the groups of this node."""
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
@@ -8,7 +8,8 @@ from typing import Any
 from ...api.errors import RingholdError
 from ...api.limits import MIB, Limits
 from ...api.proto.ringhold.internal.v1.peer_pb2 import (
-    GroupCount,
+    HistoryRequest,
+    IndexCount,
     ProposeRequest,
     QueryReply,
     QueryRequest,
@@ -23,7 +24,9 @@ from ..replication.pending import AnchorOutOfRange, Applied, LeadershipLost, Not
 from ..runtime.supervisor import Supervisor
 from ..statemachine.contract import UnknownCommand
 from ..statemachine.encoding import SET, ParsedCommand, decode_indexes, parse_command, record_content, value_of
+from ..statemachine.queries import FILTERS_MAX
 from .index_query import query_spec
+from .local_history import LocalHistory
 from .local_query import LocalQueries
 from .router import call_when_done, propose_locally, to_failure
 
@@ -57,12 +60,14 @@ class PeerService:
         *,
         groups: Groups,
         local_queries: LocalQueries,
+        local_history: LocalHistory,
         limits: Limits,
         supervisor: Supervisor,
         publish: Callable[[PeerRequestReceived], None],
     ) -> None:
         self._groups = groups
         self._local_queries = local_queries
+        self._local_history = local_history
         self._limits = limits
         self._supervisor = supervisor
         self._publish = publish
@@ -78,6 +83,8 @@ class PeerService:
                 case "query":
                     check_query(request.query)
                     self._answer_later("query of a peer", self._query(request.query, respond), respond)
+                case "history":
+                    self._answer_later("changes for a peer", self._read_history(request.history, respond), respond)
                 case _:
                     self._publish(PeerRequestReceived(request, respond))
         except (NotLeader, AnchorOutOfRange, RingholdError) as error:
@@ -126,6 +133,9 @@ class PeerService:
             refused.set_exception(error)
             return refused
 
+    async def _read_history(self, request: HistoryRequest, respond: Respond) -> None:
+        respond(Reply(history=await self._local_history.read(request)))
+
     async def _query(self, request: QueryRequest, respond: Respond) -> None:
         query = self._local_queries.query_stale if request.stale else self._local_queries.query
         try:
@@ -141,8 +151,12 @@ class PeerService:
             leader_hints=[self._groups.leader_hint(group)[0] or "" for group in refused],
             behind_ms=behind_ms,
             lost_groups=lost,
-            counts=[GroupCount(group=group, pairs=pairs, last=last) for group, pairs, last in counts],
+            examined=answer.examined,
+            read_until=answer.read_until,
         )
+        for group, pairs, last, indexes in counts:
+            sizes = [IndexCount(name=name, entries=entries, bytes=size) for name, entries, size in indexes]
+            reply.counts.add(group=group, pairs=pairs, last=last, indexes=sizes)
         respond(Reply(query=reply))
 
 
@@ -150,6 +164,8 @@ def check_query(request: QueryRequest) -> None:
     """Raises RingholdError for a query that no gateway sends."""
     if not 0 < request.limit <= MATCHES_MAX or not 0 < request.bytes_max <= BYTES_MAX:
         raise RingholdError("UNKNOWN_REQUEST", "the query has an invalid limit")
+    if len(request.where) > FILTERS_MAX or (request.all_indexes and (request.index or not request.count_only)):
+        raise RingholdError("UNKNOWN_REQUEST", "the query has invalid conditions")
 
 
 def read_reply(answer: ReadAnswer) -> ReadReply:

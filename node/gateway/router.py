@@ -7,7 +7,7 @@ the same command with the same request_id until it has an outcome (P3). Reads wi
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
@@ -185,6 +185,16 @@ class Router:
             return cached.leader
         self._leader_cache.mark_unreachable(group, cached.leader, is_reachable)
         return self._leader_cache.leader(group)
+
+    def record_refusals(self, node: str, leaders: Mapping[int, str | None]) -> None:
+        """Record the leaders that `node` named for the groups it refused, unless the cached leader has changed."""
+        for group, leader in leaders.items():
+            cached = self._leader_cache.get(group)
+            if cached.leader != node:
+                continue
+            self._leader_cache.record_relay(leader, node, self.is_reachable)
+            if not self._leader_cache.follow_redirect(group, leader, cached.term):
+                self._leader_cache.mark_unreachable(group, node, self.is_reachable)
 
     async def propose(self, group: int, command: Command, deadline: float) -> Applied:
         """Run a command, with as many attempts as the deadline allows, and return its outcome.

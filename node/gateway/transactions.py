@@ -9,7 +9,7 @@ from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.hashing import partition_of
 from ..statemachine.encoding import CHECK, CHECK_VALUE, READ, encode_operation
 from .index_query import is_stale
-from .mutations import MutationRequest, condition_of, operation_of
+from .mutations import MutationRequest, condition_of, operation_of, previous_not_allowed
 
 
 def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list[bytes], list[bytes], list[bytes]]:
@@ -53,6 +53,8 @@ def step_of(operation: kv_pb2.Operation, limits: Limits) -> bytes:
     mutation: MutationRequest = getattr(operation, kind)
     if mutation.request_id or mutation.anchor:
         raise InvalidRequest("TRANSACTION_INVALID", "only the whole transaction has a request_id and an anchor")
+    if getattr(mutation, "return_previous", False):
+        raise previous_not_allowed()
     return operation_of(mutation, limits)
 
 

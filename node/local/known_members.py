@@ -2,11 +2,12 @@
 
 from contextlib import suppress
 
+from ...api.keys import prefix_end
 from ...gossip.core.member import Member
 from ...gossip.core.wire import WireError, decode, encode
 from ..runtime.supervisor import Supervisor
 from ..storage.checksums import add_checksum, verify_checksum
-from ..storage.engine import Engine, WriteBatch, prefix_end
+from ..storage.engine import Engine, WriteBatch
 from ..storage.keyspace import node_key
 
 MEMBER_PREFIX = node_key("member/")

@@ -9,10 +9,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from struct import Struct
 
+from ...api.keys import prefix_end
 from ...api.proto.ringhold.internal.v1 import peer_pb2
 from ..runtime.clock import Clock
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
-from ..storage.engine import Engine, WriteBatch, prefix_end
+from ..storage.engine import Engine, WriteBatch
 from ..storage.keyspace import node_key
 from ..storage.scanning import scan_all
 from ..storage.synced_position import NO_POSITION, EnginePosition

@@ -25,8 +25,16 @@ ROUND_INTERVAL_S = 0.25
 """How late the records of an idle group expire. Lowering it causes more and smaller log entries."""
 
 KEYS_PER_ROUND_MAX = 768
-"""If more keys of this node's groups are due, the next round follows at the next tick. Raising it frees space faster,
-and takes more time from clients."""
+"""The most keys that this node's groups remove at once. Raising it delays the commands of clients for longer."""
+
+KEYS_PER_TICK_IDLE = 96
+KEYS_PER_TICK_BUSY = 8
+"""The pace of removals, without and with commands of clients in progress. Each write of a TTL adds a key, so removals
+keep up with any steady load. Raising them frees space faster after many records have expired at once, and takes more
+time from clients."""
+
+BACKLOG_INTERVAL_MS = 1_000
+"""How late the records of an idle group expire while removals are behind."""
 
 TIME_ENTRY_INTERVAL_MS = 10_000
 """An idle group with a TTL logs its time this often. A new leader continues from there, which extends all TTLs."""
@@ -50,9 +58,11 @@ class RecordExpiry:
         self._state_machines = state_machines
         self._propose = propose
         self._round_at = -inf
+        self._credit = KEYS_PER_ROUND_MAX
+        """The number of keys that may be removed now (a token bucket)."""
         self._commands = 0
         self._last_command: dict[int, int] = {}
-        """The number of the last command of each group. The group that has waited longest comes first."""
+        """The number of the last removal of each group. The group that has waited longest comes first."""
         self._pending: dict[int, int] = {}
         """The groups of the commands that have no outcome yet, by number."""
 
@@ -65,25 +75,35 @@ class RecordExpiry:
             times[group] = ReadTime(applied_ms, self._replicas[group].log_time_ms(self._clock.now()), bool(expired))
         return times
 
-    def tick(self, now: float) -> None:
-        """Propose the removal of records that are due, if it is time for a round."""
+    def tick(self, now: float, pending_commands: int) -> None:
+        """Propose the removal of records that are due, if it is time for a round. `pending_commands` are the node's."""
+        self._credit += KEYS_PER_TICK_BUSY if pending_commands > len(self._pending) else KEYS_PER_TICK_IDLE
         if now < self._round_at:
             return
-        left, busy = KEYS_PER_ROUND_MAX, set(self._pending.values())
-        for group, machine in sorted(
-            self._expiring(self._replicas), key=lambda each: self._last_command.get(each[0], 0)
-        ):
-            replica = self._replicas[group]
-            if not replica.has_applied_current_term:
+        busy, led = set(self._pending.values()), []
+        for group, machine in self._expiring(self._replicas):
+            attached = machine.expiry_index.take_attached()
+            if self._replicas[group].has_applied_current_term:
+                self._credit += attached
+                led.append((group, machine))
+            else:
                 machine.expiry_index.due_keys(self._engine, machine.state.log_time_ms, 1)  # keeps its next scan short
-            elif left and group not in busy:
-                log_time_ms = replica.log_time_ms(now)
-                keys = machine.expiry_index.due_keys(self._engine, log_time_ms, left)
-                left -= len(keys)
-                if keys or log_time_ms - machine.state.log_time_ms >= TIME_ENTRY_INTERVAL_MS:
-                    with suppress(Overloaded, Unavailable, AnchorOutOfRange):  # the keys stay due for the next round
-                        self._propose_removal(replica, keys, log_time_ms)
-        self._round_at = now + ROUND_INTERVAL_S if left and not busy else now
+        self._credit = allowed = min(self._credit, KEYS_PER_ROUND_MAX)
+        for group, machine in sorted(led, key=lambda each: self._last_command.get(each[0], 0)):
+            if group in busy:
+                continue
+            replica = self._replicas[group]
+            log_time_ms = replica.log_time_ms(now)
+            due = machine.expiry_index.due_keys(self._engine, log_time_ms, self._credit or 1)
+            keys = due[: self._credit]
+            self._credit -= len(keys)
+            if keys or log_time_ms - machine.state.log_time_ms >= (
+                BACKLOG_INTERVAL_MS if due else TIME_ENTRY_INTERVAL_MS
+            ):
+                with suppress(Overloaded, Unavailable, AnchorOutOfRange):  # the keys stay due for the next round
+                    self._propose_removal(replica, keys, log_time_ms)
+        may_remove_more = (busy or not self._credit) and allowed >= KEYS_PER_TICK_IDLE
+        self._round_at = now if may_remove_more else now + ROUND_INTERVAL_S
 
     def _expiring(self, groups: Iterable[int]) -> list[tuple[int, RecordStateMachine]]:
         machines = self._state_machines
@@ -97,7 +117,9 @@ class RecordExpiry:
         """Without keys, one command only advances the log time."""
         for start in range(0, len(keys) or 1, MUTATIONS_PER_COMMAND_MAX):
             checks = [encode_operation(CHECK, key) for key in keys[start : start + MUTATIONS_PER_COMMAND_MAX]]
-            self._commands = self._last_command[replica.group] = number = self._commands + 1
+            self._commands = number = self._commands + 1
+            if keys:
+                self._last_command[replica.group] = number
             command = Command(b"expiry/%d/%d" % (replica.term, number), log_time_ms, b"".join(checks))
             outcome = self._propose(replica.group, command.encode(), log_time_ms, len(checks) or 1, grows=False)
             self._pending[number] = replica.group

@@ -545,7 +545,7 @@ class Groups:
             self._transfers.set_leadership_blocker(SYNC_STUCK, now < self._sync_stuck_until)
             self._write_loop.measure_backlog()
             self._write_loop.schedule_deferred()
-            self.expiry.tick(now)
+            self.expiry.tick(now, self.pending_commands)
             for replica, ready in self._transfers.start_due_transfers(self._replicas.values(), now):
                 self._write_loop.carry_out(replica, ready)
 

@@ -12,13 +12,15 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from google.protobuf.message import DecodeError
 
+from ...api.keys import prefix_end
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, LogEntry, ReplicaRecord
 from ..statemachine.encoding import ROW_HEAD_BYTES, decode_outcome, decode_row, split_expiry
+from ..statemachine.history import decode_change
 from ..statemachine.records import record_bytes
 from ..storage import keyspace
 from ..storage.checksums import HEADER_BYTES, Damaged, decode_message, verify_checksum
-from ..storage.engine import Engine, EngineView, Row, ViewClosed, prefix_end
+from ..storage.engine import Engine, EngineView, Row, ViewClosed
 from ..storage.keyspace import Bounds, Kind
 
 ROWS_PER_SLICE_MAX = 32
@@ -87,6 +89,8 @@ def check_group(open_view: OpenView, now: Now, group: int, counted: RecordCount)
     yield from check_range(open_view, keyspace.kind_range(Kind.EXPIRY, group), check_expiry_rows)
     check_outcomes = content_check(decode_outcome, DamagedPart.ROWS, lambda _: "the outcome of a request")
     yield from check_range(open_view, keyspace.kind_range(Kind.DEDUPE, group), check_outcomes)
+    check_changes = content_check(decode_change, DamagedPart.ROWS, lambda _: "a change in the history")
+    yield from check_range(open_view, keyspace.kind_range(Kind.HISTORY, group), check_changes)
 
 
 def check_log_and_vote(open_view: OpenView, group: int) -> ScrubSteps:

@@ -51,6 +51,7 @@ class NodeCollector(Collector):
             finished.add_metric([method, reason], count)
         yield finished
         yield gauge("ringhold_requests_in_flight", "Client requests being processed.", self._calls.in_flight)
+        yield gauge("ringhold_watchers", "Requests that wait for a change.", self._node.gateway.watches.waiting)
         unread = "Answers that clients have not read yet."
         yield gauge("ringhold_unread_answer_bytes", unread, self._calls.unread_answers.bytes)
         pending = self._node.peering.requests.pending_requests

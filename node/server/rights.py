@@ -3,7 +3,7 @@
 Rights are checked where a request enters the cluster. Nodes trust the requests that other nodes forward.
 """
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, MutableSequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, TypeAlias
@@ -18,8 +18,9 @@ from ...api.status import to_operation_error
 from ...api.transactions import keys_of_transaction
 from ...gossip.cluster_secrets import ClusterSecrets
 from ...ring.access import Grant, Permissions, Right
-from ..gateway.scan import selected_keys
+from ..gateway.scan import RangeRequest, selected_keys
 from ..gateway.transactions import check_transaction_length
+from ..statemachine.queries import FILTERS_MAX
 from ..storage.keyspace import keys_with_prefix
 from .token_cipher import decrypt_token, encrypt_token
 
@@ -58,18 +59,45 @@ def needs_for_key(*rights: Right) -> Check:
     return check
 
 
-def check_scan(permissions: Permissions, request: kv_pb2.ScanRequest) -> None:
-    """Raises AccessDenied unless one of the user's prefixes includes all keys that the scan selects."""
-    selected = selected_keys(request)
-    if not any(keys_with_prefix(prefix).includes(selected) for prefix in permissions.prefixes[Right.READ]):
-        message = f"user {permissions.user} does not have the right {Right.READ} for all keys of the scan"
-        raise error_for("PERMISSION_DENIED", message, {"right": Right.READ})
+def needs_for_range(*rights: Right) -> Check:
+    """The check of a method whose request selects keys. For each right, one prefix must include all of them."""
+
+    def check(permissions: Permissions, request: RangeRequest) -> None:
+        selected = selected_keys(request)
+        for right in rights:
+            if not any(keys_with_prefix(prefix).includes(selected) for prefix in permissions.prefixes[right]):
+                message = f"user {permissions.user} does not have the right {right} for all selected keys"
+                raise error_for("PERMISSION_DENIED", message, {"right": right})
+
+    return check
+
+
+def check_write(permissions: Permissions, request: kv_pb2.SetRequest | kv_pb2.DeleteRequest) -> None:
+    require(permissions, Right.WRITE, request.key)
+    if request.return_previous:
+        require(permissions, Right.READ, request.key)
+
+
+def check_query(permissions: Permissions, request: kv_pb2.GetByIndexRequest) -> None:
+    """A count has no keys to filter by, so it needs the right to read all of them."""
+    for name in (request.index, *(each.index for each in request.where[:FILTERS_MAX])):  # the gateway refuses more
+        require(permissions, Right.QUERY, name.encode())
+    if request.count_only:
+        needs_for_range(Right.READ)(permissions, kv_pb2.ScanRequest(prefix=b""))
+
+
+def check_watch(permissions: Permissions, request: kv_pb2.GetChangesRequest) -> None:
+    """The changes of an index entry are filtered by key afterwards."""
+    if request.HasField("index") and permissions.prefixes[Right.WATCH]:
+        require(permissions, Right.QUERY, request.index.name.encode())
+    else:
+        require(permissions, Right.WATCH, request.key or request.prefix)
 
 
 RIGHTS_IN_BATCH: Final[Mapping[str, Check]] = {
     "get": needs_for_key(Right.READ),
-    "set": needs_for_key(Right.WRITE),
-    "delete": needs_for_key(Right.WRITE),
+    "set": check_write,
+    "delete": check_write,
     "touch": needs_for_key(Right.WRITE),
     "increment": needs_for_key(Right.READ, Right.WRITE),
 }
@@ -93,9 +121,13 @@ def check_transaction(permissions: Permissions, request: kv_pb2.TransactRequest)
 
 CHECKS: Final[Mapping[str, Check]] = {
     **{f"ringhold.v1.KV/{kind.capitalize()}": check for kind, check in RIGHTS_IN_BATCH.items()},
-    "ringhold.v1.KV/GetByIndex": lambda permissions, request: require(permissions, Right.QUERY, request.index.encode()),
+    "ringhold.v1.KV/GetByIndex": check_query,
     "ringhold.v1.KV/Transact": check_transaction,
-    "ringhold.v1.KV/Scan": check_scan,
+    "ringhold.v1.KV/Scan": needs_for_range(Right.READ),
+    "ringhold.v1.KV/DeleteRange": needs_for_range(Right.READ, Right.WRITE),  # its tokens contain keys
+    "ringhold.v1.KV/ListIndexes": needs(Right.CLUSTER_VIEW),
+    "ringhold.v1.KV/GetChanges": check_watch,
+    "ringhold.v1.KV/Watch": check_watch,
     "ringhold.v1.KV/Batch": anybody,  # see `run_batch`
     "ringhold.v1.KV/Resolve": needs_for_key(Right.WRITE),
     "ringhold.v1.Cluster/Topology": anybody,  # clients need it to find the leader of a key
@@ -165,16 +197,31 @@ async def run_query(
     permissions: Permissions, request: kv_pb2.GetByIndexRequest, run: Run, *, secrets: ClusterSecrets
 ) -> Message:
     """Run an index query, and remove the matches whose keys the user may not read."""
+    answer: kv_pb2.GetByIndexResponse = await run_with_encrypted_tokens(permissions, request, run, secrets=secrets)
+    if not permissions.allows(Right.READ):
+        answer.examined = 0
+        keep_allowed(permissions, Right.READ, answer.matches)
+    return answer
+
+
+async def run_with_encrypted_tokens(
+    _permissions: Permissions, request: Any, run: Run, *, secrets: ClusterSecrets
+) -> Any:
+    """Run a request whose page tokens may contain a key that the user may not read."""
     if request.page_token:
         request.page_token = decrypt_token(request.page_token, secrets)
-    answer: kv_pb2.GetByIndexResponse = await run(request)
+    answer = await run(request)
     if answer.next_page_token:
         answer.next_page_token = encrypt_token(answer.next_page_token, secrets)
-    readable = [match for match in answer.matches if permissions.allows(Right.READ, match.key)]
-    if len(readable) < len(answer.matches):
-        del answer.matches[:]
-        answer.matches.extend(readable)
     return answer
+
+
+def keep_allowed(permissions: Permissions, right: Right, items: MutableSequence[Any]) -> None:
+    """Remove the items of a response for whose keys the user does not have the right."""
+    allowed = [item for item in items if permissions.allows(right, item.key)]
+    if len(allowed) < len(items):
+        del items[:]
+        items.extend(allowed)
 
 
 async def run_legacy_query(permissions: Permissions, request: legacy_pb2.GetByIndexRequest, run: Run) -> Message:
@@ -194,6 +241,7 @@ def restricted_methods(secrets: ClusterSecrets) -> Mapping[str, Callable[[Permis
     return {
         "ringhold.v1.KV/Batch": run_batch,
         "ringhold.v1.KV/GetByIndex": partial(run_query, secrets=secrets),
+        "ringhold.v1.KV/ListIndexes": partial(run_with_encrypted_tokens, secrets=secrets),
         "api.DistributedStorageEngine/GetByIndex": run_legacy_query,
         "ringhold.v1.Auth/WhoAmI": describe_user,
     }

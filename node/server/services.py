@@ -52,7 +52,11 @@ def handlers(
                 "Scan": (kv_pb2.ScanRequest, gateway.scan),
                 "Batch": (kv_pb2.BatchRequest, gateway.batch),
                 "Resolve": (kv_pb2.ResolveRequest, gateway.resolve),
+                "DeleteRange": (kv_pb2.DeleteRangeRequest, gateway.delete_range),
+                "ListIndexes": (kv_pb2.ListIndexesRequest, gateway.list_indexes),
+                "GetChanges": (kv_pb2.GetChangesRequest, gateway.watches.get_changes),
             },
+            watch=gateway.watches.get_changes,
         ),
         calls.service(
             CLUSTER,

@@ -41,7 +41,9 @@ CHECK = 6
 CHECK_VALUE = 7
 READ = 8
 TRANSACT = 9
-"""The kinds of operations. Never reuse a value. Those from CHECK on change no record."""
+DELETE_RANGE = 10
+KEEP_HISTORY = 11
+"""The kinds of operations. Never reuse a value. Those from TRANSACT on act only as the first one of a command."""
 
 CONDITIONAL = 0x80
 """Added to the kind of an operation that has a condition."""
@@ -64,7 +66,7 @@ REFUSED = range(CONDITION_NOT_MET, READS_TOO_LARGE + 1)
 
 TOUCHED = 9
 FOUND = 10
-"""The effects of a TOUCH, and of a READ of a record that exists."""
+"""The effects of a TOUCH, and of a READ of a record that exists. After a DELETE_RANGE, FOUND has the next key."""
 
 THEN = b"\x20"
 OTHERWISE = b"\x21"
@@ -81,7 +83,8 @@ NO_INDEXES = bytes(SIZE_BYTES)
 Operation: TypeAlias = tuple[int, bytes, bytes]
 """(kind, key, content). The content of an INCREMENT is a signed number (8), that of a TOUCH a TTL in ms (8).
 
-SET_WITH_TTL has a TTL and a record's content, CHECK_VALUE a value, TRANSACT the BRANCH_SIZES. The others have none.
+SET_WITH_TTL has a TTL and a record's content, CHECK_VALUE a value, TRANSACT the BRANCH_SIZES. DELETE_RANGE has the end
+of a range that starts with the key. The others have none.
 If the kind has CONDITIONAL, the content starts with the condition.
 """
 
@@ -172,7 +175,7 @@ class ParsedCommand(NamedTuple):
     @property
     def grows(self) -> bool:
         """See `Command`."""
-        return any(kind & ~CONDITIONAL != DELETE for kind, _, _ in self.operations)
+        return any(kind & ~CONDITIONAL not in (DELETE, DELETE_RANGE) for kind, _, _ in self.operations)
 
 
 def parse_command(encoded: bytes) -> ParsedCommand:
@@ -229,8 +232,8 @@ def is_valid_operation(kind: int, content: bytes) -> bool:
     if kind in (SET_WITH_TTL, TOUCH):
         ttl_ms, rest = split_ttl(content)
         return ttl_ms <= TTL_MS_MAX and (len(content) == NUMBER_BYTES if kind == TOUCH else is_valid_content(rest))
-    sizes = {DELETE: 0, INCREMENT: NUMBER_BYTES, CHECK: 0, READ: 0, TRANSACT: BRANCH_SIZES.size}
-    return kind == CHECK_VALUE or sizes.get(kind) == len(content)
+    sizes = {DELETE: 0, INCREMENT: NUMBER_BYTES, CHECK: 0, READ: 0, TRANSACT: BRANCH_SIZES.size, KEEP_HISTORY: 0}
+    return kind in (CHECK_VALUE, DELETE_RANGE) or sizes.get(kind) == len(content)
 
 
 def split_ttl(content: bytes) -> tuple[int, bytes]:

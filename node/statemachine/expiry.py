@@ -39,6 +39,7 @@ class ExpiryIndex:
     def __init__(self, group: int, state: GroupState) -> None:
         self._group = group
         self._state = state
+        self._attached = 0
         self._start = expiry_key(group, 0, b"")
         """No entry has a lower key. Scans begin here, because RocksDB is slow on ranges of deleted rows."""
 
@@ -49,6 +50,12 @@ class ExpiryIndex:
         staged.changes[entry] = b""
         self._start = min(self._start, entry)
         self._state.expiring_keys += 1
+        self._attached += 1
+
+    def take_attached(self) -> int:
+        """The number of calls of `attach` since the last call of this method."""
+        attached, self._attached = self._attached, 0
+        return attached
 
     def detach(self, key: bytes, row: bytes, expiry_ms: int, staged: StagedBatch) -> None:
         """The inverse of `attach`. Raises Damaged."""

@@ -23,14 +23,20 @@ class InvalidAnswer(ValueError):
 
 
 class NodeMatches(NamedTuple):
-    """The matches of one node, in order. If `has_more`, there may be more after the last one."""
+    """The matches of one node, in order. If `has_more`, there may be more after the last one.
+
+    `examined` is the number of pairs that the node has read. `read_until` is set if the node has stopped early: it has
+    no other matches up to this pair, and may have more after it.
+    """
 
     matches: Sequence[Match]
     has_more: bool
+    examined: int = 0
+    read_until: bytes = b""
 
 
 class Page(NamedTuple):
-    """The first matches of all nodes. If `more`, the next page starts after `resume`, the last pair of this page."""
+    """The first matches of all nodes. If `more`, the next page starts after `resume`, up to which this one reads."""
 
     matches: list[Match]
     more: bool
@@ -64,30 +70,30 @@ def merge_page(answers: Sequence[NodeMatches], *, limit: int, bytes_max: int, de
         _check(answer, descending=descending)
     matches: list[Match] = []
     last = None
-    more = any(answer.has_more for answer in answers)
-    for match in _up_to_first_cut(answers, descending=descending):
+    ends = [answer.read_until or answer.matches[-1][0] for answer in answers if answer.has_more or answer.read_until]
+    cut, is_full = (max if descending else min)(ends, default=None), False
+    for match in _up_to_first_cut(answers, cut, descending=descending):
         if match[0] == last:
             continue
         if len(matches) == limit:
-            more = True
+            is_full = True
             break
         matches.append(match)
         last = match[0]
     within = truncate_to_bytes(matches, bytes_max)
-    return Page(within, more or len(within) < len(matches), within[-1][0] if within else None)
+    if is_full or len(within) < len(matches):
+        return Page(within, True, within[-1][0])
+    return Page(within, cut is not None, last if cut is None else cut)
 
 
-def _up_to_first_cut(answers: Sequence[NodeMatches], *, descending: bool) -> Iterable[Match]:
+def _up_to_first_cut(answers: Sequence[NodeMatches], cut: bytes | None, *, descending: bool) -> Iterable[Match]:
     """Merge the matches in order; of equal pairs, that of the earlier answer comes first."""
     matches = sorted(chain.from_iterable(answer.matches for answer in answers), key=_pair_of, reverse=descending)
-    ends = [answer.matches[-1][0] for answer in answers if answer.has_more]
-    if not ends:
+    if cut is None:
         return matches
     if descending:
-        last = max(ends)
-        return takewhile(lambda match: match[0] >= last, matches)
-    first = min(ends)
-    return takewhile(lambda match: match[0] <= first, matches)
+        return takewhile(lambda match: match[0] >= cut, matches)
+    return takewhile(lambda match: match[0] <= cut, matches)
 
 
 def _check(answer: NodeMatches, *, descending: bool) -> None:

@@ -4,14 +4,28 @@ All groups are read in one engine view. Each group is scanned in small chunks, o
 matches from 64 groups needs two matches of most groups.
 """
 
-from collections.abc import Generator, Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
 
+from ...api.errors import InvalidRequest
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import EngineView, KeyRange
-from ..storage.keyspace import END, PREFIX_BYTES, Bounds, index_prefix, index_ranges, row_key, row_ranges, split_pair
+from ..storage.keyspace import (
+    END,
+    PREFIX_BYTES,
+    Bounds,
+    Kind,
+    index_prefix,
+    index_ranges,
+    kind_range,
+    row_key,
+    row_ranges,
+    split_component,
+    split_pair,
+)
+from .encoding import ROW_HEAD_BYTES, split_indexes
 from .expiry import ReadTime
 from .merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 
@@ -21,6 +35,13 @@ CHUNK_SPARE = 3
 SCANS_PER_SLICE = 64
 ROWS_PER_SLICE = 32
 PAIRS_PER_SLICE = 512
+
+EXPIRED_PER_PAGE_MAX = 2_000
+"""A page ends early, and may be empty, when a node has passed this many expired records."""
+
+FILTERS_MAX = 8
+INDEX_NAMES_PER_PAGE_MAX = 1_000
+"""A count of all indexes ends after the slice in which it has met this many names."""
 
 GroupPair: TypeAlias = tuple[bytes, int]
 """(pair, its group)."""
@@ -44,7 +65,11 @@ class RowsDamaged(Exception):
 class QuerySpec:
     """An index query or a scan: the first `limit` pairs within `bounds` (storage/keyspace.py).
 
-    `index` is empty for a scan. With `count_only` the pairs are counted; see `count_in_slices`.
+    `index` is empty for a scan. With `count_only` the pairs are counted; see `count_in_slices`. With `all_indexes`
+    those are the entries of all indexes, from `bounds.start` on.
+
+    A record matches only if it has an index entry in each range of `where` (`keyspace.entry_range`). Such a query for
+    matches fails if it reads more than `examined_max` pairs.
     """
 
     index: str
@@ -54,14 +79,28 @@ class QuerySpec:
     bytes_max: int
     with_records: bool
     count_only: bool = False
+    where: Sequence[Bounds] = ()
+    examined_max: int = 0
+    all_indexes: bool = False
 
     def stored_ranges(self, groups: Sequence[int]) -> list[KeyRange]:
         """The range of stored keys in each group."""
+        if self.all_indexes:
+            ranges = [kind_range(Kind.INDEX, group) for group in groups]
+            return [(start + self.bounds.start, end) for start, end in ranges]
         return index_ranges(groups, self.index, self.bounds) if self.index else row_ranges(groups, self.bounds)
 
     def pair_offset(self) -> int:
         """The position of the pair in a stored key."""
         return len(index_prefix(0, self.index)) if self.index else PREFIX_BYTES
+
+
+class IndexCount(NamedTuple):
+    """The number and the size of entries of an index."""
+
+    name: str
+    entries: int
+    size: int
 
 
 class GroupCount(NamedTuple):
@@ -70,6 +109,14 @@ class GroupCount(NamedTuple):
     group: int
     pairs: int
     last: bytes = b""
+    indexes: Sequence[IndexCount] = ()
+
+
+class NodeCounts(NamedTuple):
+    """The counts of some groups, and the number of pairs that were read for them."""
+
+    counts: list[GroupCount]
+    examined: int
 
 
 def query_in_slices(
@@ -79,10 +126,10 @@ def query_in_slices(
 
     Returns at most `spec.limit` matches and `spec.bytes_max` bytes, but at least one match. Rows are read in the same
     view as their index entries. Raises RowsDamaged, also if a match has no row, because both are always written
-    together.
+    together. Raises InvalidRequest (TOO_MANY_EXAMINED).
     """
     assert spec.limit > 0, "a query for nothing"
-    found = yield from _first_pairs(view, groups, spec, times)
+    found, examined, read_until = yield from _first_pairs(view, groups, spec, times)
     wanted = found[: spec.limit]
     matches: list[Match] = []
     size = 0
@@ -96,12 +143,13 @@ def query_in_slices(
         if size > spec.bytes_max:
             matches = truncate_to_bytes(matches, spec.bytes_max)
             break
-    return NodeMatches(matches, has_more=len(matches) < len(found))
+    has_more = len(matches) < len(found)
+    return NodeMatches(matches, has_more, examined, b"" if has_more else read_until)
 
 
 def count_in_slices(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
-) -> Generator[None, None, list[GroupCount]]:
+) -> Generator[None, None, NodeCounts]:
     """Count the pairs of one group after the other, and yield after each slice of a few milliseconds.
 
     Ends when `spec.limit` pairs were examined. The groups after that one have no count.
@@ -109,29 +157,52 @@ def count_in_slices(
     assert spec.limit > 0, "a count of nothing"
     skip = spec.pair_offset()
     counts: list[GroupCount] = []
-    left = spec.limit
+    left, names_left = spec.limit, INDEX_NAMES_PER_PAGE_MAX
     for group, bounds in zip(groups, spec.stored_ranges(groups), strict=True):
         counted, rest = 0, bounds
+        indexes: list[IndexCount] = []
         while True:
             chunk = min(left, PAIRS_PER_SLICE)
             (keys,) = view.scan_keys([rest], limit=chunk, reverse=spec.descending)
-            counted += len((yield from _unexpired(view, group, keys, spec, times[group])) if group in times else keys)
+            if spec.all_indexes:
+                indexes = sum_indexes([*indexes, *_indexes_of(group, keys)])
+            else:
+                counted += len((yield from _matching(view, group, keys, spec, times)))
             left -= len(keys)
+            if not left or len(indexes) >= names_left:
+                return NodeCounts(
+                    [*counts, GroupCount(group, counted, keys[-1][skip:], indexes or ())], spec.limit - left
+                )
             if len(keys) < chunk:
                 break
-            if not left:
-                return [*counts, GroupCount(group, counted, keys[-1][skip:])]
             rest = _after(rest, keys[-1], spec)
             yield
-        counts.append(GroupCount(group, counted))
+        counts.append(GroupCount(group, counted, indexes=indexes or ()))
+        names_left -= len(indexes)
         yield
-    return counts
+    return NodeCounts(counts, spec.limit - left)
+
+
+def _indexes_of(group: int, keys: Sequence[bytes]) -> list[IndexCount]:
+    try:
+        return [IndexCount(split_component(key[PREFIX_BYTES:])[0].decode(), 1, len(key)) for key in keys]
+    except ValueError as error:
+        raise RowsDamaged(group, f"an index entry can't be read: {error}") from error
+
+
+def sum_indexes(counts: Iterable[IndexCount]) -> list[IndexCount]:
+    """One count for each name, in the order of the names."""
+    sums: dict[str, tuple[int, int]] = {}
+    for name, entries, size in counts:
+        entries_before, size_before = sums.get(name, (0, 0))
+        sums[name] = entries_before + entries, size_before + size
+    return [IndexCount(name, *sums[name]) for name in sorted(sums)]
 
 
 def _first_pairs(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes
-) -> Generator[None, None, list[GroupPair]]:
-    """Return the first `spec.limit` + 1 pairs of all groups together, in order.
+) -> Generator[None, None, tuple[list[GroupPair], int, bytes]]:
+    """Return the first `spec.limit` + 1 pairs of all groups together, in order, and two fields of NodeMatches.
 
     A group is read further only while its next pair may be among them.
     """
@@ -139,12 +210,18 @@ def _first_pairs(
     left = dict(zip(groups, spec.stored_ranges(groups), strict=True))
     skip = spec.pair_offset()
     found: list[GroupPair] = []
+    examined = expired = 0
     while left:
         last_keys: dict[int, bytes] = {}  # of the groups that may have more
         for some in _slices_of(list(left)):
             scans = view.scan_keys([left[group] for group in some], limit=chunk, reverse=spec.descending)
             for group, keys in zip(some, scans, strict=True):
-                live = (yield from _unexpired(view, group, keys, spec, times[group])) if group in times else keys
+                examined += len(keys)
+                if spec.where and examined > spec.examined_max:
+                    raise _too_many_examined(spec)
+                live = (yield from _matching(view, group, keys, spec, times)) if spec.where or group in times else keys
+                if group in times and times[group].has_expired_rows:
+                    expired += len(keys) - len(live)
                 found += [(key[skip:], group) for key in live]
                 if len(keys) == chunk:
                     last_keys[group] = keys[-1]
@@ -157,24 +234,49 @@ def _first_pairs(
             for group, key in last_keys.items()
             if len(found) <= spec.limit or _precedes(key[skip:], found[-1][0], spec)
         }
-        chunk = min(chunk * 2, spec.limit + 1)
-    return found
+        if left and expired >= EXPIRED_PER_PAGE_MAX:
+            until = (max if spec.descending else min)(last_keys[group][skip:] for group in left)
+            return [each for each in found if not _precedes(until, each[0], spec)], examined, until
+        chunk = min(chunk * 2, 2 * ROWS_PER_SLICE if spec.where or expired else spec.limit + 1)
+    return found, examined, b""
 
 
-def _unexpired(
-    view: EngineView, group: int, keys: list[bytes], spec: QuerySpec, time: ReadTime
+def _too_many_examined(spec: QuerySpec) -> InvalidRequest:
+    message = (
+        f"a node has examined {spec.examined_max} entries of index {spec.index!r} without filling a page: "
+        "query the index with the fewest matches, and use the others as conditions"
+    )
+    return InvalidRequest("TOO_MANY_EXAMINED", message, {"limit": str(spec.examined_max)})
+
+
+def _matching(
+    view: EngineView, group: int, keys: list[bytes], spec: QuerySpec, times: ReadTimes
 ) -> Generator[None, None, list[bytes]]:
-    """Return those stored keys whose records have not expired. Rows are read only while removals are behind."""
-    if not time.has_expired_rows:
+    """Return those stored keys whose records meet `spec.where` and have not expired.
+
+    Without conditions, rows are read only while the removal of expired records is behind.
+    """
+    time = times.get(group)
+    if not spec.where and (time is None or not time.has_expired_rows):
         return keys
     skip, with_records = spec.pair_offset(), replace(spec, with_records=True)
     live: list[bytes] = []
     for start in range(0, len(keys), ROWS_PER_SLICE):
         some = keys[start : start + ROWS_PER_SLICE]
         matches = _matches(view, [(key[skip:], group) for key in some], with_records, NO_TTL)
-        live += [key for key, (_, row) in zip(some, matches, strict=True) if time.as_read(row) is not None]
+        for key, (_, row) in zip(some, matches, strict=True):
+            if (time is None or time.as_read(row) is not None) and _meets(group, row, spec.where):
+                live.append(key)
         yield
     return live
+
+
+def _meets(group: int, row: bytes, where: Sequence[Bounds]) -> bool:
+    try:
+        entries = split_indexes(row[ROW_HEAD_BYTES:])
+    except ValueError as error:
+        raise RowsDamaged(group, f"the index entries of a row can't be read: {error}") from error
+    return all(any(start <= entry < end for entry in entries) for start, end in where)
 
 
 def _slices_of(groups: Sequence[int]) -> Iterator[Sequence[int]]:

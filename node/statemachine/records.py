@@ -10,7 +10,7 @@ from ...api.limits import MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import WriteBatch
-from ..storage.keyspace import Kind, prefix
+from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, prefix, row_ranges
 from .contract import advance, stage_state
 from .dedupe import DEDUPE_RECORDS_MAX, DedupeTable
 from .dependent import Refused, to_plain_operation
@@ -21,7 +21,9 @@ from .encoding import (
     COUNTED,
     CREATED,
     DELETE,
+    DELETE_RANGE,
     FOUND,
+    KEEP_HISTORY,
     NO_INDEXES,
     OTHERWISE,
     READ,
@@ -49,12 +51,19 @@ from .encoding import (
     split_ttl,
 )
 from .expiry import ExpiryIndex, ReadTime
+from .history import NO_EXPIRIES, Expiries, History
 from .staged import StagedBatch
 
 NO_EFFECT = bytes([UNCHANGED])
 
 READ_BYTES_MAX = 2 * MIB
 """What a transaction may read. Its outcome stores the rows, so that a retry returns the same ones (P3)."""
+
+RANGE_KEYS_MAX = 64
+RANGE_BYTES_MAX = MIB
+"""A DELETE_RANGE ends when it has reached one of these (P8)."""
+
+RANGE_ROWS_PER_SCAN = 16
 
 
 class RecordStateMachine:
@@ -63,6 +72,7 @@ class RecordStateMachine:
     def __init__(self, *, group: int, state: GroupState, dedupe_records_max: int = DEDUPE_RECORDS_MAX) -> None:
         self.state = state
         self.expiry_index = ExpiryIndex(group, state)
+        self.history = History(group, state)
         self._group = group
         self._dedupe = DedupeTable(group=group, state=state, records_max=dedupe_records_max)
         self._row_prefix = prefix(Kind.ROW, group)
@@ -76,7 +86,10 @@ class RecordStateMachine:
         self._parsed.pop(index, None)
         advance(self.state, index, entry)
         self._dedupe.evict(len(commands), staged)
+        history_changes = self.state.history_changes
         outcomes = [self._run(command, staged) for command in commands]
+        if self.state.history_until_ms:
+            self.history.evict(history_changes, staged)
         stage_state(self.state, self._group, staged)
         return outcomes
 
@@ -118,6 +131,11 @@ class RecordStateMachine:
                 effects = self._change_records(operations, staged)
             elif operations[0][0] == TRANSACT:
                 effects = self._transact(operations, staged)
+            elif operations[0][0] == DELETE_RANGE:
+                effects = self._delete_range(Bounds(*operations[0][1:]), staged)
+            elif operations[0][0] == KEEP_HISTORY:
+                self.history.keep()
+                effects = NO_EFFECT
             else:
                 effects = b"".join([self._evaluate(operation, staged) for operation in operations])
             log_time_ms = self.state.log_time_ms
@@ -139,7 +157,23 @@ class RecordStateMachine:
                 self.expiry_index.detach(key, row, expiry_ms, staged)
                 deletes.append((DELETE, key, b""))
         if deletes:
-            self._change_records(deletes, staged)
+            self._change_records(deletes, staged, Expiries(old_ms=log_time_ms))
+
+    def _delete_range(self, bounds: Bounds, staged: StagedBatch) -> bytes:
+        """Delete the first records of a range. Returns the effect of each Delete, and the next key if there is one."""
+        ((start, end),) = row_ranges([self._group], bounds)
+        effects, size = b"", 0
+        while start < end and (rows := staged.scan(start, end, limit=RANGE_ROWS_PER_SCAN)):
+            for stored_key, stored in rows:
+                key = stored_key[PREFIX_BYTES:]
+                if len(effects) == RANGE_KEYS_MAX or size >= RANGE_BYTES_MAX:
+                    return effects + encode_effect(FOUND, len(key)) + key
+                if self.state.expiring_keys:
+                    self._remove_expired([(DELETE, key, b"")], staged)
+                effects += self._evaluate((DELETE, key, b""), staged)
+                size += len(stored)
+            start = rows[-1][0] + b"\x00"
+        return effects
 
     def _transact(self, operations: Sequence[Operation], staged: StagedBatch) -> bytes:
         """Apply one branch of a transaction, or nothing if one of its operations is refused. Returns the effects."""
@@ -178,6 +212,7 @@ class RecordStateMachine:
             return refused.effect
         if kind >= CHECK:
             return NO_EFFECT
+        old_expiry_ms = expiry_ms
         if expiry_ms:
             self.expiry_index.detach(key, row, expiry_ms, staged)
         if kind in (SET_WITH_TTL, TOUCH):
@@ -188,15 +223,21 @@ class RecordStateMachine:
         if kind == TOUCH:
             effect = encode_effect(TOUCHED, version_of(row))
         else:
-            effect = self._change_records([(DELETE if kind == DELETE else SET, key, content)], staged)
+            plain = DELETE if kind == DELETE else SET, key, content
+            effect = self._change_records([plain], staged, Expiries(old_expiry_ms, expiry_ms))
         if expiry_ms:
             self.expiry_index.attach(key, self._row(key, staged), expiry_ms, staged)
         return bytes([effect[0] | COUNTED]) + number if number else effect
 
-    def _change_records(self, operations: Sequence[Operation], staged: StagedBatch) -> bytes:
-        """Apply plain Sets and Deletes to rows without an expiry, in their order. Returns the effect of each."""
+    def _change_records(
+        self, operations: Sequence[Operation], staged: StagedBatch, expiries: Expiries = NO_EXPIRIES
+    ) -> bytes:
+        """Apply plain Sets and Deletes to rows without an expiry, in their order. Returns the effect of each.
+
+        `expiries` are for the history: those that the caller has detached, and will attach.
+        """
         state = self.state
-        revision, keys, size = state.revision, state.keys, state.bytes
+        revision, keys, size, has_history = state.revision, state.keys, state.bytes, state.history_until_ms
         effects: list[int] = []
         for kind, key, content in operations:
             row_key = self._row_prefix + key
@@ -206,7 +247,7 @@ class RecordStateMachine:
                     effects.append(UNCHANGED)
                     continue
                 effects.append(CREATED)
-                old_content = NO_INDEXES
+                old, old_content = b"", NO_INDEXES
                 keys += 1
                 size += record_bytes(key, NO_INDEXES)
             else:
@@ -217,12 +258,16 @@ class RecordStateMachine:
             if kind == SET:
                 version = revision.to_bytes(8, "big")
                 create_version = version if stored is None else old[9:ROW_HEAD_BYTES]
-                staged.changes[row_key] = add_checksum(ROW + version + create_version + content)
+                new = ROW + version + create_version + content
+                staged.changes[row_key] = add_checksum(new)
                 size += len(content) - len(old_content)
             else:
+                new = b""
                 staged.changes[row_key] = None
                 keys -= 1
                 size -= record_bytes(key, old_content)
+            if has_history:
+                self.history.record(revision, key, old, new, expiries, staged)
             new_content = content or NO_INDEXES  # a Delete has no content
             if old_content[:SIZE_BYTES] != NO_INDEXES or new_content[:SIZE_BYTES] != NO_INDEXES:
                 self._replace_entries(key, old_content, new_content, staged)

@@ -146,13 +146,3 @@ class Engine(Reader, Protocol):
 
         Raises EngineFailed if the sync fails. After an earlier failure it does not sync.
         """
-
-
-def prefix_end(prefix: bytes) -> bytes:
-    r"""Return the end of the range of all keys that start with `prefix`, which must not consist of 0xFF only.
-
-    >>> prefix_end(b"a\xff")
-    b'b'
-    """
-    stripped = prefix.rstrip(b"\xff")
-    return stripped[:-1] + bytes([stripped[-1] + 1])

@@ -15,6 +15,8 @@ from collections.abc import Iterable
 from enum import IntEnum
 from typing import NamedTuple
 
+from ...api.keys import prefix_end
+
 
 class Kind(IntEnum):
     """The first byte of a stored key. The values are stored on disk: never reuse one."""
@@ -28,6 +30,7 @@ class Kind(IntEnum):
     DEDUPE = 0x07
     EXPIRY = 0x08
     REPLICA = 0x09
+    HISTORY = 0x0A
 
     @property
     def bounds(self) -> "Bounds":
@@ -35,7 +38,7 @@ class Kind(IntEnum):
         return Bounds(bytes([self]), bytes([self + 1]))
 
 
-GROUP_KINDS = (Kind.STATE, Kind.VOTE, Kind.LOG, Kind.ROW, Kind.INDEX, Kind.DEDUPE, Kind.EXPIRY, Kind.REPLICA)
+GROUP_KINDS = tuple(kind for kind in Kind if kind is not Kind.NODE)
 """The kinds of rows that belong to a group, in contrast to the node's own records."""
 
 GROUP_MAX = 0xFFFF_FFFF
@@ -44,7 +47,7 @@ END = b"\x00\x01"
 AFTER_END = b"\x00\x02"
 
 _NODE = bytes([Kind.NODE])
-_STATE, _VOTE, _LOG, _ROW, _INDEX, _DEDUPE, _EXPIRY, _REPLICA = (kind << 32 for kind in GROUP_KINDS)
+_STATE, _VOTE, _LOG, _ROW, _INDEX, _DEDUPE, _EXPIRY, _REPLICA, _HISTORY = (kind << 32 for kind in GROUP_KINDS)
 
 
 class Bounds(NamedTuple):
@@ -118,6 +121,10 @@ def dedupe_key(group: int, anchor_minute: int, request_id: bytes) -> bytes:
 
 def expiry_key(group: int, expiry_ms: int, key: bytes) -> bytes:
     return (_EXPIRY | group).to_bytes(5, "big") + expiry_ms.to_bytes(8, "big") + key
+
+
+def history_key(group: int, revision: int) -> bytes:
+    return (_HISTORY | group).to_bytes(5, "big") + revision.to_bytes(8, "big")
 
 
 def split_expiry_key(stored: bytes) -> tuple[int, bytes]:
@@ -220,8 +227,7 @@ def keys_with_prefix(key_prefix: bytes) -> Bounds:
     >>> keys_with_prefix(b"user:")
     Bounds(start=b'user:', end=b'user;')
     """
-    stripped = key_prefix.rstrip(b"\xff")
-    return Bounds(key_prefix, stripped[:-1] + bytes([stripped[-1] + 1]) if stripped else b"")
+    return Bounds(key_prefix, prefix_end(key_prefix))
 
 
 def keys_between(start: bytes | None, end: bytes | None) -> Bounds:
@@ -242,9 +248,15 @@ def index_range(group: int, name: str, bounds: Bounds) -> Bounds:
     return Bounds(start + bounds.start, start + bounds.end if bounds.end else start[:-2] + AFTER_END)
 
 
+def entry_range(name: str, bounds: Bounds) -> Bounds:
+    """`index_range` without the prefix of a group. That is how rows store their index entries."""
+    start, end = index_range(0, name, bounds)
+    return Bounds(start[PREFIX_BYTES:], end[PREFIX_BYTES:])
+
+
 def index_ranges(groups: Iterable[int], name: str, bounds: Bounds) -> list[tuple[bytes, bytes]]:
     """`index_range` for each group."""
-    start, end = (bound[PREFIX_BYTES:] for bound in index_range(0, name, bounds))
+    start, end = entry_range(name, bounds)
     prefixes = [prefix(Kind.INDEX, group) for group in groups]
     return [(begin + start, begin + end) for begin in prefixes]
 

@@ -22,6 +22,7 @@ from fuzz.targets import (
     snapshot_chunks,
     stored_records,
     topologies,
+    watches_and_ranges,
 )
 
 Check: TypeAlias = Callable[[bytes], None]
@@ -46,4 +47,5 @@ TARGETS: Mapping[str, Check] = {
     "snapshot_chunks": snapshot_chunks.check,
     "stored_records": stored_records.check,
     "topologies": topologies.check,
+    "watches_and_ranges": watches_and_ranges.check,
 }

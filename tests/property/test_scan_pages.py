@@ -93,5 +93,5 @@ def count(rows: DictEngine, spec: QuerySpec) -> list[GroupCount]:
         try:
             next(slices)
         except StopIteration as end:
-            counts: list[GroupCount] = end.value
+            counts: list[GroupCount] = end.value.counts
             return counts

@@ -1,15 +1,20 @@
-"""Small applications that use conditions, increments, TTLs and transactions, and check their own invariants.
+"""Small applications that use the whole data API, and check their own invariants.
 
 They run next to the ordinary workload and its faults. Jepsen's bank, counter and lock tests are the models.
 """
 
 import asyncio
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
+from itertools import chain
 from typing import Any
 
 from ringhold import (
+    Change,
+    ChangeKind,
+    Compacted,
     Compare,
     ConditionNotMet,
     Get,
@@ -20,23 +25,39 @@ from ringhold import (
     Operation,
     RingholdError,
     Set,
+    WithPrevious,
 )
 from ringhold.api.client.calls import Call
 from ringhold.api.client.core import Pages
 from ringhold.api.client.operations import Conditional
 from ringhold.api.client.results import Record, TransactionResult
-from ringhold.api.client.wire import branch_of, comparison_of
-from ringhold.api.proto.ringhold.v1.kv_pb2 import TransactRequest
+from ringhold.api.client.wire import branch_of, comparison_of, set_request
+from ringhold.api.errors import TRANSIENT_ERRORS
+from ringhold.api.proto.ringhold.v1.kv_pb2 import (
+    DeleteRangeRequest,
+    GetChangesRequest,
+    GetChangesResponse,
+    TransactRequest,
+)
 from ringhold.node.statemachine.contract import load_state
+from ringhold.node.statemachine.history import CHANGE_BYTES_MIN
+from ringhold.ring.topology import partition_of_group
 
+from . import seams
+from .checker import revision_of
 from .clocks import APART_MAX
+from .machines import PARTITIONS
+from .patches import patched
 from .rpc import ClientNetwork
-from .simulator import FAULTS_S, Simulator
-from .workload import WorkloadClient, WorkloadSettings
+from .simulator import FAULTS_S, RunResult, Simulator, run_scenario
+from .watchers import HISTORY_CHANGES, Watcher, check_mutations, check_sequence
+from .workload import WorkloadClient, WorkloadSettings, has_reason
 
 ACCOUNTS = (b"{a}account-1", b"{a}account-2", b"{a}account-3")
 COUNTER, BUSY_LOCK, IDLE_LOCK = b"{a}counter", b"{a}lock", b"{b}lock"
 """One lock is in a partition with many writes, so it often expires before its leader proposes the removal."""
+
+REGISTER = b"register"
 
 TTLS_S = (0.05, 0.3, 1.0, 3.0)
 TIMEOUT_S = 2.0
@@ -53,10 +74,15 @@ class LockHistory:
 
 @dataclass
 class Observations:
-    """What all clients have seen. `counted` are the results of increments, `uncounted` those without a result."""
+    """What all clients have seen. `counted` are the results of increments, `uncounted` those without a result.
+
+    `swaps` are the successful Sets of the register by value, and `register_version` is the newest one that was seen.
+    """
 
     counted: set[int] = field(default_factory=set)
     uncounted: int = 0
+    swaps: dict[bytes, WithPrevious] = field(default_factory=dict)
+    register_version: int = 0
     locks: dict[bytes, LockHistory] = field(
         default_factory=lambda: {BUSY_LOCK: LockHistory(), IDLE_LOCK: LockHistory()}
     )
@@ -69,7 +95,21 @@ class ApplicationClient(WorkloadClient):
         first, network = simulator.clients[0], ClientNetwork(simulator._client_network)
         super().__init__(name, first.endpoints, network, first._call_clock, rng, simulator.history, simulator.trace)
         self._seen = seen
-        self._kinds = {self._transfer: 3, self.audit: 2, self.count: 3, self._lock: 3, self._look_at_lock: 6}
+        self._kinds = {
+            self._transfer: 3,
+            self.audit: 2,
+            self.count: 3,
+            self._lock: 3,
+            self._look_at_lock: 6,
+            self._swap: 3,
+            self._add_to_range: 2,
+            self._read_range: 2,
+            self._delete_range: 1,
+        }
+        self._range = f"range/{name}/".encode()
+        self._present: set[bytes] = set()
+        self._unknown: set[bytes] = set()
+        """The keys of this client's range that exist, and those whose Set has an unknown outcome."""
 
     def require(self, holds: bool, violation: str) -> None:
         if not holds:
@@ -154,6 +194,97 @@ class ApplicationClient(WorkloadClient):
             record = getattr(found[0], "record", found[0]) if pages else found
             self.require(record.version not in gone, f"{record} is visible after it had expired")
 
+    async def _swap(self) -> None:
+        """Compare and set a register. The outcome is that of a current version, and a retry has the same."""
+        seen, value = self._seen, self._history.new_value(0)
+        newest = seen.register_version
+        expected = self._rng.choice([newest, newest, max(0, newest - 1)])
+        condition = Conditional(if_version=expected) if expected else Conditional(if_absent=True)
+        request = set_request(REGISTER, value, None)
+        outcome = await self._call(REGISTER, self._core.mutate_with_previous(request, None, None, TIMEOUT_S, condition))
+        if isinstance(outcome, WithPrevious):
+            found = outcome.previous.version if outcome.previous else 0
+            self.require(newest <= found == expected < outcome.result, f"{outcome} for {condition} after {newest}")
+            seen.swaps[value], seen.register_version = outcome, max(seen.register_version, outcome.result)
+        elif isinstance(outcome, ConditionNotMet):
+            found = outcome.current_version
+            self.require(newest <= found != expected, f"{outcome} for {condition} after {newest}")
+            seen.register_version = max(seen.register_version, found)
+            await asyncio.sleep(self._rng.uniform(0, 0.5))
+            retry = self._core.mutate_with_previous(request, request.request_id, request.anchor, TIMEOUT_S, condition)
+            again = await self._outcome(REGISTER, retry)
+            self.require(getattr(again, "current_version", found) == found, f"a retry of {outcome!r} got {again!r}")
+
+    async def _add_to_range(self) -> None:
+        for _ in range(3):
+            key = self._range + self._history.new_value(0)
+            self._history.other_keys.add(key)
+            entries = {"range": self._range, "odd": bytes([key[-1] % 2])}
+            outcome = await self._call(key, self._core.set(key, b"", entries, None, None, TIMEOUT_S))
+            if isinstance(outcome, int | InDoubt):
+                (self._present if isinstance(outcome, int) else self._unknown).add(key)
+
+    async def _read_range(self) -> None:
+        """The pages of a scan, or of a query with a condition, have each key once and in order (P4)."""
+        pages, expected = self._core.scan(self._range, None, None, False, False, None, False, 3), self._present
+        if self._rng.random() < 0.5:
+            pages = self._core.find(
+                "range", self._range, None, None, None, None, False, False, False, 3, where={"odd": b"\1"}
+            )
+            expected = {key for key in expected if key[-1] % 2}
+        keys: list[bytes] = []
+        while call := self._core.page(pages, TIMEOUT_S):
+            if isinstance(page := await self._call(self._range, call), RingholdError):
+                return
+            keys += [each.key for each in page if each.key not in self._unknown]
+        self.require(keys == sorted(expected), f"found {keys}, not {sorted(expected)}")
+
+    async def _delete_range(self) -> None:
+        """Repeat each page until it is answered. The numbers count each record once."""
+        request, count = DeleteRangeRequest(prefix=self._range), 0
+        while True:
+            page = await self._outcome(self._range, self._core.plain_page(request, TIMEOUT_S))
+            if has_reason(page, "REQUEST_EXPIRED"):  # a suspended machine has advanced the log time
+                self._unknown, self._present = self._unknown | self._present, set()
+                return
+            if isinstance(page, RingholdError):
+                self._check_failure(page, Incomplete)
+                continue
+            count, request.page_token = count + page.count, page.next_page_token
+            if not request.page_token:
+                break
+            if self._rng.random() < 0.2:
+                other = DeleteRangeRequest(prefix=b"nothing", page_token=request.page_token)
+                refused = await self._outcome(b"nothing", self._core.plain_page(other, TIMEOUT_S))
+                self.require(isinstance(refused, RingholdError), "the token of another range was accepted")
+        self.require(
+            0 <= count - len(self._present) <= len(self._unknown), f"deleted {count} of {sorted(self._present)}"
+        )
+        self._present = set()
+
+    async def watch(self, watcher: Watcher, has_ended: Callable[[], bool]) -> None:
+        """Until the writers have ended, and a call after that has found nothing new."""
+        while True:
+            is_last, token, invoked = has_ended(), watcher.request.token, self._now
+            outcome: GetChangesResponse | RingholdError
+            try:
+                outcome = await self._run_call(self._core.changes(watcher.request, TIMEOUT_S))
+            except (*TRANSIENT_ERRORS, Compacted) as error:
+                outcome, is_last = error, False
+                self._trace.count(f"watch: {error.reason}")
+            watcher.accept(outcome, invoked)
+            if is_last and watcher.request.token == token:
+                return
+            await asyncio.sleep(0.01 if has_ended() else self._rng.uniform(0, watcher.pause_s))
+
+    def check_changes(self, model: Watcher) -> None:
+        """Locks end only by expiry, and the register has changed as its writers were told."""
+        for change in model.changes:
+            if change.record is None:
+                self.require((change.kind is ChangeKind.EXPIRE) == (change.key in self._seen.locks), f"{change}")
+            elif swap := self._seen.swaps.get(change.record.value):
+                self.require(swap == (change.version, change.previous), f"{swap} was returned for {change}")
+
     def _record_gone(self, lock: LockHistory, versions: Sequence[int]) -> None:
         for version in versions:
             lock.gone_at.setdefault(version, self._call_clock())
@@ -168,21 +299,60 @@ class ApplicationClient(WorkloadClient):
             self.require(isinstance(found, KeyNotFound), f"{found!r} has not expired")
 
 
+def new_watchers() -> list[Watcher]:
+    """The first one watches everything. The last one is too slow."""
+
+    def is_in_paris(change: Change) -> bool:
+        return any(each and b"Paris" in each.indexes.get("city", ()) for each in (change.record, change.previous))
+
+    request = partial(GetChangesRequest, with_previous=True, wait_ms=1_000)
+    return [
+        Watcher(request(prefix=b""), lambda _: True, 0.2),
+        Watcher(request(key=BUSY_LOCK), lambda change: change.key == BUSY_LOCK, 0.01),
+        Watcher(request(index={"name": "city", "value": b"Paris"}), is_in_paris, 1),
+        Watcher(request(prefix=b"key-"), lambda change: change.key.startswith(b"key-"), 30),
+    ]
+
+
+def run_applications(seed: int, *, stops_at_violation: bool = False) -> RunResult:
+    """Run a seed with limits that its few changes reach."""
+    with (
+        patched(seams.HISTORY_BYTES_MAX, lambda _: HISTORY_CHANGES * CHANGE_BYTES_MIN),
+        patched(seams.CHANGE_FEED_CACHED_BYTES_MAX, lambda _: 4 * PARTITIONS * CHANGE_BYTES_MIN),
+        patched(seams.RECORDS_RANGE_KEYS_MAX, lambda _: 2),
+    ):
+        return run_scenario(run_with_applications, seed, stops_at_violation=stops_at_violation)
+
+
 async def run_with_applications(simulator: Simulator) -> None:
     """The ordinary scenario of a seed, with the applications during its faults."""
     seen, loop = Observations(), asyncio.get_running_loop()
-    simulator.history.other_keys = {*ACCOUNTS, COUNTER, *seen.locks}
+    simulator.history.other_keys = {*ACCOUNTS, COUNTER, REGISTER, *seen.locks}
     clients = [
         ApplicationClient(f"app{number}", simulator, simulator._derived_rng(), seen) for number in range(CLIENTS)
     ]
     settings = WorkloadSettings(0.08, TIMEOUT_S, may_fail=True)
+    watchers, ended = new_watchers(), asyncio.Event()
+    reader = ApplicationClient("watchers", simulator, simulator._derived_rng(), seen)
+    watching = asyncio.gather(*(reader.watch(each, ended.is_set) for each in watchers))
     await asyncio.gather(simulator.run(), *(each.run(settings, lambda: loop.time() > FAULTS_S - 8) for each in clients))
     clients[0]._settings = WorkloadSettings(0.08, TIMEOUT_S, may_fail=False)
     clients[0]._core = simulator.clients[0]._core  # it knows the present nodes
     await clients[0].audit()
     await clients[0].count()
     await clients[0].check_locks()
+    ended.set()
+    reader._core = clients[0]._core
+    await watching
     await simulator.read_all()
+    revisions = {
+        partition_of_group(group): revision_of(each, group) for group, each in simulator._replicas().items() if group
+    }
+    model = watchers[0]
+    reader.check_changes(model)
+    comparisons = (each.check_against(model, revisions) for each in watchers)
+    for violation in chain(check_sequence(model, revisions), check_mutations(model, simulator.history), *comparisons):
+        simulator.history.add_violation(violation)
     for group, engines in simulator._replicas().items():
         left = [name for name, engine in engines.items() if load_state(engine, group).expiring_keys]
         clients[0].require(not left, f"{left} have not removed the expired records of group {group}")

@@ -12,13 +12,14 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+from ringhold.api.keys import prefix_end
 from ringhold.node.local.known_members import load_known_members
 from ringhold.node.local.rebuilt_engine import REBUILT_ENGINE_KEY
 from ringhold.node.membership.identity_conflict import GenerationTooLow, IdentityConflict
 from ringhold.node.node import RunningNode
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.storage.checksums import Damaged
-from ringhold.node.storage.engine import Row, prefix_end
+from ringhold.node.storage.engine import Row
 from ringhold.node.storage.keyspace import Bounds, Kind, kind_range, node_key, split_log_key
 
 from .health import underreplicated_group, why_unhealthy

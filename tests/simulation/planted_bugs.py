@@ -105,7 +105,7 @@ def page_merged_past_cut() -> Iterator[None]:
     """A page is merged beyond the last entry of a truncated result."""
 
     def make(_: Any) -> Any:
-        def up_to_first_cut(answers: Any, *, descending: bool) -> Any:
+        def up_to_first_cut(answers: Any, cut: Any, *, descending: bool) -> Any:
             return merge(*(answer.matches for answer in answers), key=lambda match: match[0], reverse=descending)
 
         return up_to_first_cut

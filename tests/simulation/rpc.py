@@ -183,6 +183,8 @@ class ClientService:
             "Touch": (kv_pb2.TouchRequest, gateway.touch),
             "Transact": (kv_pb2.TransactRequest, gateway.transact),
             "Scan": (kv_pb2.ScanRequest, gateway.scan),
+            "DeleteRange": (kv_pb2.DeleteRangeRequest, gateway.delete_range),
+            "GetChanges": (kv_pb2.GetChangesRequest, gateway.watches.get_changes),
             "Batch": (kv_pb2.BatchRequest, gateway.batch),
             "Resolve": (kv_pb2.ResolveRequest, gateway.resolve),
             "Topology": (cluster_pb2.TopologyRequest, lambda _, deadline: overview.topology(deadline)),

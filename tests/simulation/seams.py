@@ -12,7 +12,9 @@ from types import ModuleType
 from typing import Any
 
 from ringhold.node.datadir import verification
-from ringhold.node.gateway import index_query, peer_service, router
+from ringhold.node.gateway import change_feed, index_query, page_token, peer_service, router
+from ringhold.node.gateway.change_feed import ChangeFeed
+from ringhold.node.gateway.delete_range import RangeDeletes
 from ringhold.node.gateway.index_query import IndexQueries
 from ringhold.node.gateway.leader_cache import LeaderCache
 from ringhold.node.gateway.local_query import LocalQueries
@@ -45,10 +47,11 @@ from ringhold.node.snapshots import chunks
 from ringhold.node.snapshots.chunks import SnapshotRows
 from ringhold.node.snapshots.installer import SnapshotInstaller
 from ringhold.node.snapshots.source import SnapshotSource
-from ringhold.node.statemachine import merge, records
+from ringhold.node.statemachine import history, merge, queries, records
 from ringhold.node.statemachine.dedupe import DedupeTable
 from ringhold.node.statemachine.encoding import Condition
 from ringhold.node.statemachine.expiry import ExpiryIndex
+from ringhold.node.statemachine.history import History
 from ringhold.node.statemachine.merge import merge_page
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.storage import keyspace
@@ -92,8 +95,11 @@ def constant(module: ModuleType, name: str) -> Seam:
 
 
 ATTEMPTS_HANDLE_FAILURE = method(Attempts.handle_failure)
+CHANGE_FEED_ACCEPT = method(ChangeFeed._accept)
+CHANGE_FEED_CACHED_BYTES_MAX = Seam(change_feed, "CACHED_BYTES_MAX")
 CHUNKS_CHUNK_BYTES_MAX = constant(chunks, "CHUNK_BYTES_MAX")
 CHUNKS_CHUNK_ROWS_MAX = constant(chunks, "CHUNK_ROWS_MAX")
+CHUNKS_SNAPSHOT_KINDS = Seam(chunks, "SNAPSHOT_KINDS")
 CHUNKS_VERIFY_ROW = used_by(chunks, chunks.verify_row)
 COLLECTED_PLACEMENTS_ADD_REPLY = method(CollectedPlacements.add_reply)
 CONDITION_IS_MET = method(Condition.is_met)
@@ -111,6 +117,8 @@ GROUPS_PROPOSE = method(Groups.propose)
 GROUPS_READ = method(Groups.read)
 GROUPS_READ_STALE = method(Groups.read_stale)
 GROUPS_VERIFY_CHECKSUM = used_by(groups, verify_checksum)
+HISTORY_BYTES_MAX = Seam(history, "HISTORY_BYTES_MAX")
+HISTORY_RECORD = method(History.record)
 INCARNATIONS_REASON_TO_REFUSE = method(Incarnations.reason_to_refuse)
 INDEX_QUERIES_BY_LEADER = method(IndexQueries._by_leader)
 INDEX_QUERY_MERGE_PAGE = used_by(index_query, merge_page)
@@ -127,14 +135,18 @@ MEMORY_ENGINE_SYNC = method(MemoryEngine.sync)
 MEMORY_ENGINE_WRITE = method(MemoryEngine.write)
 MERGE_UP_TO_FIRST_CUT = used_by(merge, merge._up_to_first_cut)
 NODE_ADMISSION_COMMIT_DIFFERENCES = method(NodeAdmission._commit_differences)
+PAGE_TOKEN_QUERY_CHECKSUM = used_by(page_token, page_token.query_checksum)
 PEER_SERVICE_PROPOSE_LOCALLY = used_by(peer_service, propose_locally)
 PLACEMENT_SERVICE_CHANGE_REPLICAS = method(PlacementService.change_replicas)
+QUERIES_MEETS = used_by(queries, queries._meets)
 RAFT_STORAGE_LOAD_HARD_STATE = used_by(raft_storage, raft_storage.load_hard_state)
 RAFT_STORAGE_SCAN_ENTRIES = used_by(raft_storage, raft_storage.scan_entries)
+RANGE_DELETES_DECODE = method(RangeDeletes._decode)
 READ_INDEX_ROUNDS_ADD = method(ReadIndexRounds.add)
 READ_INDEX_ROUNDS_TAKE_CONFIRMED = method(ReadIndexRounds.take_confirmed)
 REBALANCER_COMPLETE_MOVES = used_by(rebalancer, complete_moves)
 REBALANCER_RUN_ROUND = method(Rebalancer._run_round)
+RECORDS_RANGE_KEYS_MAX = Seam(records, "RANGE_KEYS_MAX")
 RECORDS_REFUSED = constant(records, "REFUSED")
 RECORD_EXPIRY_READ_TIMES = method(RecordExpiry.read_times)
 RECORD_EXPIRY_TICK = method(RecordExpiry.tick)

@@ -14,7 +14,7 @@ from ringhold.node.storage.replica_records import GONE, load_replica_record
 
 SCAN_MAX = 1_000_000
 
-REPLICATED_KINDS = (Kind.STATE, Kind.ROW, Kind.INDEX, Kind.DEDUPE, Kind.EXPIRY)
+REPLICATED_KINDS = (Kind.STATE, Kind.ROW, Kind.INDEX, Kind.DEDUPE, Kind.EXPIRY, Kind.HISTORY)
 """Rows that replicas with the same applied index hold byte for byte. Votes and logs differ."""
 
 
@@ -79,6 +79,7 @@ def check_group(engine: Engine, group: int) -> list[str]:
         "keys": len(rows),
         "expiring_keys": len(expiries),
         "bytes": sum(record_bytes(key, encode_content(row.value, row.indexes)) for key, row in rows),
+        "history_changes": len(rows_of_kind(engine, Kind.HISTORY, group)),
         "dedupe_records": len(rows_of_kind(engine, Kind.DEDUPE, group)),
     }
     return [

@@ -16,14 +16,18 @@ from support.virtual_time import eventually
 from ringhold.api.errors import RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, Reply, Request
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.gateway.change_feed import ChangeFeed
 from ringhold.node.gateway.gateway import Gateway
 from ringhold.node.gateway.index_query import IndexQueries
 from ringhold.node.gateway.leader_cache import LeaderCache
+from ringhold.node.gateway.local_history import LocalHistory
 from ringhold.node.gateway.local_query import LocalQueries
 from ringhold.node.gateway.ordered_commands import OrderedCommands
 from ringhold.node.gateway.peer_service import PeerRequestReceived, PeerService
 from ringhold.node.gateway.retries import RetryConfig, RetryPolicy
 from ringhold.node.gateway.router import Router
+from ringhold.node.gateway.watches import Watches
 from ringhold.node.peers.exchange import Exchange, RequestLost, RequestNotSent, request_failed
 from ringhold.node.replication.events import GroupsEvent, LeaderChanged
 from ringhold.node.replication.groups import Groups, NodeProcess
@@ -73,9 +77,14 @@ class FaultyExchange:
         answer: asyncio.Future[Reply] = loop.create_future()
         loop.call_later(timeout_s, self._give_up, answer)
         if trouble != REQUEST_LOST:
-            respond = self._ignore if trouble == REPLY_LOST else answer.set_result
+            respond = self._ignore if trouble == REPLY_LOST else partial(self._deliver, answer)
             self._cluster.nodes[peer_id].service.serve(asked, respond)
         return answer
+
+    @staticmethod
+    def _deliver(answer: asyncio.Future[Reply], reply: Reply) -> None:
+        if not answer.done():
+            answer.set_result(reply)
 
     @staticmethod
     def _give_up(answer: asyncio.Future[Reply]) -> None:
@@ -162,15 +171,22 @@ class SmallCluster:
             clock=self.clock,
             limits=limits,
         )
+        history = LocalHistory(groups=groups, local_queries=local_queries, engine=engine, clock=self.clock)
+        feed = ChangeFeed(
+            node_id=node_id, router=router, local_history=history, supervisor=self.supervisor, clock=self.clock, rng=rng
+        )
+        watches = Watches(feed=feed, topology=lambda: self.topology, limits=limits, clock=self.clock, rng=rng)
         gateway = Gateway(
             router=router,
             ordered_commands=OrderedCommands(node_id=node_id, groups=groups, router=router, retry_policy=retry_policy),
             index_queries=index_queries,
+            watches=watches,
             topology=lambda: self.topology,
             limits=limits,
             rng=rng,
         )
         service = PeerService(
+            local_history=history,
             groups=groups,
             local_queries=local_queries,
             limits=limits,
@@ -232,6 +248,12 @@ class SmallCluster:
     def deadline(self) -> float:
         """Ten seconds from now."""
         return self.clock.now() + 10
+
+    async def store(self, *sets: kv_pb2.SetRequest) -> None:
+        """Set records in one batch, through node "a"."""
+        batch = kv_pb2.BatchRequest(operations=[kv_pb2.Operation(set=each) for each in sets])
+        answer = await self.nodes["a"].gateway.batch(batch, self.deadline)
+        assert all(result.HasField("set") for result in answer.results)
 
     def partitions_of(self, node_id: str) -> list[int]:
         return [number for number, targets in enumerate(self.topology.targets) if targets[0] == node_id]

@@ -120,7 +120,7 @@ def set_role(
 ) -> None:
     """Create a role, or replace its rights.
 
-    Rights: read and write for keys with a prefix, query for indexes whose name has a prefix, cluster.view,
+    Rights: read, write and watch for keys with a prefix, query for indexes whose name has a prefix, cluster.view,
     cluster.change, metrics and admin. Without a prefix, the right is granted for all keys or indexes.
     """
     from ....api.client import Role

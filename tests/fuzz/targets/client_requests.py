@@ -30,6 +30,9 @@ REQUESTS: Mapping[str, type[Message]] = {
     "api.DistributedStorageEngine/GetByIndex": legacy_pb2.GetByIndexRequest,
     "ringhold.v1.KV/Touch": kv_pb2.TouchRequest,
     "ringhold.v1.KV/Transact": kv_pb2.TransactRequest,
+    "ringhold.v1.KV/DeleteRange": kv_pb2.DeleteRangeRequest,
+    "ringhold.v1.KV/ListIndexes": kv_pb2.ListIndexesRequest,
+    "ringhold.v1.KV/GetChanges": kv_pb2.GetChangesRequest,
 }
 METHODS = tuple(REQUESTS)
 

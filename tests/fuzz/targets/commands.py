@@ -13,6 +13,8 @@ from ringhold.node.statemachine.encoding import (
     BRANCH_SIZES,
     CHECK,
     CHECK_VALUE,
+    DELETE_RANGE,
+    KEEP_HISTORY,
     READ,
     TRANSACT,
     Command,
@@ -51,6 +53,8 @@ def operation(choices: Choices) -> bytes:
             return encode_operation(choices.pick((CHECK, CHECK_VALUE, READ)), key, choices.octets(), condition)
         case 6:
             return encode_operation(TRANSACT, key, BRANCH_SIZES.pack(choices.byte() % 3, choices.byte() % 3))
+        case 7:
+            return encode_operation(choices.pick((KEEP_HISTORY, DELETE_RANGE)), key, choices.octets())
         case _:
             value = choices.pick((b"7", choices.octets()))
             entries = [(choices.text(), choices.octets()) for _ in range(choices.byte() % 4)]

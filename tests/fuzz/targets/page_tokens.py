@@ -7,7 +7,7 @@ from xxhash import xxh3_64_digest
 
 from ringhold.api.errors import InvalidRequest
 from ringhold.node.gateway import page_token
-from ringhold.node.gateway.scan import decode_count_position
+from ringhold.node.gateway.counts import decode_count_position
 from ringhold.node.storage.keyspace import bounds_after, make_pair, prefix_bounds, split_pair
 
 GROUPS = range(1, 33)

@@ -28,7 +28,7 @@ class FaultyService:
 
 
 @virtual_time
-async def check(data: bytes) -> None:
+async def check(data: bytes) -> None:  # noqa: C901 - one case for each method
     """The gateway answers with an error of api/errors.py, or with a response if the reply could be right."""
     choices = Choices(data)
     async with small_cluster("a", "b") as cluster:
@@ -58,6 +58,10 @@ async def check(data: bytes) -> None:
                     case 8:
                         reads = [kv_pb2.Operation(get=kv_pb2.GetRequest(key=key))]
                         await gateway.transact(kv_pb2.TransactRequest(then=changes, otherwise=reads), deadline)
+                    case 9:
+                        await gateway.set(kv_pb2.SetRequest(key=key, return_previous=True), deadline)
+                    case 10:
+                        await gateway.list_indexes(kv_pb2.ListIndexesRequest(), deadline)
                     case _:
                         query = kv_pb2.GetByIndexRequest(index="i", equals=b"", with_records=choices.byte() % 2 == 1)
                         await gateway.get_by_index(query, deadline)

@@ -40,6 +40,16 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
     "find": {"name": "i"},
     "scan": {},
     "count": {},
+    "count_matches": {"name": "i"},
+    "indexes": {},
+    "delete_range": {},
+    "watch": {},
+    "namespace": {"prefix": "p"},
+    "with_codec": {"codec": "json"},
+    "lock": {"name": "n"},
+    "election": {"name": "n"},
+    "counter": {"name": "n"},
+    "rate_limiter": {"name": "n", "limit": 1, "per": 1},
     "topology": {},
     "status": {},
     "change": {},
@@ -70,7 +80,9 @@ def cluster() -> Iterator[FakeCluster]:
 
 
 def methods() -> dict[str, Any]:
-    return {name: each for name, each in vars(Client).items() if inspect.isfunction(each) and not name.startswith("_")}
+    """Those of Client, except `mapping`, which AsyncClient can't have."""
+    public = {name: each for name, each in vars(Client).items() if not name.startswith("_") and name != "mapping"}
+    return {name: each for name, each in public.items() if inspect.isfunction(each)}
 
 
 def named_arguments() -> list[tuple[str, str]]:

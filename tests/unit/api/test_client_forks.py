@@ -17,9 +17,10 @@ ARGUMENTS = {{
     "topology": [], "status": [], "change": [RecommissionNode("node")], "plan": [],
     "whoami": [], "list_access": [], "change_access": [DeleteUser("u")], "explain": ["k"],
     "set_replication_factor": [3], "scan": [], "count": [], "get_many": [["k"]],
-    "touch": ["k", 1], "transact": [],
+    "touch": ["k", 1], "transact": [], "indexes": [], "delete_range": [], "rate_limiter": ["k", 1, 1],
 }}
 OPTIONS = {{"plan": {{"add": 1}}, "resolve": {{"request_id": b"id", "anchor": 1, "key": "k"}}}}
+OPTIONS["delete_range"] = {{"prefix": "k"}}
 
 async def settled(answer):
     return await answer if inspect.isawaitable(answer) else answer

@@ -89,7 +89,7 @@ def test_identities_of_earlier_versions_are_accepted(folder: DataFolder) -> None
     first = make(folder)
     optional = {"cluster_id", "left", "former"}
     content = {name: value for name, value in asdict(first).items() if name not in optional}
-    text = json.dumps({"format": 1, "identity": content, "checksum": _checksum(content)})
+    text = json.dumps({"format": 2, "identity": content, "checksum": _checksum(content)})
     assert parse_identity(text.encode()) == first
 
 
@@ -159,12 +159,12 @@ def test_a_damaged_identity_file_is_rejected(folder: DataFolder) -> None:
     path = folder.path / "identity.json"
     for content in (
         b"",
-        b'{"format": 1, "identity": {"no',
+        b'{"format": 2, "identity": {"no',
         b"\xff\xfe",
         b"[]",
         b"[" * 100_000,
         b'{"format": 2}',
-        b'{"format": 1, "identity": {}}',
+        b'{"format": 2, "identity": {}}',
     ):
         path.write_bytes(content)
         with pytest.raises(FolderError, match=r"identity file .*identity\.json is damaged"):
@@ -216,3 +216,12 @@ def unprivileged() -> Iterator[None]:
         os.seteuid(65534)
     yield
     os.seteuid(user)
+
+
+def test_a_folder_of_another_format_is_refused(tmp_path: Path) -> None:
+    """It is not reported as damaged."""
+    (tmp_path / "identity.json").write_text(json.dumps({"format": 1, "identity": {}, "checksum": _checksum({})}))
+    folder = DataFolder(tmp_path)
+    with pytest.raises(FolderError, match="has storage format 1, but this version reads only format 2"):
+        folder.identity()
+    folder.close()

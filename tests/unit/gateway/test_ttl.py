@@ -9,6 +9,8 @@ from ringhold.api.errors import ConditionNotMet, InvalidRequest, KeyNotFound
 from ringhold.api.limits import TTL_MS_MAX
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.replication import expiry
+from ringhold.node.replication.groups import Groups
+from ringhold.node.statemachine import queries
 from ringhold.node.storage.keyspace import Kind
 
 GROUPS = range(1, PARTITIONS + 1)
@@ -16,12 +18,6 @@ GROUPS = range(1, PARTITIONS + 1)
 
 def set_of(key: bytes, ttl_ms: int) -> kv_pb2.SetRequest:
     return kv_pb2.SetRequest(key=key, value=b"1", indexes=[kv_pb2.IndexEntry(name="i", value=b"v")], ttl_ms=ttl_ms)
-
-
-async def store(cluster: SmallCluster, *sets: kv_pb2.SetRequest) -> None:
-    batch = kv_pb2.BatchRequest(operations=[kv_pb2.Operation(set=each) for each in sets])
-    answer = await cluster.nodes["a"].gateway.batch(batch, cluster.deadline)
-    assert all(result.HasField("set") for result in answer.results)
 
 
 async def ttl_ms_of(cluster: SmallCluster, key: bytes) -> int:
@@ -38,7 +34,7 @@ async def test_a_record_expires_in_an_idle_cluster(owner: str) -> None:
     """Not before its time, and then on all replicas, with its index entries. Reads say how much time is left."""
     async with small_cluster(replication_factor=3) as cluster:
         key = cluster.key_at(owner)
-        await store(cluster, set_of(key, 2_000))
+        await cluster.store(set_of(key, 2_000))
         await pass_time(1.9)
         assert 50 < await ttl_ms_of(cluster, key) <= 101
         page = await cluster.nodes["a"].gateway.scan(kv_pb2.ScanRequest(prefix=b""), cluster.deadline)
@@ -57,7 +53,7 @@ async def test_what_mutations_do_to_a_ttl() -> None:
         gateway, key, deadline = cluster.nodes["a"].gateway, cluster.key_at("b"), cluster.deadline
         with pytest.raises(KeyNotFound):
             await gateway.touch(kv_pb2.TouchRequest(key=key, ttl_ms=1), deadline)
-        await store(cluster, set_of(key, 1_000))
+        await cluster.store(set_of(key, 1_000))
         assert (await gateway.increment(kv_pb2.IncrementRequest(key=key, delta=1), deadline)).number == 2
         assert 900 < await ttl_ms_of(cluster, key) <= 1_000
         with pytest.raises(ConditionNotMet):
@@ -66,7 +62,7 @@ async def test_what_mutations_do_to_a_ttl() -> None:
             assert (await gateway.touch(kv_pb2.TouchRequest(key=key, ttl_ms=ttl_ms), deadline)).version == 2
             await pass_time(2)
             assert await ttl_ms_of(cluster, key) == pytest.approx(max(0, ttl_ms - 2_000), rel=0.02)
-        await store(cluster, set_of(key, 0))
+        await cluster.store(set_of(key, 0))
         assert (await ttl_ms_of(cluster, key), stored(cluster, Kind.EXPIRY)) == (0, 0)
         with pytest.raises(InvalidRequest, match="at most 100 years"):
             await gateway.set(set_of(key, TTL_MS_MAX + 1), deadline)
@@ -83,9 +79,9 @@ async def test_expired_records_are_invisible_before_they_are_removed(
     monkeypatch.setattr(expiry, "KEYS_PER_ROUND_MAX", 0)
     async with small_cluster() as cluster:
         gateway, deadline = cluster.nodes["a"].gateway, cluster.deadline
-        await store(cluster, *(set_of(b"{t}%03d" % number, 100) for number in range(100)))
+        await cluster.store(*(set_of(b"{t}%03d" % number, 100) for number in range(100)))
         await pass_time(0.1)
-        await store(cluster, set_of(b"{t}x", 0), set_of(b"{t}y", 9_000))
+        await cluster.store(set_of(b"{t}x", 0), set_of(b"{t}y", 9_000))
         assert stored(cluster, Kind.ROW) == 102
         with pytest.raises(KeyNotFound):
             await gateway.get(kv_pb2.GetRequest(key=b"{t}000", consistency=consistency), deadline)
@@ -105,11 +101,11 @@ async def test_expired_records_are_invisible_before_they_are_removed(
 
 @virtual_time
 async def test_many_records_are_removed_in_rounds() -> None:
-    """A round removes a limited number, and the next one follows at once."""
+    """A round removes a limited number, and the rest follows at the pace of an idle node."""
     async with small_cluster("a") as cluster:
-        await store(cluster, *(set_of(b"%d" % number, 100) for number in range(1_000)))
+        await cluster.store(*(set_of(b"%d" % number, 100) for number in range(1_000)))
         groups = cluster.nodes["a"].groups
-        for left, within_s in ((1_000 - expiry.KEYS_PER_ROUND_MAX, 1.0), (0, 0.11)):
+        for left, within_s in ((1_000 - expiry.KEYS_PER_ROUND_MAX, 1.0), (0, 0.16)):
             await eventually(lambda n=left: sum(groups.state_machine(g).state.keys for g in GROUPS) == n, within_s)  # type: ignore[misc]
 
 
@@ -118,7 +114,7 @@ async def test_a_new_leader_extends_a_ttl_by_seconds_at_most() -> None:
     """Also in an idle group. The first leader does not shorten it again when it returns."""
     async with small_cluster(replication_factor=3) as cluster:
         key, groups = cluster.key_at("b"), cluster.nodes["b"].groups
-        await store(cluster, set_of(key, 100_000))
+        await cluster.store(set_of(key, 100_000))
         await pass_time(28)
         groups.set_leadership_blocker("test", True)
         await eventually(lambda: not groups.led_groups)
@@ -127,3 +123,52 @@ async def test_a_new_leader_extends_a_ttl_by_seconds_at_most() -> None:
         groups.set_leadership_blocker("test", False)
         await eventually(lambda: all(map(cluster.is_led, range(PARTITIONS))))
         assert await ttl_ms_of(cluster, key) >= left_ms - (cluster.clock.now() - began) * 1000
+
+
+@virtual_time
+async def test_removals_yield_to_clients(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The records of all partitions expire in time nevertheless."""
+    async with small_cluster("a") as cluster:
+        for batch in range(3):
+            await cluster.store(*(set_of(b"%d/%d" % (batch, number), 1_000) for number in range(1_000)))
+        with monkeypatch.context() as busy:
+            busy.setattr(Groups, "pending_commands", 100)
+            await pass_time(2.4)
+        assert 1_500 < stored(cluster, Kind.ROW) < 2_200
+        count = kv_pb2.ScanRequest(prefix=b"", count_only=True)
+        assert (await cluster.nodes["a"].gateway.scan(count, cluster.deadline)).count == 0
+        await pass_time(1.5)
+        assert stored(cluster, Kind.ROW) == 0
+
+
+@virtual_time
+async def test_removals_keep_up_with_writes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Even if the node is always busy."""
+    monkeypatch.setattr(Groups, "pending_commands", 100)
+    async with small_cluster("a") as cluster:
+        for batch in range(40):
+            await cluster.store(*(set_of(b"%d/%d" % (batch, number), 1) for number in range(100)))
+            await pass_time(0.05)
+        assert stored(cluster, Kind.ROW) <= 700
+
+
+@pytest.mark.parametrize("descending", [False, True])
+@virtual_time
+async def test_pages_advance_through_expired_records(descending: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Some of them are empty. A single page for all would never be ready in time."""
+    monkeypatch.setattr(expiry, "KEYS_PER_ROUND_MAX", 0)
+    monkeypatch.setattr(queries, "EXPIRED_PER_PAGE_MAX", 10)
+    async with small_cluster() as cluster:
+        live = [b"%03d" % number for number in (0, 1, 2, 3, 4, 250, 600, 601, 899)]
+        await cluster.store(
+            *(set_of(key, 0 if key in live else 5) for key in (b"%03d" % number for number in range(900)))
+        )
+        await pass_time(1.5)
+        request = kv_pb2.GetByIndexRequest(index="i", equals=b"v", limit=3, descending=descending)
+        pages: list[list[bytes]] = []
+        while not pages or request.page_token:
+            page = await cluster.nodes["a"].gateway.get_by_index(request, cluster.deadline)
+            pages.append([match.key for match in page.matches])
+            request.page_token = page.next_page_token
+        assert [key for keys in pages for key in keys] == sorted(live, reverse=descending)
+        assert [] in pages

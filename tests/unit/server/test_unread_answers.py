@@ -12,7 +12,7 @@ from ringhold.api.errors import InDoubt, Overloaded
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.config import GrpcImplementation
-from ringhold.node.server import queue_call
+from ringhold.node.server import calls, queue_call
 
 REQUEST = kv_pb2.GetRequest(key=b"k").SerializeToString()
 LIMITS = Limits(unread_answer_bytes_max=4 * MIB)
@@ -137,3 +137,30 @@ async def test_a_batch_without_room_for_its_answer(kind: str, error: type[Except
             served.calls.check_room(batch, "somebody")
         context.callbacks.pop()(context)
         assert (counters.in_flight, counters.unread_answers.bytes) == (0, 0)
+
+
+@pytest.mark.parametrize("implementation", ["aio", "completion-queue"])
+async def test_a_watch_that_is_not_read_is_ended(
+    implementation: GrpcImplementation, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Nothing more is fetched for it, and its messages count until they are gone."""
+    monkeypatch.setattr(calls, "WATCH_UNREAD_S_MAX", 0.1)
+    tokens: list[int] = []
+
+    async def get_changes(request: kv_pb2.GetChangesRequest, deadline: float) -> kv_pb2.GetChangesResponse:
+        tokens.append(len(request.token))
+        return kv_pb2.GetChangesResponse(token=bytes(100 * KIB))
+
+    async def is_ended() -> bool:
+        return (f"{SERVICE}/Watch", "OVERLOADED") in served.calls.counters.finished
+
+    async def is_freed() -> bool:
+        return served.calls.counters.in_flight == served.calls.counters.unread_answers.bytes == 0
+
+    async with call_server(LargeAnswers().answer, implementation=implementation, watch=get_changes) as served:
+        with UnreadingClient(served.address, window_bytes=0) as client:
+            client.ask(f"/{SERVICE}/Watch", b"", 1)
+            await poll_until(is_ended)
+            assert tokens in ([0], [0, 100 * KIB])
+            assert served.calls.counters.unread_answers.bytes > 100 * KIB
+        await poll_until(is_freed)

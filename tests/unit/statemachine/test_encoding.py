@@ -99,7 +99,7 @@ def test_the_formats_of_conditions_and_increments_never_change() -> None:
         "84 00000001 00000009 6b 02 0000000000000000",
         "05 00000001 00000008 6b ffffffffffffffff",  # a TTL above the limit
         "09 00000001 00000002 6b 0000",
-        "0a 00000001 00000000 6b",
+        "0c 00000001 00000000 6b",
         "41 00000001 00000005 6b 00000000 76",
     ],
 )

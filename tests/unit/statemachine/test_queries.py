@@ -50,7 +50,7 @@ def test_only_the_requested_groups_are_read() -> None:
     """Matches of other groups are not returned."""
     answer = query(rows_of(4, 30), [2], spec_of())
     assert {int(keyspace.split_pair(pair)[1]) % 4 for pair, _ in answer.matches} == {1}
-    assert query(rows_of(4, 30), [], spec_of()) == ([], False)
+    assert query(rows_of(4, 30), [], spec_of())[:2] == ([], False)
 
 
 @pytest.mark.parametrize(("limit", "has_more"), [(1, True), (29, True), (30, False), (31, False)])
@@ -78,7 +78,7 @@ def test_size_of_the_answer_is_limited(count: int) -> None:
     size = sum(2 * len(pair) + len(row) + MATCH_OVERHEAD_BYTES for pair, row in whole.matches[:count])
     for bytes_max in (size, size + 1):
         answer = query(rows, [1, 2], spec_of(with_records=True, bytes_max=bytes_max))
-        assert answer == (whole.matches[:count], True)
+        assert answer[:2] == (whole.matches[:count], True)
     assert len(query(rows, [1, 2], spec_of(bytes_max=1)).matches) == 1
 
 

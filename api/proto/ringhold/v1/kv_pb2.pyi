@@ -13,6 +13,13 @@ class Consistency(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     CONSISTENCY_LINEARIZABLE: _ClassVar[Consistency]
     CONSISTENCY_STALE: _ClassVar[Consistency]
 
+class ChangeKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    CHANGE_KIND_UNSPECIFIED: _ClassVar[ChangeKind]
+    CHANGE_KIND_SET: _ClassVar[ChangeKind]
+    CHANGE_KIND_DELETE: _ClassVar[ChangeKind]
+    CHANGE_KIND_EXPIRE: _ClassVar[ChangeKind]
+
 class RequestOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     REQUEST_OUTCOME_UNSPECIFIED: _ClassVar[RequestOutcome]
@@ -22,6 +29,10 @@ class RequestOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
 CONSISTENCY_UNSPECIFIED: Consistency
 CONSISTENCY_LINEARIZABLE: Consistency
 CONSISTENCY_STALE: Consistency
+CHANGE_KIND_UNSPECIFIED: ChangeKind
+CHANGE_KIND_SET: ChangeKind
+CHANGE_KIND_DELETE: ChangeKind
+CHANGE_KIND_EXPIRE: ChangeKind
 REQUEST_OUTCOME_UNSPECIFIED: RequestOutcome
 REQUEST_OUTCOME_APPLIED: RequestOutcome
 REQUEST_OUTCOME_ABORTED: RequestOutcome
@@ -100,7 +111,7 @@ class Condition(_message.Message):
     def __init__(self, absent: bool = ..., present: bool = ..., version: _Optional[int] = ...) -> None: ...
 
 class SetRequest(_message.Message):
-    __slots__ = ("key", "value", "indexes", "request_id", "anchor", "condition", "ttl_ms")
+    __slots__ = ("key", "value", "indexes", "request_id", "anchor", "condition", "ttl_ms", "return_previous")
     KEY_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     INDEXES_FIELD_NUMBER: _ClassVar[int]
@@ -108,6 +119,7 @@ class SetRequest(_message.Message):
     ANCHOR_FIELD_NUMBER: _ClassVar[int]
     CONDITION_FIELD_NUMBER: _ClassVar[int]
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    RETURN_PREVIOUS_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     value: bytes
     indexes: _containers.RepeatedCompositeFieldContainer[IndexEntry]
@@ -115,61 +127,72 @@ class SetRequest(_message.Message):
     anchor: int
     condition: Condition
     ttl_ms: int
-    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., indexes: _Optional[_Iterable[_Union[IndexEntry, _Mapping]]] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
+    return_previous: bool
+    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., indexes: _Optional[_Iterable[_Union[IndexEntry, _Mapping]]] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., ttl_ms: _Optional[int] = ..., return_previous: bool = ...) -> None: ...
 
 class SetResponse(_message.Message):
-    __slots__ = ("version", "header")
+    __slots__ = ("version", "header", "previous")
     VERSION_FIELD_NUMBER: _ClassVar[int]
     HEADER_FIELD_NUMBER: _ClassVar[int]
+    PREVIOUS_FIELD_NUMBER: _ClassVar[int]
     version: int
     header: Header
-    def __init__(self, version: _Optional[int] = ..., header: _Optional[_Union[Header, _Mapping]] = ...) -> None: ...
+    previous: Record
+    def __init__(self, version: _Optional[int] = ..., header: _Optional[_Union[Header, _Mapping]] = ..., previous: _Optional[_Union[Record, _Mapping]] = ...) -> None: ...
 
 class DeleteRequest(_message.Message):
-    __slots__ = ("key", "request_id", "anchor", "condition")
+    __slots__ = ("key", "request_id", "anchor", "condition", "return_previous")
     KEY_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     ANCHOR_FIELD_NUMBER: _ClassVar[int]
     CONDITION_FIELD_NUMBER: _ClassVar[int]
+    RETURN_PREVIOUS_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     request_id: bytes
     anchor: int
     condition: Condition
-    def __init__(self, key: _Optional[bytes] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ...) -> None: ...
+    return_previous: bool
+    def __init__(self, key: _Optional[bytes] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., return_previous: bool = ...) -> None: ...
 
 class DeleteResponse(_message.Message):
-    __slots__ = ("existed", "version", "header")
+    __slots__ = ("existed", "version", "header", "previous")
     EXISTED_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     HEADER_FIELD_NUMBER: _ClassVar[int]
+    PREVIOUS_FIELD_NUMBER: _ClassVar[int]
     existed: bool
     version: int
     header: Header
-    def __init__(self, existed: bool = ..., version: _Optional[int] = ..., header: _Optional[_Union[Header, _Mapping]] = ...) -> None: ...
+    previous: Record
+    def __init__(self, existed: bool = ..., version: _Optional[int] = ..., header: _Optional[_Union[Header, _Mapping]] = ..., previous: _Optional[_Union[Record, _Mapping]] = ...) -> None: ...
 
 class IncrementRequest(_message.Message):
-    __slots__ = ("key", "delta", "request_id", "anchor", "condition")
+    __slots__ = ("key", "delta", "request_id", "anchor", "condition", "return_previous")
     KEY_FIELD_NUMBER: _ClassVar[int]
     DELTA_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     ANCHOR_FIELD_NUMBER: _ClassVar[int]
     CONDITION_FIELD_NUMBER: _ClassVar[int]
+    RETURN_PREVIOUS_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     delta: int
     request_id: bytes
     anchor: int
     condition: Condition
-    def __init__(self, key: _Optional[bytes] = ..., delta: _Optional[int] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ...) -> None: ...
+    return_previous: bool
+    def __init__(self, key: _Optional[bytes] = ..., delta: _Optional[int] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., return_previous: bool = ...) -> None: ...
 
 class IncrementResponse(_message.Message):
-    __slots__ = ("number", "version", "header")
+    __slots__ = ("number", "version", "header", "previous")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     HEADER_FIELD_NUMBER: _ClassVar[int]
+    PREVIOUS_FIELD_NUMBER: _ClassVar[int]
     number: int
     version: int
     header: Header
-    def __init__(self, number: _Optional[int] = ..., version: _Optional[int] = ..., header: _Optional[_Union[Header, _Mapping]] = ...) -> None: ...
+    previous: Record
+    def __init__(self, number: _Optional[int] = ..., version: _Optional[int] = ..., header: _Optional[_Union[Header, _Mapping]] = ..., previous: _Optional[_Union[Record, _Mapping]] = ...) -> None: ...
 
 class TouchRequest(_message.Message):
     __slots__ = ("key", "ttl_ms", "request_id", "anchor", "condition")
@@ -201,8 +224,20 @@ class Range(_message.Message):
     end: bytes
     def __init__(self, start: _Optional[bytes] = ..., end: _Optional[bytes] = ...) -> None: ...
 
+class IndexFilter(_message.Message):
+    __slots__ = ("index", "equals", "prefix", "range")
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    EQUALS_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    RANGE_FIELD_NUMBER: _ClassVar[int]
+    index: str
+    equals: bytes
+    prefix: bytes
+    range: Range
+    def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ...) -> None: ...
+
 class GetByIndexRequest(_message.Message):
-    __slots__ = ("index", "equals", "prefix", "range", "descending", "limit", "page_token", "with_records", "allow_partial", "consistency")
+    __slots__ = ("index", "equals", "prefix", "range", "descending", "limit", "page_token", "with_records", "allow_partial", "consistency", "where", "count_only")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     EQUALS_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
@@ -213,6 +248,8 @@ class GetByIndexRequest(_message.Message):
     WITH_RECORDS_FIELD_NUMBER: _ClassVar[int]
     ALLOW_PARTIAL_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    WHERE_FIELD_NUMBER: _ClassVar[int]
+    COUNT_ONLY_FIELD_NUMBER: _ClassVar[int]
     index: str
     equals: bytes
     prefix: bytes
@@ -223,7 +260,9 @@ class GetByIndexRequest(_message.Message):
     with_records: bool
     allow_partial: bool
     consistency: Consistency
-    def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., with_records: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ...) -> None: ...
+    where: _containers.RepeatedCompositeFieldContainer[IndexFilter]
+    count_only: bool
+    def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., with_records: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., where: _Optional[_Iterable[_Union[IndexFilter, _Mapping]]] = ..., count_only: bool = ...) -> None: ...
 
 class Match(_message.Message):
     __slots__ = ("key", "index_value", "record")
@@ -236,20 +275,24 @@ class Match(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., index_value: _Optional[bytes] = ..., record: _Optional[_Union[Record, _Mapping]] = ...) -> None: ...
 
 class GetByIndexResponse(_message.Message):
-    __slots__ = ("matches", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms")
+    __slots__ = ("matches", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "count", "examined")
     MATCHES_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     MISSING_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     TOPOLOGY_EPOCH_FIELD_NUMBER: _ClassVar[int]
     STALE_FIELD_NUMBER: _ClassVar[int]
     BEHIND_MS_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    EXAMINED_FIELD_NUMBER: _ClassVar[int]
     matches: _containers.RepeatedCompositeFieldContainer[Match]
     next_page_token: bytes
     missing_partitions: _containers.RepeatedScalarFieldContainer[int]
     topology_epoch: int
     stale: bool
     behind_ms: int
-    def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ...) -> None: ...
+    count: int
+    examined: int
+    def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ...) -> None: ...
 
 class ScanRequest(_message.Message):
     __slots__ = ("prefix", "range", "descending", "limit", "page_token", "keys_only", "count_only", "allow_partial", "consistency")
@@ -290,6 +333,102 @@ class ScanResponse(_message.Message):
     stale: bool
     behind_ms: int
     def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ...) -> None: ...
+
+class DeleteRangeRequest(_message.Message):
+    __slots__ = ("prefix", "range", "page_token", "dry_run")
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    RANGE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    prefix: bytes
+    range: Range
+    page_token: bytes
+    dry_run: bool
+    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., page_token: _Optional[bytes] = ..., dry_run: bool = ...) -> None: ...
+
+class DeleteRangeResponse(_message.Message):
+    __slots__ = ("count", "next_page_token")
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    count: int
+    next_page_token: bytes
+    def __init__(self, count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ...) -> None: ...
+
+class ListIndexesRequest(_message.Message):
+    __slots__ = ("page_token",)
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    page_token: bytes
+    def __init__(self, page_token: _Optional[bytes] = ...) -> None: ...
+
+class IndexSize(_message.Message):
+    __slots__ = ("name", "entries", "bytes")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    entries: int
+    bytes: int
+    def __init__(self, name: _Optional[str] = ..., entries: _Optional[int] = ..., bytes: _Optional[int] = ...) -> None: ...
+
+class ListIndexesResponse(_message.Message):
+    __slots__ = ("indexes", "next_page_token")
+    INDEXES_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    indexes: _containers.RepeatedCompositeFieldContainer[IndexSize]
+    next_page_token: bytes
+    def __init__(self, indexes: _Optional[_Iterable[_Union[IndexSize, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ...) -> None: ...
+
+class GetChangesRequest(_message.Message):
+    __slots__ = ("key", "prefix", "index", "token", "with_previous", "wait_ms")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    WITH_PREVIOUS_FIELD_NUMBER: _ClassVar[int]
+    WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    key: bytes
+    prefix: bytes
+    index: IndexEntry
+    token: bytes
+    with_previous: bool
+    wait_ms: int
+    def __init__(self, key: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., index: _Optional[_Union[IndexEntry, _Mapping]] = ..., token: _Optional[bytes] = ..., with_previous: bool = ..., wait_ms: _Optional[int] = ...) -> None: ...
+
+class Change(_message.Message):
+    __slots__ = ("kind", "key", "partition", "version", "record", "previous")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    RECORD_FIELD_NUMBER: _ClassVar[int]
+    PREVIOUS_FIELD_NUMBER: _ClassVar[int]
+    kind: ChangeKind
+    key: bytes
+    partition: int
+    version: int
+    record: Record
+    previous: Record
+    def __init__(self, kind: _Optional[_Union[ChangeKind, str]] = ..., key: _Optional[bytes] = ..., partition: _Optional[int] = ..., version: _Optional[int] = ..., record: _Optional[_Union[Record, _Mapping]] = ..., previous: _Optional[_Union[Record, _Mapping]] = ...) -> None: ...
+
+class GetChangesResponse(_message.Message):
+    __slots__ = ("changes", "token")
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    changes: _containers.RepeatedCompositeFieldContainer[Change]
+    token: bytes
+    def __init__(self, changes: _Optional[_Iterable[_Union[Change, _Mapping]]] = ..., token: _Optional[bytes] = ...) -> None: ...
+
+class WatchRequest(_message.Message):
+    __slots__ = ("request",)
+    REQUEST_FIELD_NUMBER: _ClassVar[int]
+    request: GetChangesRequest
+    def __init__(self, request: _Optional[_Union[GetChangesRequest, _Mapping]] = ...) -> None: ...
+
+class WatchResponse(_message.Message):
+    __slots__ = ("response",)
+    RESPONSE_FIELD_NUMBER: _ClassVar[int]
+    response: GetChangesResponse
+    def __init__(self, response: _Optional[_Union[GetChangesResponse, _Mapping]] = ...) -> None: ...
 
 class Operation(_message.Message):
     __slots__ = ("get", "set", "delete", "increment", "touch")

@@ -80,6 +80,26 @@ class KVStub(object):
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.BatchRequest.SerializeToString,
                 response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.BatchResponse.FromString,
                 _registered_method=True)
+        self.DeleteRange = channel.unary_unary(
+                '/ringhold.v1.KV/DeleteRange',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteRangeRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteRangeResponse.FromString,
+                _registered_method=True)
+        self.ListIndexes = channel.unary_unary(
+                '/ringhold.v1.KV/ListIndexes',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.ListIndexesRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.ListIndexesResponse.FromString,
+                _registered_method=True)
+        self.GetChanges = channel.unary_unary(
+                '/ringhold.v1.KV/GetChanges',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.GetChangesRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.GetChangesResponse.FromString,
+                _registered_method=True)
+        self.Watch = channel.unary_stream(
+                '/ringhold.v1.KV/Watch',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.WatchRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.WatchResponse.FromString,
+                _registered_method=True)
         self.Resolve = channel.unary_unary(
                 '/ringhold.v1.KV/Resolve',
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.ResolveRequest.SerializeToString,
@@ -158,6 +178,36 @@ class KVServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DeleteRange(self, request, context):
+        """DeleteRange removes the records whose keys have a prefix or are in a range, one page after the other. It is not
+        atomic. The first call removes nothing. A call with the same page token takes effect at most once.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListIndexes(self, request, context):
+        """ListIndexes counts the stored entries of all indexes. The numbers of all pages must be added.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetChanges(self, request, context):
+        """GetChanges returns the changes of selected records after a token, and waits if there are none. It fails with
+        COMPACTED if they are no longer kept.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Watch(self, request, context):
+        """Watch repeats GetChanges, each time with the last token. If the stream fails, any node continues from that token.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Resolve(self, request, context):
         """Resolve determines the outcome of a mutation that failed with IN_DOUBT. If the mutation has not been applied yet,
         Resolve aborts it: it will never be applied. Resolve is idempotent.
@@ -213,6 +263,26 @@ def add_KVServicer_to_server(servicer, server):
                     servicer.Batch,
                     request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.BatchRequest.FromString,
                     response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.BatchResponse.SerializeToString,
+            ),
+            'DeleteRange': grpc.unary_unary_rpc_method_handler(
+                    servicer.DeleteRange,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteRangeRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteRangeResponse.SerializeToString,
+            ),
+            'ListIndexes': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListIndexes,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.ListIndexesRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.ListIndexesResponse.SerializeToString,
+            ),
+            'GetChanges': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetChanges,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.GetChangesRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.GetChangesResponse.SerializeToString,
+            ),
+            'Watch': grpc.unary_stream_rpc_method_handler(
+                    servicer.Watch,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.WatchRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.WatchResponse.SerializeToString,
             ),
             'Resolve': grpc.unary_unary_rpc_method_handler(
                     servicer.Resolve,
@@ -464,6 +534,114 @@ class KV(object):
             '/ringhold.v1.KV/Batch',
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.BatchRequest.SerializeToString,
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.BatchResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DeleteRange(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ringhold.v1.KV/DeleteRange',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteRangeRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteRangeResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListIndexes(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ringhold.v1.KV/ListIndexes',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.ListIndexesRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.ListIndexesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetChanges(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ringhold.v1.KV/GetChanges',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.GetChangesRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.GetChangesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Watch(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/ringhold.v1.KV/Watch',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.WatchRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.WatchResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -1,0 +1,135 @@
+"""Counts records, the matches of an index query, and the entries of all indexes.
+
+A count needs no order. It covers one partition after the other, so that nodes return numbers instead of keys. Its page
+token has the next group (4 bytes), and the last pair that was counted there, if there is one.
+"""
+
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from ...api.limits import Limits
+from ...api.proto.ringhold.v1 import kv_pb2
+from ...ring.topology import Topology
+from ..statemachine.queries import GroupCount, QuerySpec, sum_indexes
+from ..storage.keyspace import Bounds, bounds_after
+from . import page_token
+from .index_query import (
+    GatheredPage,
+    IndexQueries,
+    PageRequest,
+    describe_coverage,
+    filters_of,
+    groups_of,
+    incomplete_error,
+    selected_pairs,
+)
+from .scan import NO_INDEX, check_selection, selected_keys
+
+GROUP_BYTES = 4
+
+
+class Counts:
+    """Each method returns one page. They raise InvalidRequest; Incomplete and DataLoss unless `allow_partial`."""
+
+    def __init__(self, queries: IndexQueries, limits: Limits) -> None:
+        self._queries = queries
+        self._limits = limits
+        self._all_records = QuerySpec(
+            index=NO_INDEX,
+            bounds=Bounds(b"", b""),
+            descending=False,
+            limit=limits.page_counted_max,
+            bytes_max=limits.page_bytes_max,
+            with_records=False,
+            count_only=True,
+        )
+
+    async def records(self, request: kv_pb2.ScanRequest, topology: Topology, deadline: float) -> kv_pb2.ScanResponse:
+        check_selection(request, self._limits)
+        spec = replace(self._all_records, bounds=selected_keys(request))
+        count, gathered, token = await self._page(spec, request, topology, deadline)
+        response = kv_pb2.ScanResponse(count=count, next_page_token=token)
+        describe_coverage(response, gathered, topology)
+        return response
+
+    async def matches(
+        self, request: kv_pb2.GetByIndexRequest, topology: Topology, deadline: float
+    ) -> kv_pb2.GetByIndexResponse:
+        bounds, where = selected_pairs(request, self._limits), filters_of(request, self._limits)
+        limit = self._limits.page_examined_max if where else self._limits.page_counted_max
+        spec = replace(self._all_records, index=request.index, bounds=bounds, where=where, limit=limit)
+        count, gathered, token = await self._page(spec, request, topology, deadline)
+        response = kv_pb2.GetByIndexResponse(count=count, next_page_token=token, examined=gathered.examined)
+        describe_coverage(response, gathered, topology)
+        return response
+
+    async def indexes(
+        self, request: kv_pb2.ListIndexesRequest, topology: Topology, deadline: float
+    ) -> kv_pb2.ListIndexesResponse:
+        spec = replace(self._all_records, all_indexes=True)
+        _, gathered, token = await self._page(
+            spec, kv_pb2.ScanRequest(page_token=request.page_token), topology, deadline
+        )
+        response = kv_pb2.ListIndexesResponse(next_page_token=token)
+        for name, entries, size in sum_indexes(each for count in gathered.counts.values() for each in count.indexes):
+            response.indexes.add(name=name, entries=entries, bytes=size)
+        return response
+
+    async def _page(
+        self, spec: QuerySpec, request: PageRequest, topology: Topology, deadline: float
+    ) -> tuple[int, GatheredPage, bytes]:
+        """Count in the next partitions, or in a part of the next one. Returns the sum, their answers, and the token."""
+        kind = "indexes" if spec.all_indexes else "count"
+        checksum = page_token.query_checksum(spec.index, kind, spec.bounds, *spec.where, descending=False)
+        groups, last = groups_of(topology), b""
+        if request.page_token:
+            groups, last = decode_count_position(page_token.decode_position(request.page_token, checksum), groups)
+        if last:
+            spec = replace(spec, bounds=bounds_after(spec.bounds, last, descending=False))
+        asked = groups[:1] if last else groups
+        gathered = await self._queries.gather(asked, spec, request, deadline)
+        counted = sum_counts(asked, gathered.counts, gathered.missing)
+        if not counted.groups and not counted.last:  # only an invalid answer of a node has no count for its groups
+            raise incomplete_error(asked[:1])
+        covered = set(asked[: counted.groups + bool(counted.last)])
+        gathered.missing = [group for group in gathered.missing if group in covered]
+        gathered.counts = {group: count for group, count in gathered.counts.items() if group in covered}
+        left = groups[counted.groups :]
+        token = page_token.encode(left[0].to_bytes(GROUP_BYTES, "big") + counted.last, checksum) if left else b""
+        return counted.records, gathered, token
+
+
+class Counted(NamedTuple):
+    """The sum of a page: `records` in the first `groups` groups, and in the next one up to `last`, if it is set."""
+
+    records: int
+    groups: int
+    last: bytes = b""
+
+
+def sum_counts(groups: Sequence[int], counts: Mapping[int, GroupCount], missing: Container[int]) -> Counted:
+    """Add the counts up to the first group that was not counted completely. Missing groups count as empty.
+
+    >>> sum_counts([1, 2, 3], {1: GroupCount(1, 10), 2: GroupCount(2, 5, b"k")}, [])
+    Counted(records=15, groups=1, last=b'k')
+    """
+    records = 0
+    for position, group in enumerate(groups):
+        if group in missing:
+            continue
+        count = counts.get(group)
+        if count is None:
+            return Counted(records, position)
+        records += count.pairs
+        if count.last:
+            return Counted(records, position, count.last)
+    return Counted(records, len(groups))
+
+
+def decode_count_position(position: bytes, groups: Sequence[int]) -> tuple[Sequence[int], bytes]:
+    """Return the groups that are left, and the last key that was counted in the first one. Raises InvalidRequest."""
+    group = int.from_bytes(position[:GROUP_BYTES], "big")
+    if len(position) < GROUP_BYTES or group not in groups:
+        raise page_token.invalid_token("the page token is damaged")
+    return groups[groups.index(group) :], position[GROUP_BYTES:]

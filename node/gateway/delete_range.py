@@ -1,0 +1,111 @@
+"""Answers DeleteRange: each page is one command in each of a few partitions, which deletes the next records there.
+
+The page token determines these commands completely, with their request_id and anchors. A page that is repeated, or that
+arrives late, therefore finds their outcomes (P3): it reports the same number, and deletes no record that was written
+after the deletion had ended. For the same reason the first call only creates a token.
+"""
+
+import asyncio
+import random
+from typing import Annotated
+
+import msgspec
+
+from ...api.errors import DataLoss, InvalidRequest, RingholdError, error_for
+from ...api.limits import Limits
+from ...api.proto.ringhold.v1 import kv_pb2
+from ...ring.topology import Topology, group_of_partition
+from ..statemachine.encoding import DELETE_RANGE, Command, encode_operation
+from ..statemachine.records import RANGE_KEYS_MAX
+from ..storage.keyspace import Bounds
+from . import page_token
+from .outcomes import applied_outcome
+from .router import Router
+from .scan import NO_INDEX, check_selection, selected_keys
+
+PARTITIONS_PER_PAGE = 8
+"""Raising it deletes faster, and lets replicas apply more commands without a pause (P8)."""
+
+REQUEST_ID_BYTES = 16
+LOWEST_KEY = b"\x00"
+
+
+class Cursor(msgspec.Struct, array_like=True):
+    """Where the deletion continues in a partition."""
+
+    partition: Annotated[int, msgspec.Meta(ge=0)]
+    anchor_ms: Annotated[int, msgspec.Meta(ge=0)]
+    key: bytes
+
+
+class Position(msgspec.Struct, array_like=True):
+    """The content of a page token. The deletion has not begun in the partitions from `next_partition` on."""
+
+    request_id: Annotated[bytes, msgspec.Meta(max_length=REQUEST_ID_BYTES)]
+    cursors: Annotated[list[Cursor], msgspec.Meta(max_length=PARTITIONS_PER_PAGE)]
+    next_partition: Annotated[int, msgspec.Meta(ge=0)]
+
+
+class RangeDeletes:
+    """Deletes ranges of keys in all partitions."""
+
+    def __init__(self, *, router: Router, limits: Limits, rng: random.Random) -> None:
+        self._router = router
+        self._limits = limits
+        self._rng = rng
+
+    async def delete_page(
+        self, request: kv_pb2.DeleteRangeRequest, topology: Topology, deadline: float
+    ) -> kv_pb2.DeleteRangeResponse:
+        """Raises InvalidRequest and DataLoss. Raises Incomplete if the same request should be repeated."""
+        check_selection(request, self._limits)
+        bounds = selected_keys(request)
+        checksum = page_token.query_checksum(NO_INDEX, "delete", bounds, descending=False)
+        position = self._decode(request.page_token, checksum, topology) if request.page_token else Position(b"", [], 0)
+        try:
+            count, cursors = await self._delete(position, bounds, deadline)
+            added = range(position.next_partition, topology.partitions)[: PARTITIONS_PER_PAGE - len(cursors)]
+            cursors += await asyncio.gather(*(self._first_cursor(partition, deadline) for partition in added))
+        except (InvalidRequest, DataLoss):
+            raise
+        except RingholdError as error:  # its class may say that nothing was applied, which holds for one partition only
+            missing = error.details.get("partition", "")
+            message = f"the page may be deleted in part ({error.reason}); repeat it with the same token"
+            raise error_for("INCOMPLETE", message, {"missing": missing}) from error
+        if not cursors:
+            return kv_pb2.DeleteRangeResponse(count=count)
+        following = Position(self._rng.randbytes(REQUEST_ID_BYTES), cursors, position.next_partition + len(added))
+        token = page_token.encode(msgspec.msgpack.encode(following), checksum)
+        return kv_pb2.DeleteRangeResponse(count=count, next_page_token=token)
+
+    def _decode(self, token: bytes, checksum: bytes, topology: Topology) -> Position:
+        try:
+            position = msgspec.msgpack.decode(page_token.decode_position(token, checksum), type=Position)
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise page_token.invalid_token("the page token is damaged") from error
+        for cursor in position.cursors:
+            if cursor.partition >= topology.partitions or not 0 < len(cursor.key) <= self._limits.key_bytes_max:
+                raise page_token.invalid_token("the page token is damaged")
+        return position
+
+    async def _first_cursor(self, partition: int, deadline: float) -> Cursor:
+        answer = await self._router.read(group_of_partition(partition), (), deadline)
+        return Cursor(partition, max(1, answer.log_time_ms), LOWEST_KEY)
+
+    async def _delete(self, position: Position, bounds: Bounds, deadline: float) -> tuple[int, list[Cursor]]:
+        """Run the commands of a page. Returns the number of deleted records, and the cursors that are not at an end."""
+        commands: list[tuple[int, Command]] = []
+        for cursor in position.cursors:
+            start = max(bounds.start, cursor.key)  # a forged token must not widen the range that was authorised
+            operation = encode_operation(DELETE_RANGE, start, bounds.end)
+            command = Command(position.request_id, cursor.anchor_ms, operation, RANGE_KEYS_MAX)
+            commands.append((group_of_partition(cursor.partition), command))
+        count, cursors = 0, []
+        for cursor, applied in zip(position.cursors, await self._router.propose_many(commands, deadline), strict=True):
+            if isinstance(applied, RingholdError):
+                raise applied
+            results = applied_outcome(applied, changes=None).results
+            count += sum(result.version > 0 for result in results)
+            if results and (next_key := results[-1].row):
+                cursors.append(Cursor(cursor.partition, max(1, applied.log_time_ms), next_key))
+        return count, cursors

@@ -1,0 +1,103 @@
+"""Reads the changes of the groups that this node leads, and lets these groups record them (statemachine/history.py)."""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+from ...api.errors import Overloaded, Unavailable
+from ...api.limits import KIB
+from ...api.proto.ringhold.internal.v1.peer_pb2 import HistoryReply, HistoryRequest
+from ...ring.topology import SYSTEM_GROUP
+from ..replication.groups import Groups
+from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
+from ..runtime.clock import Clock
+from ..statemachine.encoding import KEEP_HISTORY, Command, encode_operation
+from ..statemachine.history import HISTORY_KEPT_MS, size_of
+from ..statemachine.records import RecordStateMachine
+from ..storage.checksums import Damaged
+from ..storage.engine import Engine
+from .local_query import LocalQueries
+
+WAIT_S = 0.5
+"""How long a request waits for a change, and for the command that keeps the history."""
+
+CHECK_INTERVAL_S = 0.025
+"""How late a waiting request notices a change. Looking is cheaper for the write loop than being notified."""
+
+RENEW_AFTER_MS = 300_000
+"""A watched group logs a command this often."""
+
+REPLY_BYTES_MAX = 256 * KIB
+"""A reply ends with the change that reaches this size. So it has at most 256 of them (P8)."""
+
+
+class LocalHistory:
+    """Answers the requests of gateways for changes."""
+
+    def __init__(self, *, groups: Groups, local_queries: LocalQueries, engine: Engine, clock: Clock) -> None:
+        self._groups = groups
+        self._local_queries = local_queries
+        self._engine = engine
+        self._clock = clock
+
+    async def read(self, request: HistoryRequest) -> HistoryReply:
+        """A revision in the reply includes every write that was acknowledged before the call.
+
+        Its group records all later changes. Groups for which this node can't promise both are left out.
+        """
+        asked = list(dict.fromkeys(request.groups))
+        led = [group for group in asked if group != SYSTEM_GROUP and self._groups.is_leader(group)]
+        after = dict(zip(request.groups, request.after, strict=False))
+        await asyncio.gather(*(self._keep_history(group) for group in led if self._needs_renewal(group)))
+        wait_until = (self._clock.now() // WAIT_S + 1) * WAIT_S  # requests end together, so that a gateway joins them
+        while request.wait and led == asked and self._is_unchanged(after) and self._clock.now() < wait_until:
+            await self._clock.sleep(CHECK_INTERVAL_S)
+        reply = self._read(await self._local_queries.readable(led), after)
+        for group in set(asked).difference(each.group for each in reply.groups):
+            if leader := self._groups.leader_hint(group)[0]:
+                reply.leader_hints[group] = leader
+        return reply
+
+    def _kept_ms(self, group: int) -> int:
+        """How much longer a led group records its changes."""
+        return self._groups.state_machine(group).state.history_until_ms - self._groups.log_time_ms(group)
+
+    def _needs_renewal(self, group: int) -> bool:
+        return self._groups.is_leader(group) and self._kept_ms(group) < HISTORY_KEPT_MS - RENEW_AFTER_MS
+
+    async def _keep_history(self, group: int) -> None:
+        """If this fails, the next request tries again."""
+        if not self._needs_renewal(group):
+            return
+        log_time_ms = self._groups.log_time_ms(group)
+        command = Command(b"history/%d" % log_time_ms, log_time_ms, encode_operation(KEEP_HISTORY, b""))
+        with suppress(NotLeader, LeadershipLost, AnchorOutOfRange, Overloaded, Unavailable, TimeoutError):
+            async with asyncio.timeout(WAIT_S):
+                await self._groups.propose(group, command.encode(), log_time_ms, grows=False)
+
+    def _is_unchanged(self, after: Mapping[int, int]) -> bool:
+        groups = self._groups
+        return all(
+            groups.is_leader(group) and groups.state_machine(group).state.revision <= revision
+            for group, revision in after.items()
+        )
+
+    def _read(self, groups: Sequence[int], after: Mapping[int, int]) -> HistoryReply:
+        reply, size = HistoryReply(), 0
+        for group in groups:
+            if self._kept_ms(group) <= 0:
+                continue
+            machine = self._groups.state_machine(group)
+            assert isinstance(machine, RecordStateMachine)
+            read = reply.groups.add(group=group, revision=machine.state.revision, compacted=machine.history.compacted)
+            changes = machine.history.changes_after(after.get(group, read.revision), self._engine)
+            try:
+                while size < REPLY_BYTES_MAX and (change := next(changes, None)) is not None:
+                    read.changes.append(change)
+                    size += size_of(change)
+            except Damaged as error:
+                if self._groups.rebuild_from_peers(group, f"a change that was read is damaged: {error}"):
+                    del reply.groups[-1]
+                elif not read.changes:  # this was the only copy
+                    read.compacted = after[group] + 1
+        return reply

@@ -1,0 +1,148 @@
+"""The last changes of a group, for watchers. See docs/decisions/0050-watchers-read-a-replicated-history.md.
+
+    change    kind (1) | size of key (4) | size of row (4) | key | row | previous row
+
+The history has exactly the last `state.history_changes` revisions. It is a part of the replicated state, written
+together with the rows and copied by snapshots, so every leader has the same one.
+"""
+
+from collections.abc import Iterator
+from enum import IntEnum
+from struct import Struct, error
+from typing import NamedTuple
+
+from ...api.limits import KIB, MIB
+from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ..storage.checksums import Damaged, add_checksum, verify_checksum
+from ..storage.engine import Reader
+from ..storage.keyspace import history_key
+from .encoding import StoredRecord, decode_row, with_expiry
+from .staged import StagedBatch
+
+HISTORY_KEPT_MS = 3_600_000
+"""How long a group records its changes after the command KEEP_HISTORY."""
+
+HISTORY_BYTES_MAX = 16 * MIB
+"""For each group. Raising it lets watchers fall further behind, and makes snapshots larger."""
+
+CHANGE_BYTES_MIN = KIB
+"""A smaller change counts as this size. It limits the number of changes that a large one evicts at once (P8)."""
+
+UNWANTED_EVICTIONS_PER_ENTRY = 128
+"""If nobody watches, the history shrinks by this many changes with each entry."""
+
+_CHANGE_HEAD = Struct(">BII")
+
+
+class StoredChangeKind(IntEnum):
+    """The values are those of ringhold.v1.ChangeKind, and are stored on disk."""
+
+    SET = 1
+    DELETE = 2
+    EXPIRE = 3
+
+
+class StoredChange(NamedTuple):
+    """The expiries of its records are counted from the change. `size` is what it counts towards limits."""
+
+    kind: StoredChangeKind
+    key: bytes
+    record: StoredRecord | None
+    previous: StoredRecord | None
+    size: int
+
+
+class Expiries(NamedTuple):
+    """The log times at which a record expires, before a change and after it; 0 for never."""
+
+    old_ms: int = 0
+    new_ms: int = 0
+
+
+NO_EXPIRIES = Expiries()
+
+
+def decode_change(encoded: bytes) -> StoredChange:
+    """Raises ValueError if it can't be read."""
+    try:
+        kind, key_size, row_size = _CHANGE_HEAD.unpack_from(encoded)
+    except error as problem:
+        raise ValueError("it is not a change") from problem
+    start = _CHANGE_HEAD.size + key_size
+    if start + row_size > len(encoded) or (kind == StoredChangeKind.SET) != bool(row_size):
+        raise ValueError("the change is incomplete")
+    row, previous = encoded[start : start + row_size], encoded[start + row_size :]
+    return StoredChange(
+        StoredChangeKind(kind),
+        encoded[_CHANGE_HEAD.size : start],
+        decode_row(row) if row else None,
+        decode_row(previous) if previous else None,
+        size_of(encoded),
+    )
+
+
+def size_of(change: bytes) -> int:
+    return max(CHANGE_BYTES_MIN, len(change))
+
+
+class History:
+    """The history of one group."""
+
+    def __init__(self, group: int, state: GroupState) -> None:
+        self._group = group
+        self._state = state
+
+    @property
+    def compacted(self) -> int:
+        """The newest revision whose change is not in the history."""
+        return max(0, self._state.revision - self._state.history_changes)
+
+    def keep(self) -> None:
+        """Apply KEEP_HISTORY."""
+        self._state.history_until_ms = self._state.log_time_ms + HISTORY_KEPT_MS
+
+    def record(
+        self, revision: int, key: bytes, old: bytes, new: bytes, expiries: Expiries, staged: StagedBatch
+    ) -> None:
+        """Add the next revision. `old` and `new` are the payloads of rows without an expiry; empty for none."""
+        state, kind = self._state, StoredChangeKind.SET if new else StoredChangeKind.DELETE
+        if expiries != NO_EXPIRIES:
+            if 0 < expiries.old_ms <= state.log_time_ms:
+                kind = StoredChangeKind.EXPIRE
+            old = with_expiry(old, max(0, expiries.old_ms - state.log_time_ms))
+            new = with_expiry(new, max(0, expiries.new_ms - state.log_time_ms))
+        change = _CHANGE_HEAD.pack(kind, len(key), len(new)) + key + new + old
+        staged.changes[history_key(self._group, revision)] = add_checksum(change)
+        state.history_changes += 1
+        state.history_bytes += size_of(change)
+
+    def evict(self, changes_before: int, staged: StagedBatch) -> None:
+        """Delete the oldest changes after an entry, before which there were `changes_before`. Raises Damaged.
+
+        An unwanted history is recorded until it is empty, so it never has a gap.
+        """
+        state = self._state
+        is_wanted = state.log_time_ms < state.history_until_ms
+        changes_max = state.history_changes if is_wanted else max(0, changes_before - UNWANTED_EVICTIONS_PER_ENTRY)
+        while state.history_bytes > HISTORY_BYTES_MAX or state.history_changes > changes_max:
+            key = history_key(self._group, self.compacted + 1)
+            size = size_of(payload_of(staged.get(key)))
+            if size > state.history_bytes or not state.history_changes:
+                raise Damaged("the history is larger than the state of the group says")
+            staged.changes[key] = None
+            state.history_changes -= 1
+            state.history_bytes -= size
+        if not is_wanted and not state.history_changes:
+            state.history_until_ms = 0
+
+    def changes_after(self, revision: int, engine: Reader) -> Iterator[bytes]:
+        """The encoded changes, in order; none if the first one is compacted. Raises Damaged."""
+        if revision >= self.compacted:
+            for each in range(revision + 1, self._state.revision + 1):
+                yield payload_of(*engine.get_many([history_key(self._group, each)]))  # `get` would fill the cache
+
+
+def payload_of(stored: bytes | None) -> bytes:
+    if stored is None:
+        raise Damaged("a change is missing in the history")
+    return verify_checksum(stored)

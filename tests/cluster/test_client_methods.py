@@ -1,0 +1,172 @@
+"""The data API through both clients, on real nodes."""
+
+import asyncio
+import json
+import pickle
+import re
+from collections.abc import Sequence
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.nodes import NodeProcess, metrics_of, run_ringhold, wait_until
+
+from ringhold import (
+    AsyncClient,
+    Client,
+    ClientConfig,
+    Compare,
+    Conflict,
+    Get,
+    InvalidRequest,
+    KeyNotFound,
+    Record,
+    Set,
+    Touch,
+)
+
+GUIDE = Path(__file__).parents[2] / "docs" / "guide"
+PAGES = ("namespaces-and-codecs", "queries-and-ranges", "recipes", "ttl-and-transactions", "watches")
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_the_guide_prints_what_it_says(
+    page: str, shared_three: Sequence[NodeProcess], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each of its programs runs, and each `print` is followed by its output as a comment."""
+    monkeypatch.setenv("RINGHOLD_ENDPOINTS", shared_three[0].grpc)
+    for program in re.findall(r"^```python\n(.*?)^```", (GUIDE / f"{page}.md").read_text(), re.DOTALL | re.MULTILINE):
+        exec(program, {})
+        assert capsys.readouterr().out.splitlines() == re.findall(r"print\(.*  # (.*)", program)
+
+
+def test_records_expire(shared_three: Sequence[NodeProcess]) -> None:
+    """With their index entries. TTLs work in batches, too, and the command line shows them."""
+    with Client([node.grpc for node in shared_three]) as client:
+        sets = [Set(key, "v", {"kind": "ttl"}, ttl=0.05) for key in ("short", "long")]
+        _, version, touched, missing = client.batch([*sets, Touch("long", 3_600), Touch("missing", 1)])
+        assert touched == version
+        assert isinstance(missing, KeyNotFound)
+        wait_until(lambda: not client.exists("short"), "the record has expired")
+        (match,) = client.find("kind", "ttl")
+        assert match.record.ttl_s == pytest.approx(3_600, abs=200)
+        with pytest.raises(KeyNotFound, match="'short'"):
+            client.touch("short", 1)
+    assert "expires in" in run_ringhold("get", "long", "-o", "table", "--endpoints", shared_three[0].grpc).stdout
+
+
+async def test_concurrent_transactions_lose_no_update(shared_three: Sequence[NodeProcess]) -> None:
+    """Each compares a value and replaces it, or reads the present one."""
+
+    async def append(client: AsyncClient, letter: bytes) -> None:
+        value = b""
+        while True:
+            transaction = client.transact().when(Compare("word", value=value)).then(Set("word", value + letter))
+            (found,) = (await transaction.otherwise(Get("word")).commit()).results
+            if not isinstance(found, Record):
+                return
+            value = found.value
+
+    async with AsyncClient([node.grpc for node in shared_three]) as client:
+        await client.set("word", "")
+        await asyncio.gather(*(append(client, bytes([letter])) for letter in b"abcdefgh"))
+        assert bytes(sorted((await client.get("word")).value)) == b"abcdefgh"
+
+
+@pytest.mark.parametrize(("codec", "value"), [("bytes", b"\xff"), ("text", "ö"), (json, [None]), ("msgpack", {1: b""})])
+def test_a_view_stays_in_its_namespace(codec: Any, value: Any, shared_three: Sequence[NodeProcess]) -> None:
+    """Also with an open range, in an index, and in a watch."""
+    with Client(shared_three[0].grpc, timeout_s=timedelta(seconds=20)) as client:
+        view = client.with_codec(codec).namespace("n").namespace("s/")
+        watches = view.watch(), view.watch(index=("ns", 1)), view.watch("b")
+        client.batch([Set(key, b"\xc1", {"ns": 1}) for key in ("ns.", "ns0")])
+        view.set("b", value, {"ns": 1})
+        assert [next(each).record for each in watches] == [view.get("b")] * 3
+        view.set("a", value, {"ns": 1})
+        assert [(each.key, each.value) for each in view.scan(start="b")] == [(b"b", value)]
+        assert list(view.keys(end="b")) == [each.key for each in view.find("ns", 1, limit=1)] == [b"a"]
+        assert view.get_many(["a", "c"]) == [view.get("a"), view.get("c", default=None)]
+        with pytest.raises(InvalidRequest, match="delete_range takes either"):
+            view.delete_range()
+        assert (view.count(), view.delete_range(start=""), client.count(prefix="ns")) == (2, 2, 2)
+        with pytest.raises(InvalidRequest, match="not 'pickle'"):
+            client.with_codec(pickle)
+
+
+def test_a_mapping_behaves_like_a_dictionary(shared_three: Sequence[NodeProcess]) -> None:
+    """Whatever bytes its keys have."""
+    with Client(shared_three[0].grpc) as client:
+        mapping = client.mapping("map/", "json")
+        client.set(b"map/\xff", "0")
+        mapping.update(a=1, b=2)
+        del mapping["b"]
+        assert mapping.setdefault("c", 3) == 3
+        assert mapping == dict(mapping) == {"a": 1, "c": 3, "\udcff": 0}
+        assert (list(mapping.values()), "b" in mapping, mapping.pop("b", 7)) == ([1, 3, 0], False, 7)
+        for access in (mapping.__getitem__, mapping.__delitem__, mapping.pop):
+            with pytest.raises(KeyError):
+                access("b")
+        mapping.clear()
+        assert not mapping
+
+
+async def test_concurrent_swaps_return_each_value_once(shared_three: Sequence[NodeProcess]) -> None:
+    """They are not coalesced into a batch, which would refuse them."""
+    async with AsyncClient(shared_three[0].grpc) as client:
+        swaps = await asyncio.gather(*(client.increment("swapped", return_previous=True) for _ in range(30)))
+        assert sorted(int(each.previous.value) for each in swaps if each.previous) == list(range(1, 30))
+
+
+async def test_watches_leave_room_for_other_calls(shared_three: Sequence[NodeProcess]) -> None:
+    """There are more of them than a connection has streams. Cancelling them frees the node."""
+
+    def waiting() -> int:
+        return sum(
+            int(re.findall(r"^ringhold_watchers (\d+)", metrics_of(each), re.MULTILINE)[0]) for each in shared_three
+        )
+
+    async with AsyncClient(shared_three[0].grpc, config=ClientConfig(watch_interval_s=30)) as client:
+        token = (await client.watch("crowd")).token
+        watches = [await client.watch("crowd", token=token) for _ in range(300)]
+        readers = asyncio.gather(*map(anext, watches))
+        await asyncio.to_thread(wait_until, lambda: waiting() == 300, "all watches wait")
+        readers.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await readers
+        await asyncio.to_thread(wait_until, lambda: waiting() == 0, "all watches have ended", 20)
+        version = await client.set("crowd", "v")
+        assert {each.version for each in await asyncio.gather(*map(anext, watches))} == {version}
+
+
+async def test_tasks_take_turns_with_a_lock(shared_three: Sequence[NodeProcess]) -> None:
+    """A holder that is cancelled releases it. One that has lost it is told."""
+
+    async def add_one() -> None:
+        async with client.lock("turns", ttl=600):
+            await client.set("sum", str(int((await client.get("sum")).value) + 1))
+
+    async def hold() -> None:
+        async with client.lock("turns", ttl=600):
+            is_held.set()
+            await asyncio.Event().wait()
+
+    async with AsyncClient(shared_three[0].grpc) as client:
+        await client.set("sum", "0")
+        is_held, holder = asyncio.Event(), asyncio.create_task(hold())
+        await is_held.wait()
+        assert not await client.lock("turns").acquire(wait=0.2)
+        holder.cancel()
+        await asyncio.gather(*(add_one() for _ in range(6)))
+        assert (await client.get("sum")).value == b"6"
+        with pytest.raises(Conflict, match="was lost"):
+            async with client.lock("turns"):
+                await client.delete("turns")
+
+
+async def test_locks_are_renewed(shared_three: Sequence[NodeProcess]) -> None:
+    """By a thread and by a task. They outlast a later record of their partition with the same TTL."""
+    async with AsyncClient(shared_three[0].grpc) as client, client.lock("{r}task", ttl=4):
+        with Client(shared_three[0].grpc) as blocking, blocking.lock("{r}thread", ttl=4):
+            window = client.rate_limiter("{r}window", limit=1, per=4)
+            assert [await window.acquire(), await window.acquire()] == [True, True]

@@ -1,0 +1,73 @@
+"""Tokens of watches and range deletes with a right checksum, and the changes that another node sends."""
+
+from contextlib import suppress
+from struct import pack
+
+import msgspec
+from fuzz.choices import Choices
+from support.small_cluster import small_cluster
+from support.virtual_time import virtual_time
+
+from ringhold.api.errors import RingholdError
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.watch_token import WatchToken, decode_watch_token
+from ringhold.node.gateway import page_token
+from ringhold.node.peers.exchange import Respond
+from ringhold.node.statemachine.encoding import StoredRecord
+from ringhold.node.storage.keyspace import keys_with_prefix
+
+DELETE_CHECKSUM = page_token.query_checksum("", "delete", keys_with_prefix(b"x"), descending=False)
+
+
+class FaultyLeader:
+    """Replaces the `PeerService` of a node. It answers for the right groups."""
+
+    def __init__(self, choices: Choices) -> None:
+        self._choices = choices
+
+    def serve(self, request: Request, respond: Respond) -> None:
+        choices, reply = self._choices, Reply()
+        for group in request.history.groups:
+            read = reply.history.groups.add(group=group, revision=choices.number(64), compacted=choices.number(64))
+            for _ in range(choices.byte() % 3):
+                row = choices.pick((StoredRecord(b"v", 1, 1).encode(), choices.octets()))
+                change = pack(">BII", (choices.byte() + 1) % 5, 1, len(row)) + b"k" + row + choices.octets()
+                read.changes.append(choices.pick((change, choices.octets())))
+        respond(reply)
+
+
+def delete_token(choices: Choices) -> bytes:
+    cursors = [[choices.number(64), choices.number(64), choices.octets()] for _ in range(choices.byte() % 3)]
+    position = msgspec.msgpack.encode([choices.octets(), cursors, choices.number(64)])
+    return page_token.encode(choices.pick((position, choices.octets())), DELETE_CHECKSUM)
+
+
+@virtual_time
+async def check(data: bytes) -> None:
+    """Each request has a response or an error of api/errors.py, and no token deletes a key outside of its range."""
+    choices = Choices(data)
+    async with small_cluster("a", "b") as cluster:
+        gateway, key, watch = (
+            cluster.nodes["a"].gateway,
+            cluster.key_at("a"),
+            kv_pb2.GetChangesRequest(prefix=b"", wait_ms=60),
+        )
+        watch.token = (await gateway.watches.get_changes(watch, cluster.deadline)).token
+        selection, start = decode_watch_token(watch.token)
+        await gateway.set(kv_pb2.SetRequest(key=key), cluster.deadline)
+        for _ in range(choices.byte() % 8):
+            deadline = cluster.clock.now() + 0.2
+            with suppress(RingholdError):
+                match choices.byte() % 4:
+                    case 0:
+                        watch.token = (await gateway.watches.get_changes(watch, deadline)).token
+                    case 1:
+                        watch.token = WatchToken(selection, {**start, choices.byte() % 9: choices.number(64)}).encode()
+                    case 2:
+                        cluster.nodes["b"].service = FaultyLeader(choices)  # type: ignore[assignment]
+                    case _:
+                        await gateway.delete_range(
+                            kv_pb2.DeleteRangeRequest(prefix=b"x", page_token=delete_token(choices)), deadline
+                        )
+        await gateway.get(kv_pb2.GetRequest(key=key), cluster.deadline)
