@@ -63,6 +63,9 @@ TTLS_S = (0.05, 0.3, 1.0, 3.0)
 TIMEOUT_S = 2.0
 CLIENTS = 4
 
+APPLICATION_SEEDS = range(4, 2**63, 5)
+"""The seeds whose workload includes the applications. The others are faster, and have idle partitions."""
+
 
 @dataclass
 class LockHistory:

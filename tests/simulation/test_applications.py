@@ -1,18 +1,28 @@
 """A bank, a counter, locks, ranges and watchers keep their invariants through all faults, and notice planted bugs."""
 
+import asyncio
 from collections.abc import Mapping
 from typing import Any
 
 import pytest
 from simulation import seams
-from simulation.applications import run_applications
+from simulation.applications import APPLICATION_SEEDS, run_applications
 from simulation.patches import Replace, patched
 
-from ringhold.node.statemachine.encoding import decode_outcome
+from ringhold.node.statemachine.encoding import (
+    CONDITIONAL,
+    Command,
+    decode_outcome,
+    encode_operation,
+    parse_command,
+    split_condition,
+)
 from ringhold.node.statemachine.history import NO_EXPIRIES
+from ringhold.node.statemachine.records import version_of
+from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind
 
-SEEDS_FOR_A_BUG = range(6)
+SEEDS_FOR_A_BUG = APPLICATION_SEEDS[:8]
 
 
 def keep_index_entries(original: Any) -> Any:
@@ -60,8 +70,47 @@ def forget_expiries(original: Any) -> Any:
     return lambda self, revision, key, old, new, _, staged: original(self, revision, key, old, new, NO_EXPIRIES, staged)
 
 
+def check_when_proposed(original: Any) -> Any:
+    def propose(self: Any, group: int, command: bytes, *arguments: Any, **named: Any) -> Any:
+        if group and self.is_leader(group) and (parsed := parse_command(command)).operations:
+            operations = b"".join(without_met_condition(self, group, *each) for each in parsed.operations)
+            command = Command(parsed.request_id, parsed.anchor_ms, operations).encode()
+        return original(self, group, command, *arguments, **named)
+
+    return propose
+
+
+def without_met_condition(groups: Any, group: int, kind: int, key: bytes, content: bytes) -> bytes:
+    if kind & CONDITIONAL:
+        (row,), (condition, rest) = groups.read_stale(group, [key]).rows, split_condition(content)
+        if condition.is_met(version_of(row) if row else 0):
+            return encode_operation(kind ^ CONDITIONAL, key, rest)
+    return encode_operation(kind, key, content)
+
+
+def expire_by_wall_clock(original: Any) -> Any:
+    def attach(self: Any, key: bytes, row: bytes, expiry_ms: int, staged: Any) -> None:
+        now_ms = int(asyncio.get_running_loop().time() * 1000)
+        original(self, key, row, now_ms + expiry_ms - self._state.log_time_ms, staged)
+
+    return attach
+
+
+def write_in_two_batches(original: Any) -> Any:
+    def transact(self: Any, operations: Any, staged: Any) -> Any:
+        before, effects = set(staged.changes), original(self, operations, staged)
+        rows = [each for each in staged.changes.items() if each[0] not in before and each[0][0] == Kind.ROW]
+        staged._reader.write(WriteBatch(dict(rows[:-1])))
+        return effects
+
+    return transact
+
+
 BUGS: Mapping[str, tuple[seams.Seam, Replace]] = {
     "conditions_ignored": (seams.CONDITION_IS_MET, lambda _: lambda self, version: True),
+    "condition_read_before_log_order": (seams.GROUPS_PROPOSE, check_when_proposed),
+    "ttl_by_wall_clock": (seams.EXPIRY_INDEX_ATTACH, expire_by_wall_clock),
+    "transaction_in_two_batches": (seams.RECORD_STATE_MACHINE_TRANSACT, write_in_two_batches),
     "transaction_not_undone": (seams.RECORDS_REFUSED, lambda _: ()),
     "expired_early": (seams.EXPIRY_INDEX_ATTACH, expire_early),
     "queries_see_expired_records": (seams.RECORD_EXPIRY_READ_TIMES, lambda _: lambda self, groups: {}),
@@ -77,10 +126,9 @@ BUGS: Mapping[str, tuple[seams.Seam, Replace]] = {
 }
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 10))])
-def test_the_invariants_hold(seed: int) -> None:
-    """So do those of the ordinary workload, which runs at the same time."""
-    result = run_applications(seed)
+def test_the_invariants_hold() -> None:
+    """So do those of the ordinary workload, which runs at the same time. test_seeds.py runs more seeds."""
+    result = run_applications(APPLICATION_SEEDS[0])
     assert not result.violations, "\n".join([result.tail, *result.violations])
 
 

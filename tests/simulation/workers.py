@@ -13,6 +13,7 @@ from itertools import islice
 from types import TracebackType
 from typing import Self, TypeVar
 
+from .applications import APPLICATION_SEEDS, run_applications
 from .planted_bugs import ALL_BUGS
 from .simulator import RunResult, run_seed
 
@@ -29,8 +30,9 @@ SEEDS_FOR_ANOTHER_PROCESS_MIN = 3
 
 def run_with_bug(seed: int, bug: str | None = None, keep_trace: bool = False) -> RunResult:
     """Run a seed. If a bug is planted, the run ends at the first violation. The trace is dropped unless it is kept."""
+    run = run_applications if bug is None and seed in APPLICATION_SEEDS else run_seed
     with nullcontext() if bug is None else ALL_BUGS[bug]():
-        result = run_seed(seed, stops_at_violation=bug is not None)
+        result = run(seed, stops_at_violation=bug is not None)
     return result if keep_trace else replace(result, trace=[])
 
 

@@ -61,8 +61,8 @@ def test_split_pair_without_end() -> None:
 def test_unknown_kind() -> None:
     """A key with an unknown first byte is rejected."""
     assert keyspace.kind_of(keyspace.state_key(1)) is Kind.STATE
-    with pytest.raises(ValueError, match="10"):
-        keyspace.kind_of(b"\x0a")
+    with pytest.raises(ValueError, match="11"):
+        keyspace.kind_of(b"\x0b")
 
 
 def test_envelope_round_trip() -> None:
