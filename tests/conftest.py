@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+from support.late_connections import close_late_connections
 from support.skips import allowed_patterns, unlisted
 
 import ringhold
@@ -45,6 +46,7 @@ def pytest_configure(config: pytest.Config) -> None:
     # A shell's background jobs ignore Ctrl-C, and so would the commands that tests interrupt.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGHUP, signal.SIG_DFL)  # ignored below nohup
+    close_late_connections()
     if os.environ.get(INSTALLED) == "1":
         require_installed(Path(ringhold.__file__))
     if not config.getoption("numprocesses", None):
