@@ -86,10 +86,16 @@ class NodeTls:
             warn("certificate_lacks_host", host=host, file=str(self._files.certificate))
 
     def _load_changed(self) -> Credentials | None:
-        """The credentials in the files; None if they have not changed. Raises CertificateError."""
-        if read_files(self._files) == self.credentials.files:
+        """The credentials in the files; None if they are unchanged, or still changing. Raises CertificateError."""
+        contents = read_files(self._files)
+        if contents == self.credentials.files:
             return None
-        credentials = load_credentials(self._files, self.cluster, client_auth=self.client_auth)
+        try:
+            credentials = load_credentials(self._files, self.cluster, client_auth=self.client_auth)
+        except CertificateError:
+            if read_files(self._files) != contents:
+                return None
+            raise
         check_name(self._files, credentials, self.name)
         return credentials
 

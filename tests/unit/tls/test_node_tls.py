@@ -13,7 +13,7 @@ from support.network_peers import wait_for
 from support.node_certificates import certificates, tls_of
 
 from ringhold.node.runtime.clock import BootClock
-from ringhold.node.tls import node_tls
+from ringhold.node.tls import credentials, node_tls
 from ringhold.node.tls.creation import CertificateAuthority
 from ringhold.node.tls.node_tls import NodeTls
 
@@ -74,12 +74,29 @@ async def test_unusable_files_are_not_used(tmp_path: Path) -> None:
     tls, before = tls_of(folder, "n-1"), (folder / "n-1.crt").read_bytes()
     async with followed(tls) as events:
         for name in ("n-1.key", "n-1.crt"):  # after the first step the key does not belong to the certificate
-            (folder / name).write_bytes((folder / name.replace("1", "2")).read_bytes())
+            (folder / name.replace("1", "2")).replace(folder / name)
             await wait_for(lambda: name.endswith("key") == (len(events) == 1) and events)  # noqa: B023
         assert tls.credentials.certificate == before
     assert [event for event, _ in events] == ["certificate_unusable"] * 2
     assert "is not the key of" in str(events[0][1])
     assert "is for the node n-2, but this node is n-1" in str(events[1][1])
+
+
+async def test_files_that_change_while_they_are_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The node reads them again, without a warning."""
+    folder = certificates(tmp_path / "certs", "n-1")
+    tls, authority, make_contexts = tls_of(folder, "n-1"), CertificateAuthority.load(folder), credentials.make_contexts
+
+    def renew_once(files: credentials.TlsFiles) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+        monkeypatch.setattr(credentials, "make_contexts", make_contexts)
+        authority.create_node("n-1", [], replace=True)
+        return make_contexts(files)
+
+    monkeypatch.setattr(credentials, "make_contexts", renew_once)
+    authority.create_node("n-1", [], replace=True)
+    async with followed(tls) as events:
+        await wait_for(lambda: events)
+    assert events == [("certificate_changed", 364)]
 
 
 @pytest.mark.parametrize(("days", "warned"), [(31, []), (20, [("certificate_expires", 19)])])
