@@ -3,6 +3,9 @@
 Nodes and clients must agree on this: a client that got no answer to a batch uses the id to resolve the right command.
 """
 
+REQUEST_ID_BYTES = 16
+"""The size of the random ids that clients and gateways create."""
+
 MUTATIONS_PER_COMMAND_MAX = 96
 """A command is applied without a pause, so its size bounds the time for which it blocks the event loop."""
 

@@ -19,6 +19,7 @@ from typing import TypeAlias
 from google.protobuf.message import Message
 
 from ringhold.api.client.access import credentials, new_token, token_operation
+from ringhold.api.commands import REQUEST_ID_BYTES
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.runtime.clock import LoopClock
@@ -55,7 +56,6 @@ RUNS = 4
 """An operation runs 4 * `count` times in all: `count` to warm up, then `count`, then twice `count`."""
 
 GROUP = 1
-REQUEST_ID_BYTES = 16
 
 RunOperations: TypeAlias = Callable[[int], Awaitable[None]]
 """Runs the operation the given number of times."""

@@ -11,6 +11,7 @@ from typing import Annotated
 
 import msgspec
 
+from ...api.commands import REQUEST_ID_BYTES
 from ...api.errors import DataLoss, InvalidRequest, RingholdError, error_for
 from ...api.limits import Limits
 from ...api.proto.ringhold.v1 import kv_pb2
@@ -26,7 +27,6 @@ from .scan import NO_INDEX, check_selection, selected_keys
 PARTITIONS_PER_PAGE = 8
 """Raising it deletes faster, and lets replicas apply more commands without a pause (P8)."""
 
-REQUEST_ID_BYTES = 16
 LOWEST_KEY = b"\x00"
 
 

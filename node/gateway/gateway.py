@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeAlias
 
-from ...api.commands import MUTATIONS_PER_COMMAND_MAX, command_id
+from ...api.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
 from ...api.errors import DataLoss, InDoubt, InvalidRequest, KeyNotFound, RingholdError, error_for
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
@@ -43,7 +43,6 @@ from .scan import scan_page
 from .transactions import only_partition, operations_of
 from .watches import Watches
 
-REQUEST_ID_BYTES = 16
 OPERATIONS_PER_SLICE = 128
 
 REQUEST_OUTCOMES: Mapping[Verdict, kv_pb2.RequestOutcome] = {
@@ -125,14 +124,9 @@ class Gateway:
     async def transact(self, request: kv_pb2.TransactRequest, deadline: float) -> kv_pb2.TransactResponse:
         """Run a transaction as one command. Raises the errors of its mutations."""
         when, then, otherwise = operations_of(request, self._limits)
-        topology, keys = self._topology(), keys_of_transaction(request)
-        partition = only_partition(keys, topology.partitions)
-        request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
-        operations = encode_transaction(keys[0], when, then, otherwise)
-        command = Command(request_id, request.anchor, operations, len(keys), grows=True)
-        applied = await self._router.propose(group_of_partition(partition), command, deadline)
-        outcome = applied_outcome(applied, changes=None)
-        header = header_of(partition, topology, applied.log_time_ms)
+        keys = keys_of_transaction(request)
+        transaction = encode_transaction(keys[0], when, then, otherwise)
+        outcome, header = await self._propose_transaction(request, keys, transaction, deadline)
         return transact_response(outcome, then if outcome.succeeded else otherwise, header)
 
     async def resolve(self, request: kv_pb2.ResolveRequest, deadline: float) -> kv_pb2.ResolveResponse:
@@ -307,14 +301,11 @@ class Gateway:
     ) -> tuple[OperationResult, kv_pb2.Header, kv_pb2.Record | None]:
         """As `_mutate`, and also return the record before. It is a transaction, whose outcome keeps that record."""
         steps = [encode_operation(READ, request.key), operation_of(request, self._limits)]
-        request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
-        command = Command(request_id, request.anchor, encode_transaction(request.key, (), steps, ()), 1, grows=True)
-        topology = self._topology()
-        partition = partition_of(request.key, topology.partitions)
-        applied = await self._router.propose(group_of_partition(partition), command, deadline)
-        results = applied_outcome(applied, changes=None).results
+        transaction = encode_transaction(request.key, (), steps, ())
+        outcome, header = await self._propose_transaction(request, [request.key], transaction, deadline)
+        results = outcome.results
         if results and results[-1].refusal:
-            raise refusal_of(results[-1], applied.log_time_ms)
+            raise refusal_of(results[-1], header.log_time_ms)
         previous = None
         try:
             read, result = results
@@ -322,7 +313,22 @@ class Gateway:
                 fill_record(previous := kv_pb2.Record(), request.key, decode_row(read.row))
         except ValueError as error:
             raise unreadable("the outcome of the command", error) from error
-        return result, header_of(partition, topology, applied.log_time_ms), previous
+        return result, header, previous
+
+    async def _propose_transaction(
+        self,
+        request: MutationRequest | kv_pb2.TransactRequest,
+        keys: Sequence[bytes],
+        transaction: bytes,
+        deadline: float,
+    ) -> tuple[Outcome, kv_pb2.Header]:
+        """Execute an encoded transaction on `keys`, with the request_id and the anchor of `request`."""
+        topology = self._topology()
+        partition = only_partition(keys, topology.partitions)
+        request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
+        command = Command(request_id, request.anchor, transaction, len(keys), grows=True)
+        applied = await self._router.propose(group_of_partition(partition), command, deadline)
+        return applied_outcome(applied, changes=None), header_of(partition, topology, applied.log_time_ms)
 
 
 @dataclass(slots=True)
