@@ -112,7 +112,7 @@ OPERATIONS: Mapping[str, RunOperations] = {
 async def run_operation(name: str, count: int, before_each_run: Callable[[], None]) -> None:
     """Warms up, then runs the operation `count` times and twice `count` times."""
     with patch.object(async_connections, "open_async_channel", lambda *_, **__: MemoryChannel()):
-        async with AsyncClient(ADDRESSES, timeout_s=1e4, config=PATIENT) as client:
+        async with AsyncClient(ADDRESSES, timeout=1e4, config=PATIENT) as client:
             await OPERATIONS[name](client, count)
             gc.collect()
             gc.disable()

@@ -129,7 +129,7 @@ async def measure_outages(
     async with AsyncExitStack() as stack:
         addresses = cluster.addresses * 2
         clients = [
-            AsyncClient(addresses[number:][:2], timeout_s=CLIENT_TIMEOUT_S, config=UNCOALESCED)
+            AsyncClient(addresses[number:][:2], timeout=CLIENT_TIMEOUT_S, config=UNCOALESCED)
             for number in range(len(gateways))
         ]
         for client in clients:

@@ -219,7 +219,7 @@ async def run(cluster: Cluster, bytes_wanted: int, console: Console) -> Result:
     sampler = Sampler(cluster)
     sampling = asyncio.create_task(sampler.run())
     try:
-        async with AsyncClient(cluster.addresses, timeout_s=30.0, config=ClientConfig(coalesce=False)) as client:
+        async with AsyncClient(cluster.addresses, timeout=30.0, config=ClientConfig(coalesce=False)) as client:
             console.print("load")
             loader = Loader(client, int(bytes_wanted * KILL_AFTER_SHARE), random.Random(1))
             began = time.monotonic()

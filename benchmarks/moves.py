@@ -144,7 +144,7 @@ async def join(cluster: Cluster, client: AsyncClient, progress: Progress) -> Joi
 
 async def has_joined(client: AsyncClient, new_node: str) -> bool:
     try:
-        status = await client.status(timeout_s=2.0)
+        status = await client.status(timeout=2.0)
     except RingholdError:  # the caller retries
         return False
     return status.is_settled and any(each.node.name == new_node for each in status.nodes)
@@ -153,7 +153,7 @@ async def has_joined(client: AsyncClient, new_node: str) -> bool:
 async def measure_join(measurement: Measurement) -> list[Figure]:
     """A join without load and without throttling."""
     with measurement.cluster(UNTHROTTLED) as cluster:
-        async with AsyncClient(cluster.addresses, timeout_s=30.0, config=UNCOALESCED) as client:
+        async with AsyncClient(cluster.addresses, timeout=30.0, config=UNCOALESCED) as client:
             await measurement.load(client)
             joined = await join(cluster, client, measurement.progress)
     return [
@@ -174,7 +174,7 @@ async def measure_join(measurement: Measurement) -> list[Figure]:
 async def measure_load_during_join(measurement: Measurement) -> list[Figure]:
     """A join under a steady load, with the default limits."""
     with measurement.cluster(UNSCRUBBED) as cluster:
-        async with AsyncClient(cluster.addresses, timeout_s=30.0, config=UNCOALESCED) as client:
+        async with AsyncClient(cluster.addresses, timeout=30.0, config=UNCOALESCED) as client:
             await measurement.load(client)
             steady = SteadyLoad(client, measurement.records)
             moving = Latencies()
@@ -217,7 +217,7 @@ async def join_under_load(
 
 async def is_moving(client: AsyncClient) -> bool:
     try:
-        return bool((await client.status(timeout_s=2.0)).moves)
+        return bool((await client.status(timeout=2.0)).moves)
     except RingholdError:  # the caller retries
         return False
 
@@ -225,7 +225,7 @@ async def is_moving(client: AsyncClient) -> bool:
 async def measure_rolling_restart(measurement: Measurement) -> list[Figure]:
     """Restart one node after the other under a steady load, each after the previous one leads again."""
     with measurement.cluster({}) as cluster:
-        async with AsyncClient(cluster.addresses, timeout_s=30.0, config=UNCOALESCED) as client:
+        async with AsyncClient(cluster.addresses, timeout=30.0, config=UNCOALESCED) as client:
             await measurement.load(client)
             steady = SteadyLoad(client, measurement.records)
             latencies, _ = await measure_under_load(

@@ -106,7 +106,7 @@ def minutes_table(minutes: Sequence[Minute]) -> Table:
 
 async def measure(measurement: Measurement, minutes: int) -> list[Minute]:
     with measurement.cluster({}) as cluster:
-        async with AsyncClient(cluster.addresses, timeout_s=30.0, config=UNCOALESCED) as client:
+        async with AsyncClient(cluster.addresses, timeout=30.0, config=UNCOALESCED) as client:
             await measurement.load(client)
             steady = SteadyLoad(client, measurement.records)
             per_s = LOAD_SHARE * await steady.saturation_rate_per_s(SATURATING_S)

@@ -123,7 +123,7 @@ class ClusterObserver:
     async def _sample(self, wanted: int = 0) -> bool:
         """Take a sample. Returns whether the cluster is settled with `wanted` nodes."""
         try:
-            status = await self._client.status(timeout_s=3.0)
+            status = await self._client.status(timeout=3.0)
         except RingholdError:
             return False
         nodes = sum(each.node.state != "REMOVED" for each in status.nodes)
@@ -201,7 +201,7 @@ class Demo:
         """Run all steps. Raises CommandFailed, RingholdError."""
         first, some, rest = self._nodes.all[:1], self._nodes.all[1:SOME], self._nodes.all[SOME:ALL]
         await self._nodes.start(first)
-        async with AsyncClient(first[0].grpc, timeout_s=DEADLINE_S) as client:
+        async with AsyncClient(first[0].grpc, timeout=DEADLINE_S) as client:
             await self._import(client)
             self._clock = Clock()
             load = Load(client, self.timeline, self._clock, self._plan)

@@ -1,7 +1,7 @@
 """Validation of the arguments of client methods.
 
 A wrong type raises TypeError, an invalid value raises InvalidRequest, and both messages name the argument. They are
-raised before anything is sent. Nothing is converted silently: `timeout_s="5"` is an error.
+raised before anything is sent. Nothing is converted silently: `timeout="5"` is an error.
 """
 
 import re
@@ -23,8 +23,8 @@ ANCHOR_MAX = 2**64 - 1
 def wrong_type(name: str, wanted: str, value: object) -> TypeError:
     """The error for an argument that has the wrong type.
 
-    >>> wrong_type("timeout_s", "a number of seconds", "5")
-    TypeError('timeout_s must be a number of seconds, not str')
+    >>> wrong_type("timeout", "a number of seconds", "5")
+    TypeError('timeout must be a number of seconds, not str')
     """
     return TypeError(f"{name} must be {wanted}, not {type(value).__name__}")
 

@@ -157,7 +157,7 @@ class AsyncLock:
 
     async def _remove(self, value: bytes, timeout_s: float | None) -> bool:
         removal = self._client.transact().when(Compare(self.key, value=value)).then(Delete(self.key))
-        return (await removal.commit(timeout_s=timeout_s)).succeeded
+        return (await removal.commit(timeout=timeout_s)).succeeded
 
 
 class AsyncElection:

@@ -75,7 +75,7 @@ class AsyncClient:
     `endpoints` are the gRPC addresses (host:port) of two or more nodes. The client learns the others from the cluster.
     Without them, environment variables and the user's configuration file say how to connect; see docs/client.md.
     It connects at the first call. Each call returns a result or raises an error of `ringhold.api.errors` within
-    `timeout_s`, in seconds or as a timedelta.
+    `timeout`, in seconds or as a timedelta.
 
     Keys and values are bytes, or str, which is encoded as UTF-8. Index values are bytes, str, numbers,
     bools, dates, datetimes or UUIDs. Results are always bytes; `Match.decoded_index_value` is the value itself.
@@ -90,14 +90,14 @@ class AsyncClient:
         *,
         tls: Tls | bool = False,
         token: str | None = None,
-        timeout_s: Duration = 10.0,
+        timeout: Duration = 10.0,
         config: ClientConfig | None = None,
     ) -> None:
         if endpoints is None:
             settings = environment_settings()
             endpoints, tls, token = settings.endpoints, tls or settings.tls or False, token or settings.read_token()
         self._core = ClientCore(
-            endpoints=endpoints, token=token, timeout_s=timeout_s, config=config, rng=random.SystemRandom()
+            endpoints=endpoints, token=token, timeout=timeout, config=config, rng=random.SystemRandom()
         )
         self._connections = AsyncConnections(self._core.config, ClientTls.load(tls))
 
@@ -118,7 +118,7 @@ class AsyncClient:
 
     @overload
     async def get(
-        self, key: Text, *, consistency: Consistency = "linearizable", timeout_s: Duration | None = None
+        self, key: Text, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
     ) -> Record: ...
 
     @overload
@@ -128,7 +128,7 @@ class AsyncClient:
         *,
         default: Default,
         consistency: Consistency = "linearizable",
-        timeout_s: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> Record | Default: ...
 
     async def get(
@@ -137,7 +137,7 @@ class AsyncClient:
         *,
         default: Any = NoDefault.NO_DEFAULT,
         consistency: Consistency = "linearizable",
-        timeout_s: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> Any:
         """Returns the record of `key`. If there is none, returns `default`, or raises KeyNotFound if it is not given.
 
@@ -146,35 +146,33 @@ class AsyncClient:
         acknowledged at least `behind_ms` before the call; this holds for the record and for KeyNotFound.
         """
         try:
-            return await self._run(self._core.get(key, timeout_s, consistency))
+            return await self._run(self._core.get(key, timeout, consistency))
         except KeyNotFound:
             if default is NoDefault.NO_DEFAULT:
                 raise
             return default
 
     async def exists(
-        self, key: Text, *, consistency: Consistency = "linearizable", timeout_s: Duration | None = None
+        self, key: Text, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
     ) -> bool:
         """Returns whether `key` has a record. The node sends the whole record, so this costs as much as `get`."""
-        return await self.get(key, default=None, consistency=consistency, timeout_s=timeout_s) is not None
+        return await self.get(key, default=None, consistency=consistency, timeout=timeout) is not None
 
     async def get_many(
-        self, keys: Iterable[Text], *, consistency: Consistency = "linearizable", timeout_s: Duration | None = None
+        self, keys: Iterable[Text], *, consistency: Consistency = "linearizable", timeout: Duration | None = None
     ) -> list[Record | None]:
         """Returns the record of each key, in the order of the keys. It is None if the key does not exist.
 
-        The keys are read in batches, each within `timeout_s`. Raises an error if one of the keys can't be read.
+        The keys are read in batches, each within `timeout`. Raises an error if one of the keys can't be read.
         """
         records: list[Record | None] = []
         for gets in self._core.batches_of_gets(keys, consistency):
-            for get, result in zip(gets, await self.batch(gets, timeout_s=timeout_s), strict=True):
+            for get, result in zip(gets, await self.batch(gets, timeout=timeout), strict=True):
                 match result:
                     case KeyNotFound():
                         records.append(None)
                     case RingholdError(reason="ANSWER_TOO_LARGE"):  # the response had no room for this record
-                        records.append(
-                            await self.get(get.key, default=None, consistency=consistency, timeout_s=timeout_s)
-                        )
+                        records.append(await self.get(get.key, default=None, consistency=consistency, timeout=timeout))
                     case RingholdError():
                         raise result
                     case Record():
@@ -216,7 +214,7 @@ class AsyncClient:
         return_previous: bool = False,
         request_id: bytes | None = None,
         anchor: int | None = None,
-        timeout_s: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> int | WithPrevious:
         """Creates the record of `key`, or replaces its value and all index entries. Returns the new version.
 
@@ -234,8 +232,12 @@ class AsyncClient:
         condition = condition_of(if_absent, if_present, if_version)
         if return_previous is not False and check_bool("return_previous", return_previous):
             request = wire.set_request(key, value, indexes, ttl)
-            return await self._run(self._core.mutate_with_previous(request, request_id, anchor, timeout_s, condition))
-        return await self._run(self._core.set(key, value, indexes, request_id, anchor, timeout_s, condition, ttl))
+            return await self._run(self._core.mutate_with_previous(request, request_id, anchor, timeout, condition))
+        return await self._run(
+            self._core.set(
+                key, value, indexes, request_id=request_id, anchor=anchor, timeout=timeout, condition=condition, ttl=ttl
+            )
+        )
 
     @overload
     async def delete(
@@ -256,7 +258,7 @@ class AsyncClient:
         return_previous: bool = False,
         request_id: bytes | None = None,
         anchor: int | None = None,
-        timeout_s: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> int | WithPrevious:
         """Removes `key`. Returns the version of the removal, or 0 if the key did not exist.
 
@@ -265,8 +267,8 @@ class AsyncClient:
         condition = condition_of(False, if_present, if_version)
         if return_previous is not False and check_bool("return_previous", return_previous):
             request = wire.delete_request(key)
-            return await self._run(self._core.mutate_with_previous(request, request_id, anchor, timeout_s, condition))
-        return await self._run(self._core.delete(key, request_id, anchor, timeout_s, condition))
+            return await self._run(self._core.mutate_with_previous(request, request_id, anchor, timeout, condition))
+        return await self._run(self._core.delete(key, request_id, anchor, timeout, condition))
 
     @overload
     async def increment(
@@ -289,7 +291,7 @@ class AsyncClient:
         return_previous: bool = False,
         request_id: bytes | None = None,
         anchor: int | None = None,
-        timeout_s: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> int | WithPrevious:
         """Adds `by`, which may be negative, to the number in the record of `key`. Returns the new number.
 
@@ -300,8 +302,8 @@ class AsyncClient:
         condition = condition_of(if_absent, if_present, if_version)
         if return_previous is not False and check_bool("return_previous", return_previous):
             request = wire.increment_request(key, by)
-            return await self._run(self._core.mutate_with_previous(request, request_id, anchor, timeout_s, condition))
-        return await self._run(self._core.increment(key, by, request_id, anchor, timeout_s, condition))
+            return await self._run(self._core.mutate_with_previous(request, request_id, anchor, timeout, condition))
+        return await self._run(self._core.increment(key, by, request_id, anchor, timeout, condition))
 
     async def touch(
         self,
@@ -311,14 +313,14 @@ class AsyncClient:
         if_version: int | None = None,
         request_id: bytes | None = None,
         anchor: int | None = None,
-        timeout_s: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Lets the record of `key` expire after `ttl` from now, or never if it is None. Returns its unchanged version.
 
         Raises KeyNotFound if there is no record. See `set` for the condition and for InDoubt.
         """
         condition = condition_of(False, False, if_version)
-        return await self._run(self._core.touch(key, ttl, request_id, anchor, timeout_s, condition))
+        return await self._run(self._core.touch(key, ttl, request_id, anchor, timeout, condition))
 
     def transact(self) -> "AsyncTransaction":
         """Begins a transaction on keys with the same hash tag. Nothing is sent before its `commit`."""
@@ -332,7 +334,7 @@ class AsyncClient:
         request_id: bytes | None = None,
         anchor: int | None = None,
         key: Text | None = None,
-        timeout_s: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> Resolution:
         """Determines the outcome of a mutation that raised `error`. If it has not been applied yet, it never will be.
 
@@ -340,10 +342,10 @@ class AsyncClient:
         InvalidRequest if one of them is missing. Raises Unavailable or Overloaded if there was no answer in time: the
         outcome is still unknown, and the call can be repeated.
         """
-        return await self._run(self._core.resolve(error, request_id, anchor, key, timeout_s))
+        return await self._run(self._core.resolve(error, request_id, anchor, key, timeout))
 
     async def batch(
-        self, operations: Iterable[Operation], *, request_id: bytes | None = None, timeout_s: Duration | None = None
+        self, operations: Iterable[Operation], *, request_id: bytes | None = None, timeout: Duration | None = None
     ) -> list[OperationResult]:
         """Executes operations and returns one result for each, in their order.
 
@@ -353,7 +355,7 @@ class AsyncClient:
         Mutations of the same key take effect in their order, unless they have a request_id of their own. A Get may or
         may not observe the other operations. Raises an error only if no operation was applied.
         """
-        batch = self._core.batch(operations, request_id, timeout_s)
+        batch = self._core.batch(operations, request_id, timeout)
         return batch.results(await self._connections.run_all(batch.calls, self._outcome_of))
 
     @overload
@@ -391,7 +393,7 @@ class AsyncClient:
         allow_partial: bool = False,
         page_size: int = 200,
         consistency: Consistency = "linearizable",
-        timeout_s: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> "AsyncMatches[Any]":
         """Finds keys in index `name` by `value`, by `prefix`, or by start <= value < end. Without these, finds all.
 
@@ -401,25 +403,25 @@ class AsyncClient:
         entry of `name` is examined, so it should be the index with the fewest matches.
 
         The matches are ordered by index value, then by key. The iterator fetches pages on demand, each within
-        `timeout_s`. It raises Incomplete if a partition does not answer. With `allow_partial` it continues without the
+        `timeout`. It raises Incomplete if a partition does not answer. With `allow_partial` it continues without the
         partition and adds it to `missing_partitions`. With consistency="stale" any replica of a partition may answer;
         see `behind_ms` of the iterator.
         """
         self._connections.check_usable()
-        page_timeout_s = self._core.call_timeout_s(timeout_s)
+        page_timeout_s = self._core.call_timeout_s(timeout)
         pages = self._core.find(
             name,
             value,
-            prefix,
-            start,
-            end,
-            limit,
-            descending,
-            with_records,
-            allow_partial,
-            page_size,
-            consistency,
-            where,
+            prefix=prefix,
+            start=start,
+            end=end,
+            limit=limit,
+            descending=descending,
+            with_records=with_records,
+            allow_partial=allow_partial,
+            page_size=page_size,
+            consistency=consistency,
+            where=where,
         )
         return AsyncMatches(pages, lambda: self._page(pages, page_timeout_s))
 
@@ -444,7 +446,7 @@ class AsyncClient:
         allow_partial: bool = False,
         page_size: int = 200,
         consistency: Consistency = "linearizable",
-        timeout_s: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> "AsyncResults[Any]":
         """Returns the records whose keys have a `prefix`, or start <= key < end. Without these, returns all.
 
@@ -452,8 +454,18 @@ class AsyncClient:
         with the same options.
         """
         self._connections.check_usable()
-        page_timeout_s = self._core.call_timeout_s(timeout_s)
-        pages = self._core.scan(prefix, start, end, keys_only, descending, limit, allow_partial, page_size, consistency)
+        page_timeout_s = self._core.call_timeout_s(timeout)
+        pages = self._core.scan(
+            prefix=prefix,
+            start=start,
+            end=end,
+            keys_only=keys_only,
+            descending=descending,
+            limit=limit,
+            allow_partial=allow_partial,
+            page_size=page_size,
+            consistency=consistency,
+        )
         return AsyncResults(pages, lambda: self._page(pages, page_timeout_s))
 
     async def count(
@@ -462,16 +474,16 @@ class AsyncClient:
         prefix: Text | None = None,
         start: Text | None = None,
         end: Text | None = None,
-        timeout_s: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Returns the number of records whose keys have a `prefix`, or start <= key < end. Without these, counts all.
 
-        The cluster counts page by page, each within `timeout_s`. A record that is created or deleted in the meantime
+        The cluster counts page by page, each within `timeout`. A record that is created or deleted in the meantime
         may be counted or not. Raises Incomplete if a partition does not answer.
         """
         request = wire.scan_request(prefix, start, end)
         request.count_only = True
-        return sum([page.count async for page in self._all_pages(request, timeout_s)])
+        return sum([page.count async for page in self._all_pages(request, timeout)])
 
     async def count_matches(
         self,
@@ -482,17 +494,17 @@ class AsyncClient:
         start: IndexValue | None = None,
         end: IndexValue | None = None,
         where: Where | None = None,
-        timeout_s: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Returns the number of matches that `find` has. They are counted like the records of `count`."""
         request = wire.query_request(name, value, prefix, start, end, where)
         request.count_only = True
-        return sum([page.count async for page in self._all_pages(request, timeout_s)])
+        return sum([page.count async for page in self._all_pages(request, timeout)])
 
-    async def indexes(self, *, timeout_s: Duration | None = None) -> dict[str, IndexSize]:
+    async def indexes(self, *, timeout: Duration | None = None) -> dict[str, IndexSize]:
         """Returns the indexes that have entries, by name. All entries are counted, like the records of `count`."""
         sizes: dict[str, IndexSize] = {}
-        async for page in self._all_pages(ListIndexesRequest(), timeout_s):
+        async for page in self._all_pages(ListIndexesRequest(), timeout):
             for index in page.indexes:
                 before = sizes.get(index.name, IndexSize(0, 0))
                 sizes[index.name] = IndexSize(before.entries + index.entries, before.size_bytes + index.bytes)
@@ -505,14 +517,14 @@ class AsyncClient:
         start: Text | None = None,
         end: Text | None = None,
         dry_run: bool = False,
-        timeout_s: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Removes the records whose keys have a `prefix`, or start <= key < end. Returns their number.
 
-        With `dry_run` they are only counted. They are removed page by page, each within `timeout_s`. A record that is
+        With `dry_run` they are only counted. They are removed page by page, each within `timeout`. A record that is
         written in the meantime may be removed or not. Raises Incomplete if only some may be removed: call it again.
         """
-        timeout_s = self._core.call_timeout_s(timeout_s)
+        timeout_s = self._core.call_timeout_s(timeout)
         request, count = wire.delete_range_request(prefix, start, end, dry_run), 0
         try:
             async for page in self._all_pages(request, timeout_s):
@@ -532,22 +544,22 @@ class AsyncClient:
         index: tuple[str, IndexValue] | None = None,
         token: bytes | None = None,
         with_previous: bool = False,
-        timeout_s: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> AsyncWatch:
         """Watches a `key`, the keys with a `prefix`, or the records with an `index` entry. Without these, watches all.
 
         The iterator has every change after this call, or after the `token` of an earlier watch with the same selection.
-        It continues by itself when nodes fail. With `timeout_s` it raises an error after that time without an answer.
+        It continues by itself when nodes fail. With `timeout` it raises an error after that time without an answer.
         """
         self._connections.check_usable()
         request = wire.changes_request(key, prefix, index, token, with_previous)
         if not token:
-            request.token = (await self._run(self._core.changes(request, timeout_s))).token
+            request.token = (await self._run(self._core.changes(request, timeout))).token
         return AsyncWatch(
             request=request,
-            fetch=lambda each: self._run(self._core.changes(each, timeout_s)),
+            fetch=lambda each: self._run(self._core.changes(each, timeout)),
             interval_s=self._core.config.watch_interval_s,
-            outlasts_failures=timeout_s is None,
+            outlasts_failures=timeout is None,
         )
 
     def namespace(self, prefix: Text) -> AsyncView[bytes]:
@@ -586,16 +598,16 @@ class AsyncClient:
         self._connections.check_usable()
         return AsyncRateLimiter(client=self, name=name, limit=limit, per=per)
 
-    async def topology(self, *, timeout_s: Duration | None = None) -> ClusterTopology:
+    async def topology(self, *, timeout: Duration | None = None) -> ClusterTopology:
         """Returns the nodes, and the replicas and the leader of each partition, as one of the nodes knows them."""
-        return await self._run(self._core.topology(timeout_s))
+        return await self._run(self._core.topology(timeout))
 
-    async def status(self, *, timeout_s: Duration | None = None) -> ClusterStatus:
+    async def status(self, *, timeout: Duration | None = None) -> ClusterStatus:
         """Returns the health and the load of the cluster and of every node."""
-        return await self._run(self._core.status(timeout_s))
+        return await self._run(self._core.status(timeout))
 
     async def change(
-        self, *operations: ClusterOperation, dry_run: bool = False, timeout_s: Duration | None = None
+        self, *operations: ClusterOperation, dry_run: bool = False, timeout: Duration | None = None
     ) -> ClusterChange:
         """Applies all of the operations to the cluster, or none of them. Returns the replicas that will move.
 
@@ -604,7 +616,7 @@ class AsyncClient:
         invalid or names an unknown node, ChangeRefused if the cluster does not allow the change in its present state,
         and InDoubt if there was no answer: then the call can be repeated safely.
         """
-        return await self._run(self._core.change(operations, dry_run, timeout_s))
+        return await self._run(self._core.change(operations, dry_run, timeout))
 
     async def plan(
         self,
@@ -613,64 +625,64 @@ class AsyncClient:
         remove: str | Iterable[str] = (),
         decommission: str | Iterable[str] = (),
         replication_factor: int | None = None,
-        timeout_s: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> ClusterChange:
         """Returns what `change` would do, without changing the cluster.
 
         `add` is a number of new nodes. `remove` and `decommission` are names of nodes; `remove` may name live ones.
         """
-        return await self._run(self._core.plan(add, remove, decommission, replication_factor, timeout_s))
+        return await self._run(self._core.plan(add, remove, decommission, replication_factor, timeout))
 
-    async def decommission(self, node: str, *, timeout_s: Duration | None = None) -> ClusterChange:
+    async def decommission(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
         """Moves all replicas off a node, then removes it permanently. See `change` for errors."""
-        return await self.change(DecommissionNode(node), timeout_s=timeout_s)
+        return await self.change(DecommissionNode(node), timeout=timeout)
 
-    async def recommission(self, node: str, *, timeout_s: Duration | None = None) -> ClusterChange:
+    async def recommission(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
         """Cancels the decommissioning of a node that has not been removed yet."""
-        return await self.change(RecommissionNode(node), timeout_s=timeout_s)
+        return await self.change(RecommissionNode(node), timeout=timeout)
 
-    async def remove_node(self, node: str, *, timeout_s: Duration | None = None) -> ClusterChange:
+    async def remove_node(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
         """Removes a dead node and rebuilds its replicas on other nodes. Raises ChangeRefused if the node is alive."""
-        return await self.change(RemoveNode(node), timeout_s=timeout_s)
+        return await self.change(RemoveNode(node), timeout=timeout)
 
-    async def cordon(self, node: str, *, timeout_s: Duration | None = None) -> ClusterChange:
+    async def cordon(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
         """Stops placing new replicas on a node. It keeps the ones that it has."""
-        return await self.change(CordonNode(node), timeout_s=timeout_s)
+        return await self.change(CordonNode(node), timeout=timeout)
 
-    async def uncordon(self, node: str, *, timeout_s: Duration | None = None) -> ClusterChange:
+    async def uncordon(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
         """Allows new replicas on a cordoned node again."""
-        return await self.change(UncordonNode(node), timeout_s=timeout_s)
+        return await self.change(UncordonNode(node), timeout=timeout)
 
-    async def set_replication_factor(self, number: int, *, timeout_s: Duration | None = None) -> ClusterChange:
+    async def set_replication_factor(self, number: int, *, timeout: Duration | None = None) -> ClusterChange:
         """Sets the number of replicas of each partition. With fewer nodes there is one replica per node."""
-        return await self.change(SetReplicationFactor(number), timeout_s=timeout_s)
+        return await self.change(SetReplicationFactor(number), timeout=timeout)
 
-    async def explain(self, key: Text, *, timeout_s: Duration | None = None) -> Explanation:
+    async def explain(self, key: Text, *, timeout: Duration | None = None) -> Explanation:
         """Returns where `key` is stored and the size of its record. Succeeds if the key does not exist."""
-        return await self._run(self._core.explain(key, timeout_s))
+        return await self._run(self._core.explain(key, timeout))
 
-    async def whoami(self, *, timeout_s: Duration | None = None) -> AuthenticatedUser:
+    async def whoami(self, *, timeout: Duration | None = None) -> AuthenticatedUser:
         """Returns the user of this client, and what it may do."""
-        return await self._run(self._core.whoami(timeout_s))
+        return await self._run(self._core.whoami(timeout))
 
-    async def list_access(self, *, timeout_s: Duration | None = None) -> AccessList:
+    async def list_access(self, *, timeout: Duration | None = None) -> AccessList:
         """Returns all users, roles and tokens. Only administrators may call it."""
-        return await self._run(self._core.list_access(timeout_s))
+        return await self._run(self._core.list_access(timeout))
 
-    async def change_access(self, *operations: AccessOperation, timeout_s: Duration | None = None) -> AccessChange:
+    async def change_access(self, *operations: AccessOperation, timeout: Duration | None = None) -> AccessChange:
         """Creates, replaces and deletes users, roles and tokens: all of the operations or none of them.
 
         See `change` for errors. The call returns when the nodes use the new rules. As long as there are no users,
         everybody may do everything. The first user must have the role `admin`, and must be created on the machine of a
         node.
         """
-        return await self._run(self._core.change_access(operations, timeout_s))
+        return await self._run(self._core.change_access(operations, timeout))
 
-    async def create_user(self, name: str, *, roles: Iterable[str] = (), timeout_s: Duration | None = None) -> str:
+    async def create_user(self, name: str, *, roles: Iterable[str] = (), timeout: Duration | None = None) -> str:
         """Creates a user with a token, and returns the token. An existing user gets the new roles and another token."""
         token = new_token()
         operations = user_operation(name, roles), token_operation(token, name, None, "")
-        await self.change_access(*operations, timeout_s=timeout_s)
+        await self.change_access(*operations, timeout=timeout)
         return token
 
     async def create_token(
@@ -679,11 +691,11 @@ class AsyncClient:
         *,
         expires_in_s: float | None = None,
         description: str = "",
-        timeout_s: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> str:
         """Creates a token of a user and returns it. Nodes know only its hash, so it can't be shown again."""
         token = new_token()
-        await self.change_access(token_operation(token, user, expires_in_s, description), timeout_s=timeout_s)
+        await self.change_access(token_operation(token, user, expires_in_s, description), timeout=timeout)
         return token
 
     async def _page(self, pages: Pages, timeout_s: float) -> list[Any] | None:
@@ -692,9 +704,9 @@ class AsyncClient:
             return None
         return await self._run(call)
 
-    async def _all_pages(self, request: Any, timeout_s: Duration | None) -> AsyncIterator[Any]:
+    async def _all_pages(self, request: Any, timeout: Duration | None) -> AsyncIterator[Any]:
         while True:
-            page = await self._run(self._core.plain_page(request, timeout_s))
+            page = await self._run(self._core.plain_page(request, timeout))
             yield page
             if not page.next_page_token:
                 return
@@ -748,13 +760,13 @@ class AsyncTransaction:
         return self
 
     async def commit(
-        self, *, request_id: bytes | None = None, anchor: int | None = None, timeout_s: Duration | None = None
+        self, *, request_id: bytes | None = None, anchor: int | None = None, timeout: Duration | None = None
     ) -> TransactionResult:
         """Executes the transaction. If an operation is refused, raises its error, and nothing changes.
 
         Raises InvalidRequest (CROSS_PARTITION) for keys of several partitions. See `AsyncClient.set` for InDoubt.
         """
-        return await self._run(self._core.transact(self._parts, request_id, anchor, timeout_s))
+        return await self._run(self._core.transact(self._parts, request_id, anchor, timeout))
 
 
 class AsyncResults(AsyncIterator[Item]):

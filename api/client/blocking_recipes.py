@@ -158,7 +158,7 @@ class Lock:
 
     def _remove(self, value: bytes, timeout_s: float | None) -> bool:
         removal = self._client.transact().when(Compare(self.key, value=value)).then(Delete(self.key))
-        return (removal.commit(timeout_s=timeout_s)).succeeded
+        return (removal.commit(timeout=timeout_s)).succeeded
 
 
 class Election:

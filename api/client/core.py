@@ -12,6 +12,7 @@ from google.protobuf.message import Message
 
 from ...ring.access import AccessOperation
 from ..access import grants_of
+from ..commands import REQUEST_ID_BYTES
 from ..errors import InDoubt, InvalidRequest
 from ..proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ..transactions import keys_of_transaction
@@ -76,7 +77,6 @@ from .split_batch import SplitBatch
 
 Result = TypeVar("Result")
 
-REQUEST_ID_BYTES = 16
 GETS_IN_BATCH_MAX = 500
 """Nodes accept batches of 1,000 operations and 3 MiB. 500 keys of 4 KiB, which is the limit of a key, take 2 MiB."""
 
@@ -145,13 +145,13 @@ class ClientCore:
         self,
         *,
         endpoints: Sequence[str] | str,
-        timeout_s: Duration,
+        timeout: Duration,
         config: ClientConfig | None,
         rng: random.Random,
         token: str | None = None,
     ) -> None:
         self.endpoints = parse_endpoints(endpoints)
-        self._timeout_s = check_seconds("timeout_s", timeout_s)
+        self._timeout_s = check_seconds("timeout", timeout)
         if not isinstance(config, ClientConfig | None):
             raise wrong_type("config", "a ClientConfig", config)
         self.config = config or ClientConfig()
@@ -160,13 +160,13 @@ class ClientCore:
         )
         self._context = CallContext(routing, self.config, rng)
 
-    def get(self, key: Text, timeout_s: Duration | None, consistency: Consistency = "linearizable") -> Call[Record]:
+    def get(self, key: Text, timeout: Duration | None, consistency: Consistency = "linearizable") -> Call[Record]:
         request = wire.get_request(key, consistency)
         kind = StaleReadCall if request.consistency == kv_pb2.CONSISTENCY_STALE else ReadCall
         return kind(
             self._context,
             request.key,
-            self.call_timeout_s(timeout_s),
+            self.call_timeout_s(timeout),
             request,
             lambda answer, _: wire.record_of(request.key, answer),
         )
@@ -175,24 +175,25 @@ class ClientCore:
         self,
         key: Text,
         value: Text,
-        indexes: Indexes | None,
-        request_id: bytes | None,
-        anchor: int | None,
-        timeout_s: Duration | None,
+        indexes: Indexes | None = None,
+        *,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        timeout: Duration | None = None,
         condition: Conditional = UNCONDITIONAL,
         ttl: Duration | None = None,
     ) -> Call[int]:
-        return self._mutation_call(wire.set_request(key, value, indexes, ttl), request_id, anchor, timeout_s, condition)
+        return self._mutation_call(wire.set_request(key, value, indexes, ttl), request_id, anchor, timeout, condition)
 
     def delete(
         self,
         key: Text,
         request_id: bytes | None,
         anchor: int | None,
-        timeout_s: Duration | None,
+        timeout: Duration | None,
         condition: Conditional = UNCONDITIONAL,
     ) -> Call[int]:
-        return self._mutation_call(wire.delete_request(key), request_id, anchor, timeout_s, condition)
+        return self._mutation_call(wire.delete_request(key), request_id, anchor, timeout, condition)
 
     def increment(
         self,
@@ -200,10 +201,10 @@ class ClientCore:
         by: int,
         request_id: bytes | None,
         anchor: int | None,
-        timeout_s: Duration | None,
+        timeout: Duration | None,
         condition: Conditional = UNCONDITIONAL,
     ) -> Call[int]:
-        return self._mutation_call(wire.increment_request(key, by), request_id, anchor, timeout_s, condition)
+        return self._mutation_call(wire.increment_request(key, by), request_id, anchor, timeout, condition)
 
     def touch(
         self,
@@ -211,19 +212,19 @@ class ClientCore:
         ttl: Duration | None,
         request_id: bytes | None,
         anchor: int | None,
-        timeout_s: Duration | None,
+        timeout: Duration | None,
         condition: Conditional = UNCONDITIONAL,
     ) -> Call[int]:
-        return self._mutation_call(wire.touch_request(key, ttl), request_id, anchor, timeout_s, condition)
+        return self._mutation_call(wire.touch_request(key, ttl), request_id, anchor, timeout, condition)
 
     def transact(
-        self, parts: kv_pb2.TransactRequest, request_id: bytes | None, anchor: int | None, timeout_s: Duration | None
+        self, parts: kv_pb2.TransactRequest, request_id: bytes | None, anchor: int | None, timeout: Duration | None
     ) -> Call[TransactionResult]:
         request = kv_pb2.TransactRequest(when=parts.when, then=parts.then, otherwise=parts.otherwise)
         keys = keys_of_transaction(request)
         if not keys:
             raise InvalidRequest("TRANSACTION_INVALID", "the transaction has no comparison and no operation")
-        parse, deadline_s = partial(wire.transaction_result_of, request), self.call_timeout_s(timeout_s)
+        parse, deadline_s = partial(wire.transaction_result_of, request), self.call_timeout_s(timeout)
         return MutationCall(
             self._context, keys[0], deadline_s, request, parse, self._request_id(request_id), check_anchor(anchor)
         )
@@ -233,7 +234,7 @@ class ClientCore:
         request: wire.MutationRequest,
         request_id: bytes | None,
         anchor: int | None,
-        timeout_s: Duration | None,
+        timeout: Duration | None,
         condition: Conditional,
     ) -> Call[int]:
         if condition is not UNCONDITIONAL:
@@ -241,7 +242,7 @@ class ClientCore:
         return MutationCall(
             self._context,
             request.key,
-            self.call_timeout_s(timeout_s),
+            self.call_timeout_s(timeout),
             request,
             wire.version_or_number,
             self._request_id(request_id),
@@ -253,7 +254,7 @@ class ClientCore:
         request: kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest,
         request_id: bytes | None,
         anchor: int | None,
-        timeout_s: Duration | None,
+        timeout: Duration | None,
         condition: Conditional,
     ) -> Call[WithPrevious]:
         request.return_previous = True
@@ -261,7 +262,7 @@ class ClientCore:
             wire.add_condition(request, condition)
         identity = self._request_id(request_id), check_anchor(anchor)
         return PreviousRecordCall(
-            self._context, request.key, self.call_timeout_s(timeout_s), request, wire.with_previous, *identity
+            self._context, request.key, self.call_timeout_s(timeout), request, wire.with_previous, *identity
         )
 
     def resolve(
@@ -270,25 +271,23 @@ class ClientCore:
         request_id: bytes | None,
         anchor: int | None,
         key: Text | None,
-        timeout_s: Duration | None,
+        timeout: Duration | None,
     ) -> Call[Resolution]:
         request = wire.resolve_request(error, request_id, anchor, key)
         return ResolveCall(
             self._context,
             request.key,
-            self.call_timeout_s(timeout_s),
+            self.call_timeout_s(timeout),
             request,
             lambda answer, _: wire.resolution_of(answer),
         )
 
-    def batch(
-        self, operations: Iterable[Operation], request_id: bytes | None, timeout_s: Duration | None
-    ) -> SplitBatch:
+    def batch(self, operations: Iterable[Operation], request_id: bytes | None, timeout: Duration | None) -> SplitBatch:
         if not isinstance(operations, Iterable):
             raise wrong_type("operations", "a list of Get, Set, Delete, Increment and Touch", operations)
         return SplitBatch(
             context=self._context,
-            timeout_s=self.call_timeout_s(timeout_s),
+            timeout_s=self.call_timeout_s(timeout),
             operations=list(operations),
             request_id=self._request_id(request_id),
         )
@@ -301,14 +300,15 @@ class ClientCore:
     def find(
         self,
         name: str,
-        value: IndexValue | None,
-        prefix: Text | None,
-        start: IndexValue | None,
-        end: IndexValue | None,
-        limit: int | None,
-        descending: bool,
-        with_records: bool,
-        allow_partial: bool,
+        value: IndexValue | None = None,
+        *,
+        prefix: Text | None = None,
+        start: IndexValue | None = None,
+        end: IndexValue | None = None,
+        limit: int | None = None,
+        descending: bool = False,
+        with_records: bool = True,
+        allow_partial: bool = False,
         page_size: int,
         consistency: Consistency = "linearizable",
         where: Where | None = None,
@@ -328,13 +328,14 @@ class ClientCore:
 
     def scan(
         self,
-        prefix: Text | None,
-        start: Text | None,
-        end: Text | None,
-        keys_only: bool,
-        descending: bool,
-        limit: int | None,
-        allow_partial: bool,
+        *,
+        prefix: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
+        keys_only: bool = False,
+        descending: bool = False,
+        limit: int | None = None,
+        allow_partial: bool = False,
         page_size: int,
         consistency: Consistency = "linearizable",
     ) -> Pages:
@@ -347,40 +348,40 @@ class ClientCore:
         items_of = wire.keys_of if keys_only else wire.records_of
         return Pages(query=query, items_of=items_of, limit=limit, page_size=page_size)
 
-    def page(self, pages: Pages, timeout_s: Duration | None) -> Call[list[Any]] | None:
+    def page(self, pages: Pages, timeout: Duration | None) -> Call[list[Any]] | None:
         """The call that fetches the next page of a query. None if there is none."""
         request = pages.next_request()
         if request is None:
             return None
-        return self._bulk_call(request, timeout_s, lambda answer, _: pages.accept(answer))
+        return self._bulk_call(request, timeout, lambda answer, _: pages.accept(answer))
 
-    def plain_page(self, request: Message, timeout_s: Duration | None) -> Call[Any]:
+    def plain_page(self, request: Message, timeout: Duration | None) -> Call[Any]:
         """The call that returns the response to a request with a page token, which can be repeated."""
-        return self._bulk_call(request, timeout_s, lambda answer, _: answer)
+        return self._bulk_call(request, timeout, lambda answer, _: answer)
 
-    def changes(self, request: kv_pb2.GetChangesRequest, timeout_s: Duration | None) -> Call[kv_pb2.GetChangesResponse]:
+    def changes(self, request: kv_pb2.GetChangesRequest, timeout: Duration | None) -> Call[kv_pb2.GetChangesResponse]:
         """The time that the request waits is added to the timeout. A node waits for half of an attempt at most."""
         wait_s = request.wait_ms / 1000
         attempt_s = self.config.attempt_timeout_s + 2 * wait_s
         return ChangesCall(
             self._context,
             None,
-            self.call_timeout_s(timeout_s) + wait_s,
+            self.call_timeout_s(timeout) + wait_s,
             request,
             lambda answer, _: answer,
             attempt_timeout_s=attempt_s,
         )
 
-    def topology(self, timeout_s: Duration | None) -> Call[ClusterTopology]:
-        return self._bulk_call(cluster_pb2.TopologyRequest(), timeout_s, lambda answer, _: wire.topology_of(answer))
+    def topology(self, timeout: Duration | None) -> Call[ClusterTopology]:
+        return self._bulk_call(cluster_pb2.TopologyRequest(), timeout, lambda answer, _: wire.topology_of(answer))
 
-    def status(self, timeout_s: Duration | None) -> Call[ClusterStatus]:
+    def status(self, timeout: Duration | None) -> Call[ClusterStatus]:
         return self._bulk_call(
-            cluster_pb2.StatusRequest(), timeout_s, lambda answer, _: wire.result_of(ClusterStatus, answer)
+            cluster_pb2.StatusRequest(), timeout, lambda answer, _: wire.result_of(ClusterStatus, answer)
         )
 
     def change(
-        self, operations: Iterable[ClusterOperation], dry_run: bool, timeout_s: Duration | None
+        self, operations: Iterable[ClusterOperation], dry_run: bool, timeout: Duration | None
     ) -> Call[ClusterChange]:
         request = wire.change_request(operations, dry_run)
 
@@ -388,7 +389,7 @@ class ClientCore:
             self._context.routing.observe_epoch(answer.epoch)
             return wire.result_of(ClusterChange, answer)
 
-        deadline_s = self.call_timeout_s(timeout_s)
+        deadline_s = self.call_timeout_s(timeout)
         return ReadCall(
             self._context,
             None,
@@ -406,35 +407,35 @@ class ClientCore:
         remove: str | Iterable[str],
         decommission: str | Iterable[str],
         replication_factor: int | None,
-        timeout_s: Duration | None,
+        timeout: Duration | None,
     ) -> Call[ClusterChange]:
         operations: list[ClusterOperation] = [AddNodes(add)] if check_int("add", add) else []
         operations += map(RemoveNode, _names("remove", remove))
         operations += map(DecommissionNode, _names("decommission", decommission))
         operations += [] if replication_factor is None else [SetReplicationFactor(replication_factor)]
-        return self.change(operations, True, timeout_s)
+        return self.change(operations, True, timeout)
 
-    def explain(self, key: Text, timeout_s: Duration | None) -> Call[Explanation]:
+    def explain(self, key: Text, timeout: Duration | None) -> Call[Explanation]:
         name = to_bytes("key", key)
         return self._bulk_call(
-            cluster_pb2.ExplainRequest(key=name), timeout_s, lambda answer, _: wire.explanation_of(name, answer)
+            cluster_pb2.ExplainRequest(key=name), timeout, lambda answer, _: wire.explanation_of(name, answer)
         )
 
-    def whoami(self, timeout_s: Duration | None) -> Call[AuthenticatedUser]:
+    def whoami(self, timeout: Duration | None) -> Call[AuthenticatedUser]:
         return self._bulk_call(
             auth_pb2.WhoAmIRequest(),
-            timeout_s,
+            timeout,
             lambda answer, _: AuthenticatedUser(answer.user, grants_of(answer.grants)),
         )
 
-    def list_access(self, timeout_s: Duration | None) -> Call[AccessList]:
-        return self._bulk_call(auth_pb2.ListAccessRequest(), timeout_s, lambda answer, _: access_list_of(answer))
+    def list_access(self, timeout: Duration | None) -> Call[AccessList]:
+        return self._bulk_call(auth_pb2.ListAccessRequest(), timeout, lambda answer, _: access_list_of(answer))
 
-    def change_access(self, operations: tuple[AccessOperation, ...], timeout_s: Duration | None) -> Call[AccessChange]:
+    def change_access(self, operations: tuple[AccessOperation, ...], timeout: Duration | None) -> Call[AccessChange]:
         return ReadCall(
             self._context,
             None,
-            self.call_timeout_s(timeout_s),
+            self.call_timeout_s(timeout),
             change_access_request(operations),
             lambda answer, _: AccessChange(answer.epoch, tuple(answer.unconfirmed_nodes)),
             attempt_timeout_s=self.config.bulk_attempt_timeout_s,
@@ -442,17 +443,17 @@ class ClientCore:
         )
 
     def _bulk_call(
-        self, request: Message, timeout_s: Duration | None, parse: Callable[[Any, float], Result]
+        self, request: Message, timeout: Duration | None, parse: Callable[[Any, float], Result]
     ) -> Call[Result]:
         """A read that involves many nodes."""
         attempt_timeout_s = self.config.bulk_attempt_timeout_s
         return ReadCall(
-            self._context, None, self.call_timeout_s(timeout_s), request, parse, attempt_timeout_s=attempt_timeout_s
+            self._context, None, self.call_timeout_s(timeout), request, parse, attempt_timeout_s=attempt_timeout_s
         )
 
-    def call_timeout_s(self, timeout_s: Duration | None) -> float:
-        """The timeout of a call: `timeout_s`, or the client's default if it is None."""
-        return self._timeout_s if timeout_s is None else check_seconds("timeout_s", timeout_s)
+    def call_timeout_s(self, timeout: Duration | None) -> float:
+        """The timeout of a call: `timeout`, or the client's default if it is None."""
+        return self._timeout_s if timeout is None else check_seconds("timeout", timeout)
 
     def _request_id(self, request_id: bytes | None) -> bytes:
         return check_request_id(request_id) or self._context.rng.randbytes(REQUEST_ID_BYTES)

@@ -145,7 +145,7 @@ class MutationOptions(TypedDict, total=False):
     if_version: int | None
     request_id: bytes | None
     anchor: int | None
-    timeout_s: Duration | None
+    timeout: Duration | None
 
 
 class DeleteOptions(MutationOptions, total=False):
@@ -170,7 +170,7 @@ class ReadOptions(TypedDict, total=False):
     """The options of a read of single keys."""
 
     consistency: Consistency
-    timeout_s: Duration | None
+    timeout: Duration | None
 
 
 class RangeOptions(TypedDict, total=False):
@@ -179,7 +179,7 @@ class RangeOptions(TypedDict, total=False):
     prefix: Text | None
     start: Text | None
     end: Text | None
-    timeout_s: Duration | None
+    timeout: Duration | None
 
 
 class WatchOptions(TypedDict, total=False):
@@ -188,7 +188,7 @@ class WatchOptions(TypedDict, total=False):
     index: tuple[str, IndexValue] | None
     token: bytes | None
     with_previous: bool
-    timeout_s: Duration | None
+    timeout: Duration | None
 
 
 class ScanOptions(RangeOptions, total=False):
@@ -213,4 +213,4 @@ class FindOptions(TypedDict, total=False):
     allow_partial: bool
     page_size: int
     consistency: Consistency
-    timeout_s: Duration | None
+    timeout: Duration | None

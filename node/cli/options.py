@@ -137,7 +137,7 @@ class ClientOptions:
         settings = self.connection()
         given = settings.endpoints
         addresses = parse_endpoints([each for each in given.split(",") if each.strip()] or given)
-        client = Client(addresses, tls=settings.tls or False, token=settings.read_token(), timeout_s=self.timeout_s)
+        client = Client(addresses, tls=settings.tls or False, token=settings.read_token(), timeout=self.timeout_s)
         check_endpoints(addresses, self.timeout_s, settings.tls)
         return client
 

@@ -34,7 +34,7 @@ async def coalescing(shared_three: Sequence[NodeProcess]) -> AsyncIterator[Async
     Its attempts have long timeouts, so that a busy machine causes no unknown outcomes.
     """
     config = ClientConfig(attempt_timeout_s=TIMEOUT_S)
-    async with AsyncClient([node.grpc for node in shared_three], timeout_s=TIMEOUT_S, config=config) as client:
+    async with AsyncClient([node.grpc for node in shared_three], timeout=TIMEOUT_S, config=config) as client:
         yield client
 
 
@@ -42,7 +42,7 @@ async def coalescing(shared_three: Sequence[NodeProcess]) -> AsyncIterator[Async
 async def apart(shared_three: Sequence[NodeProcess]) -> AsyncIterator[AsyncClient]:
     """A client that sends every operation as a separate call."""
     config = ClientConfig(attempt_timeout_s=TIMEOUT_S, coalesce=False)
-    async with AsyncClient([node.grpc for node in shared_three], timeout_s=TIMEOUT_S, config=config) as client:
+    async with AsyncClient([node.grpc for node in shared_three], timeout=TIMEOUT_S, config=config) as client:
         yield client
 
 

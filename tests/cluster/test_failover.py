@@ -118,7 +118,7 @@ def failure_test(folder: Path, engine: str) -> Iterator[FailureTest]:
     try:
         with running_nodes(nodes):
             endpoints = [node.grpc for node in nodes]
-            with running_load(endpoints, history, seed=0) as load, Client(endpoints, timeout_s=3.0) as watcher:
+            with running_load(endpoints, history, seed=0) as load, Client(endpoints, timeout=3.0) as watcher:
                 found = FailureTest(nodes, load, watcher)
                 with with_failed_operations(found):
                     found.wait_until_healthy()

@@ -21,7 +21,7 @@ RECORDS = 60
 
 
 def client_of(nodes: Sequence[NodeProcess], timeout_s: float = 10.0) -> Client:
-    return Client([node.grpc for node in nodes], timeout_s=timeout_s)
+    return Client([node.grpc for node in nodes], timeout=timeout_s)
 
 
 def fill(client: Client) -> dict[bytes, bytes]:
@@ -108,8 +108,8 @@ def test_without_a_quorum_only_stale_reads_succeed(three: Sequence[NodeProcess])
         wait_until(lambda: leaderless in metrics_of(three[0]), "the remaining node knows no leader")
         assert len(client.status().unavailable_partitions) == PARTITIONS_DEFAULT
         for refused in (
-            lambda: client.set(b"key:1", b"new", timeout_s=3.0),
-            lambda: client.get(b"key:2", timeout_s=3.0),
+            lambda: client.set(b"key:1", b"new", timeout=3.0),
+            lambda: client.get(b"key:2", timeout=3.0),
         ):
             began = time.monotonic()
             with pytest.raises(Unavailable) as caught:
@@ -118,7 +118,7 @@ def test_without_a_quorum_only_stale_reads_succeed(three: Sequence[NodeProcess])
             assert caught.value.reason == "NO_PEERS"
             assert "no connection to any other node" in str(caught.value)
         with pytest.raises(Incomplete) as incomplete:
-            list(client.find("parity", b"even", timeout_s=3.0))
+            list(client.find("parity", b"even", timeout=3.0))
         assert len(incomplete.value.details["missing"].split(",")) == PARTITIONS_DEFAULT
         records = {key: client.get(key, consistency="stale") for key in stored}
         assert {key: record.value for key, record in records.items()} == stored

@@ -32,7 +32,7 @@ def test_a_node_protects_its_files(tmp_path: Path) -> None:
 def test_connections_do_not_use_up_the_descriptors(tmp_path: Path) -> None:
     """Somebody opens more connections than the node has descriptors. Clients and health checks notice nothing."""
     nodes = node_processes(tmp_path, 3)
-    with running_nodes(nodes), Client([node.grpc for node in nodes], timeout_s=10) as client, ExitStack() as opened:
+    with running_nodes(nodes), Client([node.grpc for node in nodes], timeout=10) as client, ExitStack() as opened:
         assert nodes[0].process is not None
         pid = nodes[0].process.pid
         soft, hard = resource.prlimit(pid, resource.RLIMIT_NOFILE)

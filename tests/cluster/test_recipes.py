@@ -18,7 +18,7 @@ import os, signal, sys
 from ringhold import Client, Increment
 
 endpoints, recipe, folder = sys.argv[1:]
-client, log = Client(endpoints, timeout_s=60), open(folder + "/events", "ab", buffering=0)
+client, log = Client(endpoints, timeout=60), open(folder + "/events", "ab", buffering=0)
 election = client.election("{{x}}lock", ttl=2)
 lock = election.lock if recipe == "election" else client.lock("{{x}}lock", ttl=2)
 

@@ -27,7 +27,7 @@ def folders(nodes: Iterable[NodeProcess]) -> list[str]:
 
 def load(node: NodeProcess, survivors: Iterable[NodeProcess] = ()) -> None:
     """Write all records, and wait until the survivors have them."""
-    with Client([node.grpc], timeout_s=10.0) as client:
+    with Client([node.grpc], timeout=10.0) as client:
         for key, value in KEYS.items():
             client.set(key, value, indexes={INDEX: [TAG]})
     for survivor in survivors:
@@ -57,7 +57,7 @@ def bring_back(node: NodeProcess) -> None:
 
 def check_everything(node: NodeProcess) -> None:
     """Check that all records are there, that indexes are complete, and that writes work."""
-    with Client([node.grpc], timeout_s=10.0) as client:
+    with Client([node.grpc], timeout=10.0) as client:
         assert {key: client.get(key).value for key in KEYS} == KEYS
         assert {match.key for match in client.find(INDEX, TAG)} == KEYS.keys()
         for key in KEYS:
@@ -75,7 +75,7 @@ def test_one_of_three_nodes_is_recovered(tmp_path: Path, engine: str) -> None:
     with running_nodes(nodes):
         *lost, survivor = nodes
         load(nodes[0], [survivor])
-        running = Client([node.grpc for node in nodes], timeout_s=10.0)
+        running = Client([node.grpc for node in nodes], timeout=10.0)
         running.get(next(iter(KEYS)))
         lose(nodes, lost)
         before = run_ringhold("recover", *folders([survivor]))
@@ -104,7 +104,7 @@ def refused_when_back(dead: NodeProcess, survivor: NodeProcess) -> None:
     wait_until(
         lambda: "not in the one with id" in dead.output.rpartition("other_cluster_found")[2], "the lost node is refused"
     )
-    with Client([survivor.grpc], timeout_s=10.0) as client:
+    with Client([survivor.grpc], timeout=10.0) as client:
         states = {each.node.name: each.node.state for each in client.status().nodes}
     assert states[dead.name] == "REMOVED"
     assert states[survivor.name] == "NORMAL"
@@ -143,7 +143,7 @@ def test_three_of_five_nodes_are_recovered_by_a_plan(tmp_path: Path) -> None:
 
 
 def check_nothing_is_missing(node: NodeProcess) -> None:
-    with Client([node.grpc], timeout_s=10.0) as client:
+    with Client([node.grpc], timeout=10.0) as client:
         assert {key: client.get(key).value for key in KEYS} == KEYS
 
 
@@ -152,7 +152,7 @@ def start_again(survivors: Sequence[NodeProcess]) -> None:
     for node in survivors:
         node.kill()
     start_and_wait(survivors)
-    with Client([survivors[-1].grpc], timeout_s=10.0) as client:
+    with Client([survivors[-1].grpc], timeout=10.0) as client:
         assert {client.get(key).value for key in KEYS} == {b"after"}
 
 
@@ -169,7 +169,7 @@ def test_partitions_without_a_replica(tmp_path: Path) -> None:
         assert ended.returncode == 0, ended.stderr
         assert "requests fail with DATA_LOSS" in ended.stdout
         start_and_wait([survivor])
-        with Client([survivor.grpc], timeout_s=1.0) as client:
+        with Client([survivor.grpc], timeout=1.0) as client:
             assert {client.get(key).value for key in kept} == {KEYS[key] for key in kept}
             with pytest.raises(RingholdError):
                 client.get(min(KEYS.keys() - kept))
@@ -177,7 +177,7 @@ def test_partitions_without_a_replica(tmp_path: Path) -> None:
         ended = run_ringhold("recover", "--unsafe", "--restart-empty", "--yes", *folders([survivor]))
         assert ended.returncode == 0, ended.stderr
         start_and_wait([survivor])
-        with Client([survivor.grpc], timeout_s=10.0) as client:
+        with Client([survivor.grpc], timeout=10.0) as client:
             assert {match.key for match in client.find(INDEX, TAG)} == kept
         load(survivor)
         check_everything(survivor)
@@ -235,7 +235,7 @@ def valid_wal_bytes(wal: bytes) -> int:
 
 def what_is_left(node: NodeProcess) -> dict[bytes, bytes]:
     left = {}
-    with Client([node.grpc], timeout_s=10.0) as client:
+    with Client([node.grpc], timeout=10.0) as client:
         for key in KEYS:
             with suppress(KeyNotFound):
                 left[key] = client.get(key).value
@@ -263,7 +263,7 @@ def test_a_single_node_without_an_engine_can_not_be_recovered(tmp_path: Path) ->
 
 def keys_on(node: NodeProcess) -> set[bytes]:
     """The keys of the partitions that the node leads."""
-    with Client([node.grpc], timeout_s=10.0) as client:
+    with Client([node.grpc], timeout=10.0) as client:
         led = {each.number for each in client.topology().partitions if each.leader == node.name}
     return {key for key in KEYS if partition_of(key, 8) in led}
 

@@ -79,7 +79,7 @@ def test_the_handshakes_of_strangers_delay_nobody(three_with_tls: Sequence[NodeP
             stranger = opened.enter_context(socket.create_connection((host, int(port))))
             stranger.sendall((b"\x16\x03\x01\x3f\xff" if number % 2 else b"") + random.Random(number).randbytes(500))
         with Client([node.grpc], tls=tls_of_user(three_with_tls)) as client:
-            client.set("k", b"v", timeout_s=2.0)
+            client.set("k", b"v", timeout=2.0)
 
 
 def folder_of(nodes: Sequence[NodeProcess]) -> Path:
@@ -124,9 +124,9 @@ async def test_a_client_uses_changed_files(
 
             async def write() -> None:
                 if is_async:
-                    await async_client.set("k", "v", timeout_s=2.0 if refused else 30.0)
+                    await async_client.set("k", "v", timeout=2.0 if refused else 30.0)
                 else:
-                    await asyncio.to_thread(client.set, "k", "v", timeout_s=2.0 if refused else 30.0)
+                    await asyncio.to_thread(client.set, "k", "v", timeout=2.0 if refused else 30.0)
 
             refused = True
             with pytest.raises(Unavailable):

@@ -42,11 +42,11 @@ def test_a_stream_ends_with_its_right_or_its_node(server: str, tmp_path: Path) -
 @pytest.mark.long
 def test_a_watch_survives_the_loss_of_all_processes(three: Sequence[NodeProcess]) -> None:
     """So does a token from the middle of a page. Only a watch with a timeout reports the outage."""
-    with Client([node.grpc for node in three], timeout_s=30) as client:
+    with Client([node.grpc for node in three], timeout=30) as client:
         watch, keys = client.watch(), [b"%03d" % number for number in range(200)]
         client.batch([Set(key, "v") for key in keys[:100]])
         first = list(islice(watch, 7))
-        impatient, resumed = client.watch(token=watch.token, timeout_s=0.1), client.watch(token=watch.token)
+        impatient, resumed = client.watch(token=watch.token, timeout=0.1), client.watch(token=watch.token)
         three[0].kill()
         client.batch([Set(key, "v") for key in keys[100:]])
         for node in three[1:]:

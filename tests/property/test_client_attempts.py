@@ -117,7 +117,7 @@ def success(request: Any) -> Any:
 
 
 def new_core(seed: int) -> ClientCore:
-    return ClientCore(endpoints=["a:1", "b:1"], timeout_s=10.0, config=ClientConfig(), rng=random.Random(seed))
+    return ClientCore(endpoints=["a:1", "b:1"], timeout=10.0, config=ClientConfig(), rng=random.Random(seed))
 
 
 keys = st.sampled_from([b"k%d" % number for number in range(8)])
@@ -128,7 +128,7 @@ scripts = st.lists(attempts, max_size=30)
 @given(key=keys, timeout_s=deadlines, script=scripts, seed=st.integers(0, 9))
 def test_retries_have_one_request_id_and_one_anchor(key: bytes, timeout_s: float, script: list[Any], seed: int) -> None:
     """The anchor can change once, before the first attempt that may have reached a leader."""
-    run = Run(new_core(seed).set(key, "v", None, None, None, timeout_s), script)
+    run = Run(new_core(seed).set(key, "v", timeout=timeout_s), script)
     sent = run.mutations()
     assert len({request.request_id for request, _ in sent}) <= 1
     assert len({request.anchor for request, _ in sent}) <= 2, "an expired anchor is replaced once"
@@ -164,7 +164,7 @@ def test_an_unknown_outcome_is_never_reported_as_known(
 def test_a_call_ends_within_its_deadline(key: bytes, timeout_s: float, script: list[Any], seed: int) -> None:
     """The timeout of an attempt doubles only after attempts that ran out of time."""
     core = new_core(seed)
-    calls: list[Call[Any]] = [core.get(key, timeout_s), core.set(key, b"", None, None, None, timeout_s)]
+    calls: list[Call[Any]] = [core.get(key, timeout_s), core.set(key, b"", timeout=timeout_s)]
     for call in (*calls, core.resolve(None, b"id", 1, key, timeout_s), core.status(timeout_s)):
         run = Run(call, script)
         assert run.now <= 100.0 + timeout_s + 1e-6

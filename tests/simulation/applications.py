@@ -167,7 +167,9 @@ class ApplicationClient(WorkloadClient):
         """Take a lock if it is free, and perhaps renew it. It is never released, so it must expire."""
         key, ttl_s = self._rng.choice((BUSY_LOCK, IDLE_LOCK)), self._rng.choice(TTLS_S)
         lock, began = self._seen.locks[key], self._call_clock()
-        take = self._core.set(key, self.name, {"lock": key}, None, None, TIMEOUT_S, Conditional(if_absent=True), ttl_s)
+        take = self._core.set(
+            key, self.name, {"lock": key}, timeout=TIMEOUT_S, condition=Conditional(if_absent=True), ttl=ttl_s
+        )
         version = await self._call(key, take)
         while isinstance(version, int):
             self._trace.count("lock renewed" if version in lock.held_until else "lock taken")
@@ -185,8 +187,8 @@ class ApplicationClient(WorkloadClient):
         lock = self._seen.locks[key]
         taken, gone = list(lock.held_until), set(lock.gone_at)
         queries: list[Pages | None] = [
-            self._core.find("lock", key, None, None, None, None, False, True, False, 10),
-            self._core.scan(key, None, None, False, False, None, False, 10),
+            self._core.find("lock", key, page_size=10),
+            self._core.scan(prefix=key, page_size=10),
             None,
         ]
         pages = self._rng.choice(queries)
@@ -223,17 +225,15 @@ class ApplicationClient(WorkloadClient):
             key = self._range + self._history.new_value(0)
             self._history.other_keys.add(key)
             entries = {"range": self._range, "odd": bytes([key[-1] % 2])}
-            outcome = await self._call(key, self._core.set(key, b"", entries, None, None, TIMEOUT_S))
+            outcome = await self._call(key, self._core.set(key, b"", entries, timeout=TIMEOUT_S))
             if isinstance(outcome, int | InDoubt):
                 (self._present if isinstance(outcome, int) else self._unknown).add(key)
 
     async def _read_range(self) -> None:
         """The pages of a scan, or of a query with a condition, have each key once and in order (P4)."""
-        pages, expected = self._core.scan(self._range, None, None, False, False, None, False, 3), self._present
+        pages, expected = self._core.scan(prefix=self._range, page_size=3), self._present
         if self._rng.random() < 0.5:
-            pages = self._core.find(
-                "range", self._range, None, None, None, None, False, False, False, 3, where={"odd": b"\1"}
-            )
+            pages = self._core.find("range", self._range, with_records=False, page_size=3, where={"odd": b"\1"})
             expected = {key for key in expected if key[-1] % 2}
         keys: list[bytes] = []
         while call := self._core.page(pages, TIMEOUT_S):

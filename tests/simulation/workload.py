@@ -88,7 +88,7 @@ class WorkloadClient:
         self._rng = rng
         self._history = history
         self._trace = trace
-        self._core = ClientCore(endpoints=endpoints, timeout_s=10.0, config=ClientConfig(), rng=rng)
+        self._core = ClientCore(endpoints=endpoints, timeout=10.0, config=ClientConfig(), rng=rng)
         self._recent_mutations: list[Mutation] = []
         self._settings = WorkloadSettings(0.1, 10.0, may_fail=True)
         self._kinds: Mapping[Callable[[], Any], int] = {
@@ -129,9 +129,7 @@ class WorkloadClient:
             call = self._core.delete(key, None, None, self._settings.timeout_s)
         else:
             mutation = self._new_set(key)
-            call = self._core.set(
-                key, mutation.value or b"", indexes_of(mutation), None, None, self._settings.timeout_s
-            )
+            call = self._core.set(key, mutation.value or b"", indexes_of(mutation), timeout=self._settings.timeout_s)
         await self._mutate(mutation, call)
 
     async def _mutate(self, mutation: Mutation, call: Call[int]) -> None:
@@ -266,11 +264,18 @@ class WorkloadClient:
             resolution = await self._outcome(mutation.key, self._core.resolve(None, *asked))
             self._record_resolution(mutation, resolution, 0)
             return
-        identity = (mutation.request_id, mutation.anchor, self._settings.timeout_s)
+        request_id, anchor, timeout_s = mutation.request_id, mutation.anchor, self._settings.timeout_s
         if mutation.value is None:
-            call = self._core.delete(mutation.key, *identity)
+            call = self._core.delete(mutation.key, request_id, anchor, timeout_s)
         else:
-            call = self._core.set(mutation.key, mutation.value, indexes_of(mutation), *identity)
+            call = self._core.set(
+                mutation.key,
+                mutation.value,
+                indexes_of(mutation),
+                request_id=request_id,
+                anchor=anchor,
+                timeout=timeout_s,
+            )
         outcome = await self._outcome(mutation.key, call)
         if isinstance(outcome, int):
             is_news = mutation.completion is Completion.INFO
@@ -298,16 +303,13 @@ class WorkloadClient:
         partial = self._settings.may_fail and self._rng.random() < 0.15
         pages = self._core.find(
             query.index,
-            None,
-            None,
-            query.start,
-            query.end,
-            None,
-            query.descending,
-            query.with_records,
-            partial,
-            query.limit,
-            consistency,
+            start=query.start,
+            end=query.end,
+            descending=query.descending,
+            with_records=query.with_records,
+            allow_partial=partial,
+            page_size=query.limit,
+            consistency=consistency,
         )
         for _ in range(PAGES_MAX):
             page = await self._page(query, pages)

@@ -45,7 +45,7 @@ class IndexReader:
 
     def __enter__(self) -> Self:
         """Write the records and start reading."""
-        with Client(self._endpoints, timeout_s=DEADLINE_S) as client:
+        with Client(self._endpoints, timeout=DEADLINE_S) as client:
             for outcome in client.batch(
                 [Set(key, CONSTANT_VALUE, {CONSTANT_INDEX: value}) for value, key in self._expected]
             ):
@@ -58,7 +58,7 @@ class IndexReader:
         self._thread.join()
 
     def _run(self) -> None:
-        with Client(self._endpoints, timeout_s=DEADLINE_S) as client:
+        with Client(self._endpoints, timeout=DEADLINE_S) as client:
             while not self._stopped.is_set():
                 try:
                     self._check(self._read_index(client))
@@ -234,7 +234,7 @@ def changing_cluster(folder: Path, count: int, *options: str, **variables: str) 
                 with (
                     IndexReader(endpoints[:2]) as walker,
                     running_load(endpoints, history, seed=0) as load,
-                    Client(endpoints, timeout_s=3.0) as watcher,
+                    Client(endpoints, timeout=3.0) as watcher,
                 ):
                     found = ChangingCluster(nodes, load, walker, watcher)
                     found.wait_until_settled()

@@ -31,7 +31,7 @@ def topology(epoch: int = 1, log_time_ms: int = 7_000) -> cluster_pb2.TopologyRe
 
 
 def new_core(config: ClientConfig | None = None) -> ClientCore:
-    return ClientCore(endpoints=ENDPOINTS, timeout_s=10.0, config=config or ClientConfig(), rng=random.Random(7))
+    return ClientCore(endpoints=ENDPOINTS, timeout=10.0, config=config or ClientConfig(), rng=random.Random(7))
 
 
 def core_with_topology(now: float = 0.0, log_time_ms: int = 7_000) -> ClientCore:

@@ -74,7 +74,7 @@ class LoadClient:
         self._thread.join()
 
     def _run(self) -> None:
-        with Client(self._endpoints, tls=self._tls, timeout_s=DEADLINE_S) as client:
+        with Client(self._endpoints, tls=self._tls, timeout=DEADLINE_S) as client:
             while not self._stopped.wait(self._rng.expovariate(1 / PAUSE_S)):
                 (kind,) = self._rng.choices(list(self._kinds), weights=list(self._kinds.values()))
                 kind(client)

@@ -62,7 +62,7 @@ def test_a_client_can_use_a_proxy(proxy: socket.socket) -> None:
         Client(["node.invalid:50051"], config=ClientConfig(use_proxy=True)) as client,
         pytest.raises(RingholdError),
     ):
-        client.get("k", timeout_s=0.5)
+        client.get("k", timeout=0.5)
     connection, _ = proxy.accept()
     with connection:
         connection.settimeout(10)

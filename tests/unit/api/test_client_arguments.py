@@ -126,8 +126,8 @@ async def test_an_argument_of_the_wrong_type_is_named(cluster: FakeCluster, make
 @pytest.mark.parametrize(
     ("call", "sentence"),
     [
-        (lambda c: c.get("k", timeout_s="5"), "timeout_s must be a number of seconds, not str"),
-        (lambda c: c.get("k", timeout_s=True), "timeout_s must be a number of seconds, not bool"),
+        (lambda c: c.get("k", timeout="5"), "timeout must be a number of seconds, not str"),
+        (lambda c: c.get("k", timeout=True), "timeout must be a number of seconds, not bool"),
         (lambda c: c.get_many("k"), "keys must be a list of keys, not str"),
         (lambda c: c.get_many(["k", None]), "a key must be bytes or str, not NoneType"),
         (
@@ -182,7 +182,7 @@ def test_a_value_that_a_message_cant_hold_raises_invalid_request(cluster: FakeCl
     calls: list[Callable[[Any], Any]] = [
         lambda c: c.get("\ud800"),
         lambda c: c.set("k", "v", {"\ud800": "x"}),
-        lambda c: c.get("k", timeout_s=float("nan")),
+        lambda c: c.get("k", timeout=float("nan")),
         lambda c: c.set("k", "v", anchor=-1),
         lambda c: c.set("k", "v", anchor=2**64),
         lambda c: c.batch([Set("k", "v", anchor=-1)]),
@@ -278,7 +278,7 @@ def test_addresses_may_have_spaces_around_them() -> None:
 
 def test_options_of_a_client_are_checked() -> None:
     """They are checked when the client is created."""
-    for name, value in (("timeout_s", "5"), ("config", {})):
+    for name, value in (("timeout", "5"), ("config", {})):
         for make in CLIENTS:
             with pytest.raises(TypeError, match=f"^{name} must be"):
                 make("a:1", **{name: value})

@@ -67,7 +67,7 @@ def cluster() -> Iterator[FakeCluster]:
 
 @pytest.fixture
 def client(cluster: FakeCluster) -> Iterator[Client]:
-    with Client(cluster.endpoints, timeout_s=5) as opened:
+    with Client(cluster.endpoints, timeout=5) as opened:
         yield opened
 
 
@@ -128,7 +128,7 @@ def test_each_operation_has_a_method(client: Client, cluster: FakeCluster) -> No
 async def test_async_client_has_the_same_methods(cluster: FakeCluster) -> None:
     """They send the same requests."""
     cluster.dead.add("node-3")
-    async with AsyncClient(cluster.endpoints, timeout_s=5) as client:
+    async with AsyncClient(cluster.endpoints, timeout=5) as client:
         changed = await client.change(DecommissionNode("node-1"), dry_run=True)
         assert (changed.epoch, changed.bytes) == (1, 30)
         await client.plan(add=1)
@@ -279,7 +279,7 @@ def test_a_change_is_retried_while_there_is_no_leader(client: Client, cluster: F
     assert client.decommission("node-1").epoch == 2
     cluster.faults.append(Fault("Change", times=1_000, error=refusal))
     with pytest.raises(Unavailable, match="no leader") as caught:
-        client.decommission("node-2", timeout_s=0.3)
+        client.decommission("node-2", timeout=0.3)
     assert caught.value.reason == "NO_QUORUM"
 
 

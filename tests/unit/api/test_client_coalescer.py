@@ -25,7 +25,7 @@ def cluster() -> Iterator[FakeCluster]:
 @pytest.fixture
 async def client(cluster: FakeCluster) -> AsyncIterator[AsyncClient]:
     """A client that knows the topology, so that its calls go to the leaders."""
-    async with AsyncClient(cluster.endpoints, timeout_s=5) as client:
+    async with AsyncClient(cluster.endpoints, timeout=5) as client:
         await client.topology()
         yield client
 
@@ -33,7 +33,7 @@ async def client(cluster: FakeCluster) -> AsyncIterator[AsyncClient]:
 @pytest.fixture
 async def impatient_client(cluster: FakeCluster) -> AsyncIterator[AsyncClient]:
     """A client with short attempts."""
-    async with AsyncClient(cluster.endpoints, timeout_s=5, config=SHORT) as client:
+    async with AsyncClient(cluster.endpoints, timeout=5, config=SHORT) as client:
         await client.topology()
         yield client
 
@@ -79,7 +79,7 @@ async def test_a_single_caller_makes_plain_calls(client: AsyncClient, cluster: F
 
 async def test_coalescing_can_be_switched_off(cluster: FakeCluster) -> None:
     """Then every operation is a call of its own."""
-    async with AsyncClient(cluster.endpoints, timeout_s=5, config=ClientConfig(coalesce=False)) as client:
+    async with AsyncClient(cluster.endpoints, timeout=5, config=ClientConfig(coalesce=False)) as client:
         await all_set(client, keys())
     assert len(cluster.calls_of("Set")) == CALLERS
     assert not cluster.calls_of("Batch")
@@ -141,7 +141,7 @@ async def test_an_unknown_outcome_has_the_ids_of_the_callers_mutation(
     cluster.faults += [Fault("Batch", times=1, hangs=True), Fault("Set", times=1_000, hangs=True)]
     patient = asyncio.create_task(all_set(client, others))
     with pytest.raises(InDoubt) as caught:
-        await client.set(impatient, "v", request_id=b"mine", timeout_s=0.15)
+        await client.set(impatient, "v", request_id=b"mine", timeout=0.15)
     assert (caught.value.key, caught.value.request_id) == (impatient, b"mine")
     assert caught.value.anchor == cluster.store.log_time_ms
     cluster.faults.clear()
@@ -164,7 +164,7 @@ async def test_a_cancelled_call_does_not_affect_the_others(client: AsyncClient, 
 async def test_a_hanging_batch_does_not_block_later_operations(cluster: FakeCluster) -> None:
     """Even if the operations in flight are at the threshold."""
     config = ClientConfig(attempt_timeout_s=5.0, coalescing_threshold=1)
-    async with AsyncClient(cluster.endpoints, timeout_s=10, config=config) as client:
+    async with AsyncClient(cluster.endpoints, timeout=10, config=config) as client:
         await client.topology()
         keys_of_leader = keys_of_one_leader(cluster, 20)
         cluster.faults.append(Fault("Batch", times=1, hangs=True))
@@ -205,7 +205,7 @@ async def test_a_record_that_does_not_fit_in_the_response_is_read_alone(
 
 async def test_callers_of_stopped_nodes_get_an_error(cluster: FakeCluster) -> None:
     """All of them get it within their deadline."""
-    async with AsyncClient(cluster.endpoints, timeout_s=0.5, config=SHORT) as client:
+    async with AsyncClient(cluster.endpoints, timeout=0.5, config=SHORT) as client:
         await client.topology()
         for node in cluster.nodes:
             await asyncio.to_thread(node.stop)

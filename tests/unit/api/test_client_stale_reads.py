@@ -11,7 +11,7 @@ from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 
 def core_with_one_partition() -> ClientCore:
     """A core that knows one partition, with the replicas b and a, led by a. Its log time is unknown."""
-    core = ClientCore(endpoints=("a:1", "b:1"), timeout_s=10.0, config=ClientConfig(), rng=random.Random(7))
+    core = ClientCore(endpoints=("a:1", "b:1"), timeout=10.0, config=ClientConfig(), rng=random.Random(7))
     normal = cluster_pb2.NODE_STATE_NORMAL
     topology = cluster_pb2.TopologyResponse(
         cluster_id="c",
@@ -44,7 +44,7 @@ def test_a_stale_answer_has_no_anchor() -> None:
     call.start(0.5)
     header = kv_pb2.Header(topology_epoch=1, stale=True, behind_ms=9)
     assert isinstance(call.handle(ResponseReceived(kv_pb2.GetResponse(header=header)), 0.5), Finish)
-    effect = core.set("k", "v", {}, None, None, None).start(0.5)
+    effect = core.set("k", "v", {}).start(0.5)
     assert isinstance(effect, SendRequest)
     assert effect.request == kv_pb2.GetRequest(key=b"k"), "it asks for an anchor, linearizably"
 
@@ -52,7 +52,7 @@ def test_a_stale_answer_has_no_anchor() -> None:
 def test_the_staleness_of_a_query_is_that_of_its_oldest_page() -> None:
     """It is unknown if it is unknown for one page."""
     core = core_with_one_partition()
-    pages = core.find("i", "x", None, None, None, None, False, True, False, 10, "stale")
+    pages = core.find("i", "x", page_size=10, consistency="stale")
     ages = []
     for behind_ms in (3, 12, 5, None, 7):
         call = core.page(pages, None)

@@ -45,7 +45,7 @@ def test_errors_name_the_setting(
     """If the connection fails because of TLS, the error says which setting of the client is wrong."""
     tls = Tls(*(folder / name if name else None for name in files)) if files else False
     with (
-        Client(f"127.0.0.1:{ports[0] if has_tls else ports[1]}", tls=tls, timeout_s=1.0) as client,
+        Client(f"127.0.0.1:{ports[0] if has_tls else ports[1]}", tls=tls, timeout=1.0) as client,
         pytest.raises(Unavailable, match=problem),
     ):
         client.get("k")
@@ -76,7 +76,7 @@ def test_keys_are_in_no_text(folder: Path) -> None:
 def test_the_authorities_of_the_system(ports: tuple[int, int]) -> None:
     """`tls=True` accepts certificates that a CA of the machine has signed."""
     with (
-        Client(f"127.0.0.1:{ports[0]}", tls=True, timeout_s=1.0) as client,
+        Client(f"127.0.0.1:{ports[0]}", tls=True, timeout=1.0) as client,
         pytest.raises(Unavailable, match="no CA of this machine has signed"),
     ):
         client.get("k")

@@ -90,10 +90,10 @@ class ThreadedResults:
 @asynccontextmanager
 async def shell(kind: str, cluster: FakeCluster, config: ClientConfig) -> AsyncIterator[Any]:
     if kind == "blocking":
-        with Client(cluster.endpoints, timeout_s=5, config=config) as blocking:
+        with Client(cluster.endpoints, timeout=5, config=config) as blocking:
             yield Threaded(blocking)
     else:
-        async with AsyncClient(cluster.endpoints, timeout_s=5, config=config) as asynchronous:
+        async with AsyncClient(cluster.endpoints, timeout=5, config=config) as asynchronous:
             yield asynchronous
 
 
@@ -356,7 +356,7 @@ async def test_a_program_can_repeat_a_mutation_with_an_unknown_outcome(client: A
     """The ids of the InDoubt error prevent a second effect."""
     cluster.faults.append(Fault("Set", times=1_000, applied=True))
     with pytest.raises(InDoubt) as caught:
-        await client.set("k", "1", timeout_s=0.6)
+        await client.set("k", "1", timeout=0.6)
     cluster.faults.clear()
     error = caught.value
     assert await client.set("k", "1", request_id=error.request_id, anchor=error.anchor) == 1
@@ -378,7 +378,7 @@ async def test_refused_mutations_are_retried_until_the_deadline(client: Any, clu
     assert await client.set("k", "1") == 1
     cluster.faults.append(Fault("Set", times=1_000, error=refusal))
     with pytest.raises(Unavailable) as caught:
-        await client.set("k", "2", timeout_s=0.5)
+        await client.set("k", "2", timeout=0.5)
     assert caught.value.details == {"needed": "2", "alive": "1"}
 
 
@@ -417,7 +417,7 @@ async def test_an_unknown_outcome_can_be_resolved(client: Any, cluster: FakeClus
     for applied in (True, False):
         cluster.faults = [Fault("Set", times=1_000, applied=applied)]
         with pytest.raises(InDoubt) as caught:
-            await client.set("k", "1", timeout_s=0.2)
+            await client.set("k", "1", timeout=0.2)
         cluster.faults.clear()
         outcomes.append(await client.resolve(caught.value))
         outcomes.append(await client.resolve(request_id=caught.value.request_id, anchor=caught.value.anchor, key="k"))
@@ -440,7 +440,7 @@ async def test_resolve_is_retried(client: Any, cluster: FakeCluster) -> None:
     assert await client.resolve(request_id=b"id", anchor=999_999, key="k") == Resolution(RequestOutcome.ABORTED)
     cluster.faults = [Fault("Resolve", times=1_000)]
     with pytest.raises(Unavailable, match="the outcome is still unknown"):
-        await client.resolve(request_id=b"id", anchor=999_999, key="k", timeout_s=0.2)
+        await client.resolve(request_id=b"id", anchor=999_999, key="k", timeout=0.2)
 
 
 @pytest.mark.parametrize(
@@ -472,7 +472,7 @@ async def test_a_read_without_an_answer_times_out(client: Any, cluster: FakeClus
     """The outcome of a read is never unknown."""
     cluster.faults.append(Fault("Get", times=1_000, hangs=True))
     with pytest.raises(TimedOut):
-        await client.get("k", timeout_s=0.5)
+        await client.get("k", timeout=0.5)
     cluster.faults.clear()
 
 
@@ -544,7 +544,7 @@ async def test_missing_partitions_are_an_error_unless_allowed(client: Any, clust
     incomplete = error_for("INCOMPLETE", "3 is missing", {"missing": "3"})
     cluster.faults.append(Fault("GetByIndex", times=1_000, error=incomplete))
     with pytest.raises(Incomplete) as caught:
-        [match async for match in client.find("n", "1", timeout_s=0.3)]
+        [match async for match in client.find("n", "1", timeout=0.3)]
     assert caught.value.details["missing"] == "3"
     cluster.faults.clear()
     matches = client.find("n", "1", allow_partial=True)
@@ -598,7 +598,7 @@ async def test_count_adds_the_numbers_of_all_pages(client: Any, cluster: FakeClu
     incomplete = error_for("INCOMPLETE", "3 is missing", {"missing": "3"})
     cluster.faults.append(Fault("Scan", times=1_000, error=incomplete))
     with pytest.raises(Incomplete):
-        await client.count(timeout_s=0.3)
+        await client.count(timeout=0.3)
 
 
 @pytest.mark.parametrize("scan", [{"prefix": "a", "start": "b"}, {"prefix": "a", "end": "b"}, {"page_size": 0}])
@@ -709,10 +709,10 @@ async def test_without_any_node_calls_are_unavailable(client: Any, cluster: Fake
     for node in cluster.nodes:
         await asyncio.to_thread(node.stop)
     with pytest.raises(Unavailable) as caught:
-        await client.get("k", timeout_s=0.5)
+        await client.get("k", timeout=0.5)
     assert caught.value.reason == "NO_ENDPOINT"
     with pytest.raises(Unavailable) as caught:
-        await client.set("k", "w", timeout_s=0.5)
+        await client.set("k", "w", timeout=0.5)
     assert caught.value.reason == "NO_ENDPOINT"
 
 
@@ -786,7 +786,7 @@ async def test_a_refused_mutation_can_be_resolved(client: Any, cluster: FakeClus
     await client.set("k", "1")
     cluster.faults = [Fault("Set", times=1_000, applied=True)]
     with pytest.raises(InDoubt) as caught:
-        await client.set("k", "2", if_absent=True, timeout_s=0.2)
+        await client.set("k", "2", if_absent=True, timeout=0.2)
     cluster.faults.clear()
     resolution = await client.resolve(caught.value)
     assert resolution.outcome is RequestOutcome.APPLIED

@@ -385,7 +385,7 @@ def test_watch_on_a_terminal(cluster: FakeCluster, monkeypatch: pytest.MonkeyPat
 
 @contextmanager
 def watching_client(cluster: FakeCluster) -> Iterator[Any]:
-    with Client(cluster.endpoints, timeout_s=5) as client:
+    with Client(cluster.endpoints, timeout=5) as client:
         yield client
 
 
