@@ -1,12 +1,13 @@
 """Prints the result of a command as a table, as JSON or as plain text. docs/cli.md describes the formats."""
 
-import base64
 import json
 import sys
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, TypeAlias
+
+from ...api.json_forms import json_bytes
 
 if TYPE_CHECKING:
     from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
@@ -91,15 +92,6 @@ def json_line(answer: Json) -> bytes:
     b'{"value": {"base64": "/w=="}}\\n'
     """
     return json.dumps(answer, ensure_ascii=False, default=json_bytes).encode() + b"\n"
-
-
-def json_bytes(value: object) -> str | dict[str, str]:
-    if not isinstance(value, bytes):
-        raise TypeError(f"{type(value).__name__} can't be written as JSON")
-    try:
-        return value.decode()
-    except UnicodeDecodeError:
-        return {"base64": base64.b64encode(value).decode()}
 
 
 def tab_separated(rows: Iterable[Iterable[object]]) -> bytes:

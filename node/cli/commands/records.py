@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Annotated, TypeVar
 
 import typer
 
+from ....api.json_forms import TypeName, parse_index_value
 from ....api.limits import MIB
 from ..errors import CommandFailed, ExitCode
-from ..index_values import TypeName, parse_index_value
 from ..options import ClientOptions, as_bytes, examples, open_input, with_client_options
 from ..output import OutputFormat, json_line, show_table, write_stdout
 

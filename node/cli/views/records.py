@@ -3,7 +3,8 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
-from ..index_values import index_value_json, index_value_text
+from ....api.json_forms import index_value_json
+from ..index_values import index_value_text
 from ..output import Json, OutputView, borderless_table, count_text, field_table, printable, styled
 
 if TYPE_CHECKING:

@@ -17,9 +17,9 @@ from support.nodes import wait_until
 from ringhold import Client
 from ringhold.api.client.index_values import IndexValueType
 from ringhold.api.errors import error_for
+from ringhold.api.json_forms import TypeName
 from ringhold.node.cli.commands import records
 from ringhold.node.cli.errors import shell_quote
-from ringhold.node.cli.index_values import TypeName
 from ringhold.node.cli.output import count_text
 
 
