@@ -59,13 +59,13 @@ def check_seconds(name: str, value: Duration) -> float:
 def to_ttl_ms(ttl: Duration) -> int:
     """Milliseconds, rounded up.
 
-    >>> to_ttl_ms(1.5), to_ttl_ms(timedelta(microseconds=1))
-    (1500, 1)
+    >>> to_ttl_ms(1.5), to_ttl_ms(2.007), to_ttl_ms(timedelta(microseconds=1))
+    (1500, 2007, 1)
     """
     seconds = check_seconds("ttl", ttl)
     if not 0 < seconds * 1000 <= TTL_MS_MAX:
         raise InvalidRequest("TTL_INVALID", f"ttl is {seconds} s, it must be above 0 and at most 100 years, or None")
-    return ceil(seconds * 1000)
+    return max(1, ceil(round(seconds * 1000, 2)))  # as floats, 2.007 * 1000 is more than 2007
 
 
 def check_keys(keys: Iterable[Text]) -> Iterable[Text]:

@@ -446,12 +446,16 @@ class AsyncClient:
         allow_partial: bool = False,
         page_size: int = 200,
         consistency: Consistency = "linearizable",
+        segment: tuple[int, int] | None = None,
         timeout: Duration | None = None,
     ) -> "AsyncResults[Any]":
         """Returns the records whose keys have a `prefix`, or start <= key < end. Without these, returns all.
 
         They are ordered by key. With `keys_only` the iterator has only the keys. It fetches pages like that of `find`,
         with the same options.
+
+        With `segment=(number, total)` it returns only one of `total` disjoint parts of these records, so that several
+        scans can run in parallel. `total` is a power of two, at most the number of partitions, which is fastest.
         """
         self._connections.check_usable()
         page_timeout_s = self._core.call_timeout_s(timeout)
@@ -465,6 +469,7 @@ class AsyncClient:
             allow_partial=allow_partial,
             page_size=page_size,
             consistency=consistency,
+            segment=segment,
         )
         return AsyncResults(pages, lambda: self._page(pages, page_timeout_s))
 
@@ -794,6 +799,13 @@ class AsyncResults(AsyncIterator[Item]):
     def behind_ms(self) -> int | None:
         """The maximum of `Record.behind_ms` over the pages so far. None if it is unknown for one of them."""
         return self._pages.behind_ms
+
+    async def next_page(self) -> list[Item] | None:
+        """Returns the next results, with one call at most. The list may be empty. Returns None after the last one."""
+        if not self._fetched:
+            return await self._next_page()
+        rest, self._fetched = list(self._fetched), deque()
+        return rest
 
     async def __anext__(self) -> Item:
         while not self._fetched:

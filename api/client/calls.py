@@ -15,7 +15,7 @@ from google.protobuf.message import Message
 from ..backoff import longest_pause_s
 from ..errors import ClusterMismatch, KeyNotFound, RingholdError, error_for, number_in
 from ..proto.ringhold.v1.cluster_pb2 import TopologyRequest, TopologyResponse
-from ..proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, TransactRequest
+from ..proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, ScanRequest, TransactRequest
 from .config import ClientConfig
 from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_time_in, without_doubt
 from .routing import Routing
@@ -357,6 +357,18 @@ class StaleReadCall(ReadCall[Result]):
 
     def _may_coalesce(self, partition: int | None) -> bool:
         return self._context.routing.has_replica(partition, self._address)
+
+
+class SegmentCall(ReadCall[Result]):
+    """A page of a scan of a segment. It prefers the leader of the segment's first partition."""
+
+    def _partition(self) -> int | None:
+        assert isinstance(self._request, ScanRequest)
+        segment, partitions = self._request.segment, self._context.routing.partition_count
+        return segment.number * partitions // segment.total if partitions else None
+
+    def _may_coalesce(self, partition: int | None) -> bool:
+        return False
 
 
 class ChangesCall(ReadCall[Result]):

@@ -45,6 +45,7 @@ from .calls import (
     PreviousRecordCall,
     ReadCall,
     ResolveCall,
+    SegmentCall,
     StaleReadCall,
 )
 from .cluster_operations import AddNodes, ClusterOperation, DecommissionNode, RemoveNode, SetReplicationFactor
@@ -338,9 +339,12 @@ class ClientCore:
         allow_partial: bool = False,
         page_size: int,
         consistency: Consistency = "linearizable",
+        segment: tuple[int, int] | None = None,
     ) -> Pages:
         _check_sizes(limit, page_size)
         query = wire.scan_request(prefix, start, end)
+        if segment is not None:
+            query.segment.CopyFrom(wire.segment_of(segment))
         query.keys_only = check_bool("keys_only", keys_only)
         query.descending = check_bool("descending", descending)
         query.allow_partial = check_bool("allow_partial", allow_partial)
@@ -447,7 +451,8 @@ class ClientCore:
     ) -> Call[Result]:
         """A read that involves many nodes."""
         attempt_timeout_s = self.config.bulk_attempt_timeout_s
-        return ReadCall(
+        kind = SegmentCall if isinstance(request, kv_pb2.ScanRequest) and request.HasField("segment") else ReadCall
+        return kind(
             self._context, None, self.call_timeout_s(timeout), request, parse, attempt_timeout_s=attempt_timeout_s
         )
 

@@ -199,6 +199,7 @@ class ScanOptions(RangeOptions, total=False):
     allow_partial: bool
     page_size: int
     consistency: Consistency
+    segment: tuple[int, int] | None
 
 
 class FindOptions(TypedDict, total=False):

@@ -6,6 +6,7 @@ from typing import Any, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
 
+from ...ring.hashing import PARTITIONS_MAX
 from ..changes import check_added_nodes, check_change, check_node_name, check_replication_factor
 from ..errors import InDoubt, InvalidRequest, RingholdError, Unsupported, error_for
 from ..proto.ringhold.v1 import cluster_pb2, kv_pb2
@@ -404,6 +405,16 @@ def scan_request(prefix: Text | None, start: Text | None, end: Text | None) -> k
     scan = kv_pb2.ScanRequest()
     select(scan, prefix, start, end)
     return scan
+
+
+def segment_of(segment: tuple[int, int]) -> kv_pb2.Segment:
+    """Raises InvalidRequest if no cluster has this segment."""
+    if not isinstance(segment, tuple) or len(segment) != 2:
+        raise wrong_type("segment", "a pair of a number and a total, like (0, 4)", segment)
+    number, total = check_int("the number of a segment", segment[0]), check_int("the total of segments", segment[1])
+    if not 0 <= number < total <= PARTITIONS_MAX:
+        raise InvalidRequest("QUERY_INVALID", f"there is no segment {number} of {total}: they are numbered from 0")
+    return kv_pb2.Segment(number=number, total=total)
 
 
 def select(

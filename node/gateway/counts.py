@@ -20,11 +20,10 @@ from .index_query import (
     PageRequest,
     describe_coverage,
     filters_of,
-    groups_of,
     incomplete_error,
     selected_pairs,
 )
-from .scan import NO_INDEX, check_selection, selected_keys
+from .scan import NO_INDEX, check_selection, segment_name, selected_groups, selected_keys
 
 GROUP_BYTES = 4
 
@@ -80,9 +79,9 @@ class Counts:
         self, spec: QuerySpec, request: PageRequest, topology: Topology, deadline: float
     ) -> tuple[int, GatheredPage, bytes]:
         """Count in the next partitions, or in a part of the next one. Returns the sum, their answers, and the token."""
-        kind = "indexes" if spec.all_indexes else "count"
+        kind = "indexes" if spec.all_indexes else "count" + segment_name(request)
         checksum = page_token.query_checksum(spec.index, kind, spec.bounds, *spec.where, descending=False)
-        groups, last = groups_of(topology), b""
+        groups, last = selected_groups(request, topology), b""
         if request.page_token:
             groups, last = decode_count_position(page_token.decode_position(request.page_token, checksum), groups)
         if last:

@@ -1,15 +1,16 @@
 """Answers Scan: pages of records in the order of their keys.
 
 A scan is a query whose pairs are keys. Nodes are queried, and their answers merged, as for an index query
-(index_query.py).
+(index_query.py). A scan of a segment asks only the partitions of that segment.
 """
 
+from collections.abc import Sequence
 from typing import TypeAlias
 
 from ...api.errors import InvalidRequest
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.topology import Topology
+from ...ring.topology import Topology, group_of_partition
 from ..runtime.event_loop import next_slice
 from ..statemachine.encoding import decode_row
 from ..statemachine.merge import Page
@@ -18,6 +19,7 @@ from ..storage.keyspace import Bounds, bounds_after, keys_between, keys_with_pre
 from . import page_token
 from .index_query import (
     IndexQueries,
+    PageRequest,
     describe_coverage,
     fill_record,
     groups_of,
@@ -26,9 +28,9 @@ from .index_query import (
     next_token,
     page_limit,
 )
-from .local_query import MATCHES_PER_SLICE
 
 NO_INDEX = ""
+RECORDS_PER_SLICE = 256
 
 RangeRequest: TypeAlias = kv_pb2.ScanRequest | kv_pb2.DeleteRangeRequest
 
@@ -39,9 +41,9 @@ async def scan_page(
     """Return one page of records. Raises InvalidRequest; Incomplete and DataLoss unless `allow_partial`."""
     check_selection(request, limits)
     bounds = selected_keys(request)
-    checksum = page_token.query_checksum(
-        NO_INDEX, request.WhichOneof("match") or "", bounds, descending=request.descending
-    )
+    groups = selected_groups(request, topology)
+    kind = (request.WhichOneof("match") or "") + segment_name(request)
+    checksum = page_token.query_checksum(NO_INDEX, kind, bounds, descending=request.descending)
     if request.page_token:
         last = page_token.decode_position(request.page_token, checksum)
         bounds = bounds_after(bounds, last, descending=request.descending)
@@ -53,7 +55,6 @@ async def scan_page(
         bytes_max=limits.page_bytes_max,
         with_records=not request.keys_only,
     )
-    groups = groups_of(topology)
     gathered = await queries.gather(groups, spec, request, deadline)
     page = merge_answers(gathered.answers, spec, groups)
     response = kv_pb2.ScanResponse(next_page_token=next_token(page, checksum))
@@ -84,13 +85,38 @@ def selected_keys(request: RangeRequest) -> Bounds:
     return keys_between(request.range.start, request.range.end if request.range.HasField("end") else None)
 
 
+def selected_groups(request: PageRequest, topology: Topology) -> Sequence[int]:
+    """The groups of the request's segment, or all if it has none. Raises InvalidRequest."""
+    if not isinstance(request, kv_pb2.ScanRequest) or not request.HasField("segment"):
+        return groups_of(topology)
+    number, total, partitions = request.segment.number, request.segment.total, topology.partitions
+    if not number < total <= partitions or total.bit_count() != 1:
+        message = (
+            f"there is no segment {number} of {total}: segments are numbered from 0, "
+            f"and their total is a power of two from 1 to {partitions}"
+        )
+        raise InvalidRequest("QUERY_INVALID", message, {"limit": str(partitions)})
+    size = partitions // total
+    return [group_of_partition(partition) for partition in range(number * size, (number + 1) * size)]
+
+
+def segment_name(request: PageRequest) -> str:
+    """The request's segment for the checksum of its page tokens; empty if it has none."""
+    if not isinstance(request, kv_pb2.ScanRequest) or not request.HasField("segment"):
+        return ""
+    return f" {request.segment.number}/{request.segment.total}"
+
+
 async def fill_records(response: kv_pb2.ScanResponse, page: Page, *, keys_only: bool) -> None:
     """Add the records of the page to the response, in slices like `fill_matches`."""
     add = response.records.add
-    for number, (key, row) in enumerate(page.matches):
-        if number and number % MATCHES_PER_SLICE == 0:
+    for start in range(0, len(page.matches), RECORDS_PER_SLICE):
+        if start:
             await next_slice()
+        matches = page.matches[start : start + RECORDS_PER_SLICE]
         if keys_only:
-            add(key=key)
+            for key, _ in matches:
+                add(key=key)
         else:
-            fill_record(add(), key, decode_row(row))
+            for key, row in matches:
+                fill_record(add(), key, decode_row(row))

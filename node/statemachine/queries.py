@@ -1,7 +1,8 @@
 """Finds the first matches of an index query or a scan in many groups of one node, in the order of their pairs.
 
 All groups are read in one engine view. Each group is scanned in small chunks, only as far as necessary: a page of 100
-matches from 64 groups needs two matches of most groups.
+matches from 64 groups needs two matches of most groups. The records of a single group need no merge, and are read in
+one pass.
 """
 
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
@@ -35,6 +36,8 @@ CHUNK_SPARE = 3
 SCANS_PER_SLICE = 64
 ROWS_PER_SLICE = 32
 PAIRS_PER_SLICE = 512
+BYTES_PER_SLICE = 64 * 1024
+"""A scan of a single group pauses after this many bytes, as `response_bytes` counts them."""
 
 EXPIRED_PER_PAGE_MAX = 2_000
 """A page ends early, and may be empty, when a node has passed this many expired records."""
@@ -129,6 +132,8 @@ def query_in_slices(
     together. Raises InvalidRequest (TOO_MANY_EXAMINED).
     """
     assert spec.limit > 0, "a query for nothing"
+    if len(groups) == 1 and spec.with_records and not spec.index and not _has_expired_rows(groups[0], times):
+        return (yield from _first_records(view, groups[0], spec, times))
     found, examined, read_until = yield from _first_pairs(view, groups, spec, times)
     wanted = found[: spec.limit]
     matches: list[Match] = []
@@ -145,6 +150,40 @@ def query_in_slices(
             break
     has_more = len(matches) < len(found)
     return NodeMatches(matches, has_more, examined, b"" if has_more else read_until)
+
+
+def _first_records(
+    view: EngineView, group: int, spec: QuerySpec, times: ReadTimes
+) -> Generator[None, None, NodeMatches]:
+    """`query_in_slices` for a scan of one group without expired rows.
+
+    The size of rows is known only after they are read, so each step reads as many as would fit if they were as large as
+    those of the step before.
+    """
+    (rest,) = spec.stored_ranges([group])
+    matches: list[Match] = []
+    chunk, size, pause_at = 1, 0, BYTES_PER_SLICE
+    while True:
+        rows = view.scan(*rest, limit=chunk, reverse=spec.descending)
+        some = [(pair := key[PREFIX_BYTES:], _row_of(pair, group, stored, times)) for key, stored in rows]
+        matches += some
+        size += (added := response_bytes(some))
+        if len(rows) < chunk or len(matches) > spec.limit or (size > spec.bytes_max and len(matches) > 1):
+            break
+        fitting = max(0, spec.bytes_max - size) * chunk // added
+        chunk = min(ROWS_PER_SLICE, fitting + 1, spec.limit + 1 - len(matches))
+        rest = _after(rest, rows[-1][0], spec)
+        if size >= pause_at:
+            pause_at = size + BYTES_PER_SLICE
+            yield
+    page = matches[: spec.limit]
+    if size > spec.bytes_max:
+        page = truncate_to_bytes(page, spec.bytes_max)
+    return NodeMatches(page, len(page) < len(matches), len(matches))
+
+
+def _has_expired_rows(group: int, times: ReadTimes) -> bool:
+    return group in times and times[group].has_expired_rows
 
 
 def count_in_slices(
@@ -220,7 +259,7 @@ def _first_pairs(
                 if spec.where and examined > spec.examined_max:
                     raise _too_many_examined(spec)
                 live = (yield from _matching(view, group, keys, spec, times)) if spec.where or group in times else keys
-                if group in times and times[group].has_expired_rows:
+                if _has_expired_rows(group, times):
                     expired += len(keys) - len(live)
                 found += [(key[skip:], group) for key in live]
                 if len(keys) == chunk:

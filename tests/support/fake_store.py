@@ -131,6 +131,7 @@ class FakeStore:
             version=version,
             create_version=old.create_version if old else version,
             indexes=request.indexes,
+            ttl_ms=request.ttl_ms,
         )
         return kv_pb2.SetResponse(version=version, header=self.header(request.key))
 
@@ -167,6 +168,8 @@ class FakeStore:
 
     def scan(self, request: kv_pb2.ScanRequest) -> kv_pb2.ScanResponse:
         found = sorted((key for key in self.rows if selects(request, key)), reverse=request.descending)
+        if request.HasField("segment"):
+            found = [key for key in found if partition_of(key, request.segment.total) == request.segment.number]
         page, next_page_token = page_of(found, request.page_token, COUNTED_MAX if request.count_only else request.limit)
         response = kv_pb2.ScanResponse(
             next_page_token=next_page_token,

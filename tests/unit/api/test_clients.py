@@ -585,6 +585,26 @@ async def test_scan_returns_each_record_once_and_in_order(client: Any, cluster: 
     assert re.fullmatch(r"<(Async)?Results of a scan: 0 fetched, complete>", repr_of(partial))
 
 
+async def test_segments_are_scanned_at_their_leaders(client: Any, cluster: FakeCluster) -> None:
+    """Together they have each key once."""
+    keys = [b"k%02d" % number for number in range(40)]
+    await client.batch([Set(key, "v") for key in keys])
+    found = [key for number in range(8) async for key in client.scan(segment=(number, 8), keys_only=True)]
+    assert sorted(found) == keys
+    assert [call.address for call in cluster.calls_of("Scan")] == [cluster.endpoints[each % 3] for each in range(8)]
+    for segment in ((1, 1), (-1, 2), (0, 2**32)):
+        with pytest.raises(InvalidRequest, match="there is no segment"):
+            client.scan(segment=segment)
+
+
+def test_results_are_read_in_pages(cluster: FakeCluster) -> None:
+    """`next_page` continues where the iterator is."""
+    with Client(cluster.endpoints) as client:
+        client.batch([Set(key, "v") for key in "abcd"])
+        keys = client.scan(keys_only=True, page_size=3)
+        assert [next(keys), keys.next_page(), keys.next_page(), keys.next_page()] == [b"a", [b"b", b"c"], [b"d"], None]
+
+
 async def test_count_adds_the_numbers_of_all_pages(client: Any, cluster: FakeCluster) -> None:
     """The number of records with a prefix, in a range, or of all. A missing partition is an error."""
     for number in range(10):

@@ -12,6 +12,7 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.peers.exchange import Respond
+from ringhold.ring.hashing import partition_of
 
 ALL = kv_pb2.Range()
 KEYS = [
@@ -235,3 +236,58 @@ async def test_answer_without_counts_is_an_error() -> None:
         request = kv_pb2.ScanRequest(range=ALL, count_only=True)
         with pytest.raises(Incomplete):
             await cluster.nodes[name].gateway.scan(request, cluster.deadline)
+
+
+@pytest.mark.parametrize("descending", [False, True])
+@virtual_time
+async def test_segments_divide_the_keys_by_their_hash(descending: bool) -> None:
+    """For each total, through any gateway, in pages that are limited in records or in bytes."""
+    for limits, limit in ((Limits(), 3), (Limits(page_bytes_max=200), 100), (Limits(page_bytes_max=1), 100)):
+        async with small_cluster(limits=limits) as cluster:
+            await fill(cluster)
+            for total in (1, 2, cluster.topology.partitions):
+                for number in range(total):
+                    segment = kv_pb2.Segment(number=number, total=total)
+                    expected = sorted((key for key in KEYS if partition_of(key, total) == number), reverse=descending)
+                    found = await pages(cluster, range=ALL, segment=segment, descending=descending, limit=limit)
+                    assert keys_in(found) == expected
+                    assert all(0 < len(page.records) <= 3 for page in found if expected)
+                    counted = await pages(cluster, range=ALL, segment=segment, count_only=True)
+                    assert sum(page.count for page in counted) == len(expected)
+
+
+@virtual_time
+async def test_a_segment_needs_only_its_partitions() -> None:
+    """Its leader asks no other node. P5: it is an error if that leader does not answer."""
+    async with small_cluster() as cluster:
+        await fill(cluster)
+        cluster.hang("b", REQUEST_LOST)
+        total = cluster.topology.partitions
+        own, other = (kv_pb2.Segment(number=cluster.partitions_of(name)[0], total=total) for name in "ab")
+        gateway = cluster.nodes["a"].gateway
+        assert (await gateway.scan(kv_pb2.ScanRequest(range=ALL, segment=own), cluster.deadline)).records
+        assert cluster.requests == []
+        with pytest.raises(Incomplete) as caught:
+            await gateway.scan(kv_pb2.ScanRequest(range=ALL, segment=other), cluster.deadline)
+        assert caught.value.details["missing"] == str(other.number)
+
+
+@pytest.mark.parametrize("count_only", [False, True])
+@virtual_time
+async def test_invalid_segments_and_their_tokens_are_refused(count_only: bool) -> None:
+    """P9. The token of a segment is valid for no other one, and not for a scan of all keys."""
+    async with small_cluster(limits=Limits(page_counted_max=1)) as cluster:
+        await fill(cluster)
+        gateway = cluster.nodes["a"].gateway
+
+        def request(segment: tuple[int, int] | None, token: bytes = b"") -> kv_pb2.ScanRequest:
+            chosen = segment and kv_pb2.Segment(number=segment[0], total=segment[1])
+            return kv_pb2.ScanRequest(range=ALL, segment=chosen, limit=1, count_only=count_only, page_token=token)
+
+        for segment in ((0, 0), (2, 2), (0, 3), (0, 2 * cluster.topology.partitions)):
+            with pytest.raises(InvalidRequest, match="there is no segment"):
+                await gateway.scan(request(segment), cluster.deadline)
+        token = (await gateway.scan(request((0, 2)), cluster.deadline)).next_page_token
+        for other in ((1, 2), (0, 1), None):
+            with pytest.raises(InvalidRequest, match="another query"):
+                await gateway.scan(request(other, token), cluster.deadline)

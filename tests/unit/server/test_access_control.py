@@ -47,6 +47,7 @@ READABLE_SCANS = (
 )
 UNREADABLE_SCANS = (
     kv_pb2.ScanRequest(prefix=b"users/"),
+    kv_pb2.ScanRequest(prefix=b"", segment=kv_pb2.Segment(total=1)),
     kv_pb2.ScanRequest(prefix=b"orders"),
     kv_pb2.ScanRequest(prefix=b"orders", count_only=True),
     kv_pb2.ScanRequest(range=kv_pb2.Range()),

@@ -165,3 +165,15 @@ def test_invalid_index_entry_is_damage() -> None:
     rows.rows[keyspace.index_prefix(1, "n") + b"5 without an end"] = b""
     with pytest.raises(RowsDamaged, match="group 1: an index entry can't be read"):
         query(rows, [1], spec_of())
+
+
+def test_a_scan_of_one_group_reads_few_rows_that_it_does_not_return() -> None:
+    """It stops at the first large row that does not fit. A damaged row is never omitted."""
+    rows = rows_of(1, 90, b"v" * 100_000)
+    spec = QuerySpec("", Bounds(b"", b""), False, 100, 350_000, True)
+    answer = query(rows, [1], spec)
+    assert ([key for key, _ in answer.matches], answer.has_more, answer.examined) == ([b"000", b"001", b"002"], True, 4)
+    assert sum(1 for _ in query_in_slices(rows, [1], spec)) == 1
+    rows.rows[keyspace.row_key(1, b"001")] += b"?"
+    with pytest.raises(RowsDamaged):
+        query(rows, [1], spec)

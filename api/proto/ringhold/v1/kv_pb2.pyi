@@ -294,8 +294,16 @@ class GetByIndexResponse(_message.Message):
     examined: int
     def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ...) -> None: ...
 
+class Segment(_message.Message):
+    __slots__ = ("number", "total")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    total: int
+    def __init__(self, number: _Optional[int] = ..., total: _Optional[int] = ...) -> None: ...
+
 class ScanRequest(_message.Message):
-    __slots__ = ("prefix", "range", "descending", "limit", "page_token", "keys_only", "count_only", "allow_partial", "consistency")
+    __slots__ = ("prefix", "range", "descending", "limit", "page_token", "keys_only", "count_only", "allow_partial", "consistency", "segment")
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     RANGE_FIELD_NUMBER: _ClassVar[int]
     DESCENDING_FIELD_NUMBER: _ClassVar[int]
@@ -305,6 +313,7 @@ class ScanRequest(_message.Message):
     COUNT_ONLY_FIELD_NUMBER: _ClassVar[int]
     ALLOW_PARTIAL_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    SEGMENT_FIELD_NUMBER: _ClassVar[int]
     prefix: bytes
     range: Range
     descending: bool
@@ -314,7 +323,8 @@ class ScanRequest(_message.Message):
     count_only: bool
     allow_partial: bool
     consistency: Consistency
-    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., keys_only: bool = ..., count_only: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ...) -> None: ...
+    segment: Segment
+    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., keys_only: bool = ..., count_only: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., segment: _Optional[_Union[Segment, _Mapping]] = ...) -> None: ...
 
 class ScanResponse(_message.Message):
     __slots__ = ("records", "count", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms")
