@@ -27,20 +27,20 @@ INTERPRETER := $(shell for name in $(PYTHON) python3.14 python3.13 python3.12 py
 	$$name -c 'import sys, ensurepip, venv; sys.exit(sys.version_info < (3, 11))' >/dev/null 2>&1 \
 	&& echo $$name && break; done)
 
-EXTRAS_checks := rocksdb,demo
+EXTRAS_checks := rocksdb,parquet,demo
 EXTRAS_demo := demo
 EXTRAS_scale := rocksdb
-EXTRAS_bench := rocksdb
+EXTRAS_bench := rocksdb,parquet
 GROUPS_checks := --group lint --group test
 GROUPS_scale := --group plots
 GROUPS_bench := --group bench
-EXTRAS_lowest := rocksdb,demo
-EXTRAS_newest := rocksdb,demo
+EXTRAS_lowest := rocksdb,parquet,demo
+EXTRAS_newest := rocksdb,parquet,demo
 GROUPS_lowest := --group lint --group test
 GROUPS_newest := --group lint --group test
-EXTRAS_mutants := rocksdb
+EXTRAS_mutants := rocksdb,parquet
 GROUPS_mutants := --group mutants
-EXTRAS_fuzz := rocksdb
+EXTRAS_fuzz := rocksdb,parquet
 GROUPS_fuzz := --group fuzz
 
 # Which versions of the dependencies an environment gets: those of constraints.txt, or the oldest that setup.cfg allows,

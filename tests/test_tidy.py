@@ -37,6 +37,7 @@ ONE_PARAMETER_PER_CONDITION = {
     "api/client/core.py: find",
     "api/client/core.py: scan",
     "api/client/core.py: set",
+    "node/cli/commands/importing.py: import_file",
     "node/cli/commands/records.py: find_records",
     "node/cli/commands/records.py: scan_records",
 }

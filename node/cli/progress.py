@@ -1,7 +1,7 @@
-"""Progress bars on stderr for `import`, `scrub` and `node decommission --wait`. Without a terminal nothing is shown."""
+"""Progress bars on stderr for commands that take long. Without a terminal nothing is shown."""
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, BinaryIO
 
@@ -12,8 +12,9 @@ from .output import size_text
 from .views.moves import copied_text
 
 if TYPE_CHECKING:
-    from ...api.client import ClusterStatus, Move
+    from ...api.client import ClusterStatus, Move, Record
     from ...api.proto.ringhold.v1.cluster_pb2 import ScrubProgress
+    from .bulk.checkpoints import ExportPosition
 
 
 def progress_bar(*columns: ProgressColumn) -> Progress:
@@ -86,3 +87,18 @@ def file_progress(source: BinaryIO) -> Iterator[Callable[[int], None]]:
             return
         task = progress.add_task("import", total=os.fstat(source.fileno()).st_size, line=0)
         yield lambda line: progress.update(task, completed=source.tell(), line=line)
+
+
+def export_progress(
+    pages: "Iterable[list[Record]]", position: "ExportPosition"
+) -> "Generator[list[Record], None, None]":
+    """Yield the pages, and show a bar of the `position` that they advance."""
+    with progress_bar(
+        TextColumn("{task.fields[records]:,} records"),
+        BarColumn(),
+        TextColumn("{task.completed:.0f} of {task.total:.0f} partitions"),
+    ) as progress:
+        task = progress.add_task("export", total=position.segments, records=position.records)
+        for page in pages:
+            progress.update(task, completed=position.next_segment - len(position.last_keys), records=position.records)
+            yield page

@@ -8,7 +8,7 @@ from typing import Annotated, cast
 
 import typer
 
-from .commands import access, certs, changes, cluster, config, dev, importing, records, recover, scrub, serve
+from .commands import access, certs, changes, cluster, config, dev, exporting, importing, records, recover, scrub, serve
 from .errors import CommandFailed, ExitCode
 from .groups import CommandGroup, with_shared_options
 from .options import examples
@@ -25,7 +25,7 @@ app = typer.Typer(
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": ["-h", "--help"]},
 )
-for commands in (records, importing, cluster, changes, access, scrub, serve, config, certs, dev, recover):
+for commands in (records, importing, exporting, cluster, changes, access, scrub, serve, config, certs, dev, recover):
     app.add_typer(commands.app)
 
 

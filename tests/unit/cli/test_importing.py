@@ -15,10 +15,10 @@ from support.fake_server import FakeCluster, Fault, fake_cluster
 from support.nodes import wait_until
 
 from ringhold.api.errors import RingholdError, error_for
-from ringhold.node.cli import loading
-from ringhold.node.cli.commands.importing import BadLines, load_records, partial_result_text
-from ringhold.node.cli.loading import Loader
-from ringhold.node.cli.rows import NewRecord
+from ringhold.node.cli.bulk import loading
+from ringhold.node.cli.bulk.import_run import BadLines, load_records, partial_result_text
+from ringhold.node.cli.bulk.loading import Loader, line_ranges
+from ringhold.node.cli.bulk.rows import NewRecord
 
 
 @pytest.fixture
@@ -73,16 +73,26 @@ def test_each_batch_is_sent_to_the_leader_of_its_records(
     assert ringhold("import", str(file), "--key", "id").out == b"imported 4000 records, 0 bad lines\n"
     batches = cluster.calls_of("Batch")
     assert {call.address for call in batches} == set(cluster.endpoints)
-    assert max(len(call.request.operations) for call in batches) == 500
     for call in batches:
         assert {cluster.leader_of(operation.set.key).address for operation in call.request.operations} == {call.address}
 
 
+def test_batches_are_filled_by_partition(ringhold: RunCommand, cluster: FakeCluster) -> None:
+    """A partition gets one batch for each window of rows, and the windows grow."""
+    assert ringhold("import", "-", "--key", "id", stdin=rows(7_500).encode()).code == 0
+    batches = [
+        {cluster.store.partition_of(operation.set.key) for operation in call.request.operations}
+        for call in cluster.calls_of("Batch")
+    ]
+    assert sum(0 in partitions for partitions in batches) == len([500, 1_000, 2_000, 4_000])
+
+
 def test_import_from_stdin(ringhold: RunCommand, cluster: FakeCluster) -> None:
-    """An import from stdin needs --format."""
-    assert ringhold("import", "-", "--format", "jsonl", "--key", "id", stdin=b'{"id": 1}').code == 0
-    assert list(cluster.store.rows) == [b"1"]
-    assert ringhold("import", "-", "--key", "id").code == 2
+    """Without --format, stdin has JSON Lines. It can't be resumed."""
+    assert ringhold("import", "-", "--key", "id", stdin=b'{"id": 1}').code == 0
+    assert ringhold("import", "-", "--format", "csv", "--key", "id", stdin=b"id\n2\n").code == 0
+    assert list(cluster.store.rows) == [b"1", b"2"]
+    assert ringhold("import", "-", "--resume") == CommandResult(2, b"", "ringhold: --resume needs a regular file\n")
 
 
 def test_import_of_a_rejected_record(ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path) -> None:
@@ -161,16 +171,25 @@ def test_an_early_end_accounts_for_every_line(monkeypatch: pytest.MonkeyPatch) -
     errors = {b"%d" % line: not_applied for line in (13, 16, 17, 18)} | {b"12": unknown, b"20": unknown}
     client: Any = FailingClient(errors)
     records = (NewRecord(line, b"%d" % line, b"", {}) for line in range(1, 10_001))
-    with Loader(client=client, leaders=[None], on_rejected=lambda row: None) as loader:
+    complete: list[int] = []
+    with Loader(
+        client=client, leaders=[None], on_rejected=lambda row: None, on_complete=lambda line, _: complete.append(line)
+    ) as loader:
         line = load_records(records, loader, BadLines(20), lambda _: None)
         text = partial_result_text(loader, line)
     found = re.fullmatch(
         r"(\d+) records were stored, none after line (\d+); not stored: lines 13, 16-18(.*); "
-        r"outcome unknown: lines 12, 20; it is safe to repeat the import",
+        r"outcome unknown: lines 12, 20",
         text,
     )
     assert found, text
     assert int(found[1]) + len(loader.not_stored) + 2 == int(found[2]) == line < 10_000
+    assert complete == []
+
+
+def test_a_long_list_of_lines_is_cut() -> None:
+    """The lines of a partition are spread over the file, and the error is still one short line."""
+    assert line_ranges(range(1, 10_000, 2)).endswith("37, 39 and 4980 more up to 9999")
 
 
 @pytest.mark.usefixtures("one_leader")
@@ -200,14 +219,6 @@ def test_all_rejected_rows_are_reported(
         "line 1: no such name\nline 2: no such name\n"
         "ringhold: stopped after 8 bad lines (see --bad-lines-max); the others are 3-8; nothing was stored\n"
     )
-
-
-def test_rows_of_one_key_in_a_row_share_a_batch(ringhold: RunCommand, cluster: FakeCluster) -> None:
-    """A file that is sorted by key, with several rows per key, is sent in full batches."""
-    text = "".join(f'{{"id": {number // 3}, "n": {number}}}\n' for number in range(1_200))
-    assert ringhold("import", "-", "--format", "jsonl", "--key", "id", stdin=text.encode()).code == 0
-    assert len(cluster.calls_of("Batch")) == 3
-    assert [json.loads(cluster.store.rows[b"%d" % key].value)["n"] for key in (0, 399)] == [2, 1_199]
 
 
 def importing(cluster: FakeCluster, *options: str) -> "subprocess.Popen[str]":
@@ -257,3 +268,112 @@ def test_a_second_ctrl_c_stops_immediately(cluster: FakeCluster) -> None:
         assert re.search("outcome unknown: lines 1-[56]00", process.stderr.read())
     assert process.returncode == 130
     cluster.faults.clear()
+
+
+HOSTILE_FILES = {
+    "long line.jsonl": (
+        b'{"id": 1}\n{"id": 2, "v": "' + b"x" * 10_000_000 + b'"}\n{"id": 3}\n',
+        2,
+        "longer than 8 MiB",
+    ),
+    "long line.csv": (b"id,v\n1,a\n2," + b"x" * 10_000_000 + b"\n3,b\n", 2, "longer than 8 MiB"),
+    "nul.jsonl": (b'{"id": 1}\n{"id": "\0"}\n{"id": "\\u0000"}\n', 2, "not valid JSON"),
+    "nul.csv": (b"id,v\n1,\0\n\0\0\0\n\0,b\n", 2, "1 cells, but the header has 2"),
+    "broken.jsonl": (b'{"id": 1}\n{"id": "\xc3"}\n', 1, "not UTF-8"),
+    "broken.csv": (b"id,v\n1,a\n2,\xc3\n", 1, "not UTF-8"),
+    "wide.jsonl": (json.dumps({"id": 1, **dict.fromkeys(map(str, range(10_000)))}).encode() + b"\n[]", 1, "object"),
+    "wide.csv": (
+        b"id," + b",".join(b"%d" % n for n in range(9_999)) + b"\n1" + b"," * 9_999 + b"\n2,a\n",
+        1,
+        "2 cells, but the header has 10000",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", HOSTILE_FILES)
+def test_hostile_files_end_with_counts(ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path, name: str) -> None:
+    """The bad line is reported in one short line, and all others are stored."""
+    content, stored, problem = HOSTILE_FILES[name]
+    (tmp_path / name).write_bytes(content)
+    ended = ringhold("import", str(tmp_path / name), "--key", "id")
+    assert (ended.code, ended.out) == (1, b"imported %d records, 1 bad lines\n" % stored)
+    assert re.fullmatch(rf"line \d: .{{0,30}}{problem}.{{0,60}}\n", ended.err)
+    assert len(cluster.store.rows) == stored
+
+
+def test_duplicate_headers_store_nothing(ringhold: RunCommand) -> None:
+    """Also among 10,000 columns."""
+    header = b"id," + b",".join(b"%d" % n for n in (*range(10_000), 7))
+    ended = ringhold("import", "-", "--format", "csv", "--key", "id", stdin=header + b"\n1\n")
+    assert ended == CommandResult(1, b"", "ringhold: the header has two fields named '7'; nothing was stored\n")
+
+
+def test_a_table_without_key_is_not_taken_for_an_export(ringhold: RunCommand, cluster: FakeCluster) -> None:
+    """No column is dropped silently, and the message names --key."""
+    for form, content in (("csv", b"id,name\n1,Ada\n"), ("csv", b"key,value,age\nk,v,1\n"), ("jsonl", b'{"id": 1}')):
+        ended = ringhold("import", "-", "--format", form, stdin=content)
+        assert ended.code == 1
+        assert "add --key FIELD" in ended.err
+    assert ringhold("import", "-", "--index", "name").code == 2
+    assert not cluster.store.rows
+
+
+@pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGKILL])
+def test_an_interrupted_and_resumed_import_gives_exactly_the_rows(
+    ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stop: int
+) -> None:
+    """The last row of each key wins, the counts are those of the whole file, and the first rows are not sent again."""
+    file, checkpoint = tmp_path / "rows.jsonl", tmp_path / "rows.jsonl.import-state"
+    file.write_text("bad\n" + "".join(f'{{"id": {number % 3_000}, "n": {number}}}\n' for number in range(4_000)))
+    batch = cluster.batch
+
+    def refuse_later_rows(request: Any) -> Any:
+        if any(json.loads(each.set.value)["n"] >= 1_500 for each in request.operations):
+            raise error_for("NOT_READY", "not yet")
+        return batch(request)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster, "batch", refuse_later_rows)
+        command = [sys.executable, "-m", "ringhold", "import", str(file), "--key", "id", "--timeout", "60"]
+        with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
+            wait_until(checkpoint.exists, "there is a checkpoint")
+
+            def has_ended_after_signal() -> bool:
+                process.send_signal(stop)
+                return process.poll() is not None
+
+            wait_until(has_ended_after_signal, "the import has ended")
+    cluster.calls.clear()
+    assert "one of the options is not the same" in ringhold("import", str(file), "--key", "n", "--resume").err
+    ended = ringhold("import", str(file), "--key", "id", "--resume")
+    assert (ended.code, ended.out) == (1, b"imported 4000 records, 1 bad lines\n")
+    assert ended.err in {"resuming after line 501\n", "resuming after line 1501\n"}
+    stored = {int(key): json.loads(row.value)["n"] for key, row in cluster.store.rows.items()}
+    assert stored == {number % 3_000: number for number in range(4_000)}
+    assert not checkpoint.exists()
+
+
+def test_a_changed_file_is_not_resumed(ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path) -> None:
+    """Its lines may have other numbers. Nor is a damaged checkpoint used. Without one, the import starts at line 1."""
+    file = tmp_path / "rows.jsonl"
+    file.write_text(rows(3) + "bad\n" + rows(5))
+    command = ("import", str(file), "--key", "id", "--bad-lines-max", "1")
+    assert ringhold(*command).err.endswith("none after line 4; add --resume to continue after line 4\n")
+    file.write_text(rows(5))
+    ended = ringhold(*command, "--resume")
+    assert (ended.code, "the size or the time of the file is not the same" in ended.err) == (2, True)
+    (tmp_path / "rows.jsonl.import-state").write_text("{")
+    assert "is damaged" in ringhold(*command, "--resume").err
+    assert len(cluster.store.rows) == 3
+    assert ringhold(*command).code == 0
+    assert ringhold(*command, "--resume") == CommandResult(
+        0, b"imported 5 records, 0 bad lines\n", "nothing to resume\n"
+    )
+
+
+def test_an_import_does_not_need_its_checkpoint(ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path) -> None:
+    """If the checkpoint can't be written, the import says that once and continues."""
+    (tmp_path / "rows.jsonl").write_text(rows(1_600))
+    (tmp_path / "rows.jsonl.import-state.new").mkdir()
+    ended = ringhold("import", str(tmp_path / "rows.jsonl"), "--key", "id")
+    assert (ended.code, ended.err.count("--resume will not work"), len(cluster.store.rows)) == (0, 1, 1_600)

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from ringhold.node.cli import rows
-from ringhold.node.cli.rows import BadRow, NewRecord, Row, RowError, TextLines, csv_rows, json_rows, record_of
+from ringhold.node.cli.bulk import rows
+from ringhold.node.cli.bulk.rows import BadRow, NewRecord, Row, RowError, TextLines, csv_rows, json_rows, record_of
 
 
 def record(fields: dict[str, Any], *indexes: str, empty_is_missing: bool = False) -> NewRecord | BadRow:
@@ -52,8 +52,10 @@ def test_overlong_line(monkeypatch: pytest.MonkeyPatch) -> None:
     found = list(json_rows(lines(b'{"a": "' + b"x" * 95 + b'"}\n{"b": 1}\n' + b"y" * 50)))
     assert [type(row) for row in found] == [BadRow, Row, BadRow]
     assert [row.line for row in found] == [1, 2, 3]
-    with pytest.raises(RowError):
-        list(csv_rows(lines(b"a\n" + b"x" * 50)))
+    found = list(csv_rows(lines(b"a\n" + b"x" * 50 + b"\ngood\n")))
+    assert [(type(row), row.line) for row in found] == [(BadRow, 2), (Row, 3)]
+    with pytest.raises(RowError, match="the header is longer"):
+        list(csv_rows(lines(b"x" * 50)))
 
 
 def test_csv() -> None:

@@ -1,15 +1,17 @@
-"""Parses JSON Lines and CSV files into records. An invalid line gives a BadRow, not an exception. See docs/cli.md."""
+"""Parses JSON Lines and CSV files into rows and records. An invalid line gives a BadRow, not an exception."""
 
 import codecs
 import csv
 import io
 import json
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, BinaryIO, NoReturn, Self, TypeAlias
 
-from ...api.limits import MIB
+import msgspec
+
+from ....api.limits import MIB
 
 LINE_CHARACTERS_MAX = 8 * MIB
 BYTE_ORDER_MARK = "\ufeff"  # at the start of a file, or in the middle if files were concatenated
@@ -18,12 +20,21 @@ ENCODING_PROBE_BYTES = 4  # enough to distinguish UTF-8, UTF-16 and UTF-32
 DELIMITERS = ",;\t|"
 DELIMITER_PREFIX = "sep="  # spreadsheets write and read a first line like `sep=;`
 FIELDS_SHOWN_MAX = 50
+NAME_CHARACTERS_SHOWN_MAX = 80
 
 Scalar: TypeAlias = str | int | float | bool
 
 
 class RowError(ValueError):
     """A line or the whole file can't be imported."""
+
+
+class FieldMissing(RowError):
+    """The file has no column of this name."""
+
+
+class RowTooLong(csv.Error):
+    """A row of a CSV file exceeds LINE_CHARACTERS_MAX."""
 
 
 @dataclass(slots=True)
@@ -52,6 +63,7 @@ class NewRecord:
     key: bytes
     value: bytes
     indexes: Mapping[str, Sequence[bytes]]
+    ttl_s: float | None = None
 
     @property
     def size(self) -> int:
@@ -65,7 +77,8 @@ class NewRecord:
 class TextLines:
     """The lines of a file as text, including line ends. Bytes that can't be decoded become lone surrogates.
 
-    The default encoding is UTF-8, or UTF-16 or UTF-32 if the first bytes look like it. Raises RowError.
+    A line that exceeds LINE_CHARACTERS_MAX is cut one character after it. The default encoding is UTF-8, or UTF-16 or
+    UTF-32 if the first bytes look like it. Raises RowError.
     """
 
     def __init__(self, file: BinaryIO, encoding: str | None = None) -> None:
@@ -83,7 +96,13 @@ class TextLines:
     def __iter__(self) -> Iterator[str]:
         try:
             while text := self._text.readline(LINE_CHARACTERS_MAX + 1):
-                yield text.removeprefix(BYTE_ORDER_MARK)
+                if len(text) <= LINE_CHARACTERS_MAX:
+                    yield text.removeprefix(BYTE_ORDER_MARK)
+                    continue
+                rest = text
+                while rest and rest[-1] not in LINE_ENDS:
+                    rest = self._text.readline(LINE_CHARACTERS_MAX)
+                yield text
         except UnicodeError as error:
             raise RowError(f"the file is not {self.encoding}: {error}") from error
 
@@ -96,23 +115,24 @@ class TextLines:
 
 def json_rows(lines: TextLines) -> Iterator[Row | BadRow]:
     """The rows of a JSON Lines file. Empty lines are skipped."""
-    number, goes_on = 0, False
-    for text in lines:
-        is_rest, is_long = goes_on, len(text) > LINE_CHARACTERS_MAX
-        goes_on = is_long and text[-1] not in LINE_ENDS
-        if is_rest:
-            continue
-        number += 1
-        if is_long:
-            yield BadRow(number, f"longer than {LINE_CHARACTERS_MAX // MIB} MiB")
-        elif text.strip():
-            yield json_row(number, text.strip(), lines)
+    for number, text in enumerate(lines, 1):
+        if len(text) > LINE_CHARACTERS_MAX:
+            yield BadRow(number, too_long_text())
+        elif stripped := text.strip():
+            yield json_row(number, stripped, lines)
+
+
+def too_long_text() -> str:
+    return f"longer than {LINE_CHARACTERS_MAX // MIB} MiB"
 
 
 def json_row(number: int, text: str, lines: TextLines) -> Row | BadRow:
     try:
         value = text.encode()
-        fields = DECODER.decode(text)
+        try:
+            fields = msgspec.json.decode(value)
+        except msgspec.DecodeError:  # the slower decoder explains the error, or accepts a lone surrogate
+            fields = DECODER.decode(text)
     except UnicodeEncodeError:
         return BadRow(number, lines.decoding_problem)
     except json.JSONDecodeError as error:
@@ -129,6 +149,7 @@ def reject_constant(name: str) -> NoReturn:
 
 
 DECODER = json.JSONDecoder(parse_constant=reject_constant)
+ROW_ENCODER = json.JSONEncoder(ensure_ascii=False, check_circular=False)
 
 
 class CsvLines(Iterator[str]):
@@ -139,13 +160,15 @@ class CsvLines(Iterator[str]):
         self._unread: deque[str] = deque()
         self._row: list[str] = []
         self._number = 0
+        self._characters = 0
 
     def __next__(self) -> str:
         text = self._unread.popleft() if self._unread else next(self._lines)
-        if len(text) > LINE_CHARACTERS_MAX:
-            raise RowError(f"line {self._number + 1} is longer than {LINE_CHARACTERS_MAX // MIB} MiB")
         self._row.append(text)
         self._number += 1
+        self._characters += len(text)
+        if self._characters > LINE_CHARACTERS_MAX:
+            raise RowTooLong
         return text
 
     @property
@@ -156,6 +179,7 @@ class CsvLines(Iterator[str]):
     def start_row(self) -> None:
         """Mark the next line as the start of a row."""
         self._row.clear()
+        self._characters = 0
 
     def unread_swallowed_lines(self, delimiter: str, cells: int) -> bool:
         """Push back all lines of the current row but the first, if they are separate rows. Returns whether they are.
@@ -187,13 +211,17 @@ def csv_rows(lines: TextLines, required: Sequence[str] = ()) -> Iterator[Row | B
     The header is the first row that is not empty. The delimiter is the one with which the header has all `required`
     fields. Raises RowError if there is no such delimiter.
     """
+    csv.field_size_limit(LINE_CHARACTERS_MAX)
     rows = CsvLines(iter(lines))
     filled = (text for text in rows if text.strip())
-    text = next(filled, "")
     delimiters = DELIMITERS
-    if text.lower().startswith(DELIMITER_PREFIX):
-        named = text.strip()[len(DELIMITER_PREFIX) :].replace('"', "")  # a quote can't be a delimiter
-        delimiters, text = named or DELIMITERS, next(filled, "")
+    try:
+        text = next(filled, "")
+        if text.lower().startswith(DELIMITER_PREFIX):
+            named = text.strip()[len(DELIMITER_PREFIX) :].replace('"', "")  # a quote can't be a delimiter
+            delimiters, text = named[:1] or DELIMITERS, next(filled, "")
+    except RowTooLong as error:
+        raise RowError(f"the header is {too_long_text()}") from error
     if not text:
         return
     header, delimiter = parse_header(text, delimiters, required)
@@ -206,7 +234,8 @@ def csv_rows(lines: TextLines, required: Sequence[str] = ()) -> Iterator[Row | B
         except csv.Error as error:
             first = rows.first_line
             swallowed = rows.unread_swallowed_lines(delimiter, len(header))
-            yield BadRow(first, "unclosed quote" if swallowed else f"not valid CSV: {error}")
+            problem = too_long_text() if isinstance(error, RowTooLong) else f"not valid CSV: {error}"
+            yield BadRow(first, "unclosed quote" if swallowed else problem)
             continue
         if cells is None:
             return
@@ -221,12 +250,16 @@ def parse_header(text: str, delimiters: str, required: Sequence[str]) -> tuple[l
         raise RowError("the header is not valid CSV")
     fitting = [each for each in found if set(required) <= set(each[0])]
     names, delimiter = max(fitting or found, key=lambda each: len(each[0]))
-    if not fitting:
-        missing = next(name for name in required if name not in names)
-        raise RowError(f"the file has no field {missing!r}; its fields are {quoted_names(names)}")
-    if twice := [name for name in names if names.count(name) > 1]:
-        raise RowError(f"the header has two fields named {twice[0]!r}")
+    check_field_names(names, required)
     return names, delimiter
+
+
+def check_field_names(names: Sequence[str], required: Sequence[str]) -> None:
+    """Raises RowError if a name occurs twice, FieldMissing if a required one does not occur."""
+    if missing := [name for name in required if name not in names]:
+        raise FieldMissing(f"the file has no field {missing[0]!r}; its fields are {quoted_names(names)}")
+    if twice := [name for name, count in Counter(names).items() if count > 1]:
+        raise RowError(f"the header has two fields named {quoted_names(twice[:1])}")
 
 
 def header_names(text: str, delimiter: str) -> list[str]:
@@ -246,7 +279,7 @@ def quoted_names(names: Sequence[str]) -> str:
     >>> quoted_names(["id", "first name"])
     "'id', 'first name'"
     """
-    shown = ", ".join(repr(name) for name in names[:FIELDS_SHOWN_MAX])
+    shown = ", ".join(repr(name[:NAME_CHARACTERS_SHOWN_MAX]) for name in names[:FIELDS_SHOWN_MAX])
     return shown if len(names) <= FIELDS_SHOWN_MAX else f"{shown} and {len(names) - FIELDS_SHOWN_MAX} more"
 
 
@@ -255,7 +288,7 @@ def csv_row(number: int, header: Sequence[str], cells: Sequence[str], lines: Tex
         return BadRow(number, f"{len(cells)} cells, but the header has {len(header)}")
     fields = dict(zip(header, cells, strict=False))
     try:
-        return Row(number, fields, json.dumps(fields, ensure_ascii=False).encode())
+        return Row(number, fields, ROW_ENCODER.encode(fields).encode())
     except UnicodeEncodeError:
         return BadRow(number, lines.decoding_problem)
 

@@ -1,0 +1,159 @@
+"""The files of `export` and `import`: what is written is read back exactly, and other input is reported."""
+
+import json
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from io import BytesIO
+from pathlib import Path
+from uuid import UUID
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from support.exports import assert_read_back, exported, imported
+
+from ringhold import Record
+from ringhold.api.client import encode_index_value
+from ringhold.node.cli.bulk.formats import Format
+from ringhold.node.cli.bulk.reading import FileLayout
+from ringhold.node.cli.bulk.record_fields import json_lines_for_terminal
+from ringhold.node.cli.bulk.rows import BadRow, NewRecord, RowError
+
+TEXTS = st.text(' a,;"\n\r\t\0\\\ufeff\u2028\x85é', max_size=4)
+CONTENTS = st.binary(max_size=4) | TEXTS.map(str.encode)
+TYPED = st.one_of(
+    st.booleans(),
+    st.integers(),
+    st.floats(allow_nan=False),
+    st.dates(),
+    st.datetimes(timezones=st.just(UTC)),
+    st.uuids(),
+).map(encode_index_value)
+RECORDS = st.builds(
+    Record,
+    key=CONTENTS.filter(bool),
+    value=CONTENTS,
+    indexes=st.dictionaries(TEXTS.filter(bool), st.lists(CONTENTS | TYPED, min_size=1, max_size=2), max_size=2),
+    ttl_s=st.none() | st.integers(1, 10**12).map(lambda ms: ms / 1000),
+)
+
+
+@given(st.lists(RECORDS, min_size=1, max_size=3))
+def test_records_are_read_back_exactly(records: list[Record]) -> None:
+    """Any bytes, index values of any type, and TTLs, in each format."""
+    for form in Format:
+        assert_read_back(records, form)
+
+
+@pytest.mark.parametrize("form", [Format.JSONL, Format.CSV])
+def test_examples_of_the_guide(form: Format) -> None:
+    """They are what an export writes."""
+    records = [
+        Record(b"user:1", b"Ada", 1, 1, {"city": [b"London"], "age": [encode_index_value(36)]}, ttl_s=59.5),
+        Record(b"photo", b"\xff\xd8\xff", 1, 1),
+    ]
+    content = exported(records, form).decode().replace("\r\n", "\n")
+    assert f"```{form}\n{content}```" in (Path(__file__).parents[3] / "docs/guide/import-and-export.md").read_text()
+
+
+def test_a_terminal_gets_no_control_characters() -> None:
+    """The JSON has the same meaning."""
+    line = json_lines_for_terminal([Record("\x1b\x9b\u202eé".encode(), b"", 1, 1)])
+    assert line.decode() == '{"key":"\\u001b\\u009b\\u202eé","value":""}\n'
+
+
+def test_the_output_of_get_can_be_imported() -> None:
+    """Versions are ignored, and an index may have a single value instead of a list."""
+    line = b'{"key": "k", "value": "v", "version": 3, "create_version": 1, "indexes": {"n": "a"}}'
+    assert imported(line, FileLayout(Format.JSONL)) == [NewRecord(1, b"k", b"v", {"n": [b"a"]})]
+
+
+@pytest.mark.parametrize(
+    ("fields", "problem"),
+    [
+        ({"value": None}, "'value' is neither text nor"),
+        ({"value": {"name": "Ada"}}, "'value' is neither text nor"),
+        ({"key": {"base64": "é"}}, "'key' is not valid Base64"),
+        ({"key": "\ud800"}, "lone surrogate"),
+        ({"ttl": 5}, "unknown field 'ttl'"),
+        ({"ttl_s": 0}, "'ttl_s' is not a number of seconds"),
+        ({"ttl_s": 10**400}, "'ttl_s' is not a number of seconds"),
+        ({"ttl_s": True}, "'ttl_s' is not a number of seconds"),
+        ({"indexes": ["a"]}, "'indexes' is not an object"),
+        ({"indexes": {"n": [5]}}, "neither text nor an object like"),
+        ({"indexes": {"n": [{"date": "soon"}]}}, "'soon' is not a date"),
+        ({"indexes": {"n": [{"number": "NaN"}]}}, "not a number"),
+    ],
+)
+def test_invalid_fields_are_bad_lines(fields: dict[str, object], problem: str) -> None:
+    """Nothing is guessed."""
+    (bad,) = imported(json.dumps({"key": "k", "value": "v", **fields}).encode(), FileLayout(Format.JSONL))
+    assert isinstance(bad, BadRow)
+    assert problem in bad.problem
+
+
+def test_invalid_cells_are_bad_lines() -> None:
+    """The columns after the key and the value are optional."""
+    found = imported(b"key,value,ttl_s,base64\na,b,soon,\na,b,,all\na,b,,value\na,Yg==,5,value", FileLayout(Format.CSV))
+    assert [each.problem if isinstance(each, BadRow) else each for each in found] == [
+        "the cell 'ttl_s' is not a number",
+        "the cell 'base64' can name 'key' and 'value', not 'all'",
+        "'value' is not valid Base64",
+        NewRecord(5, b"a", b"b", {}, 5),
+    ]
+
+
+def parquet_of(table: object) -> bytes:
+    pq.write_table(table, file := BytesIO())
+    return file.getvalue()
+
+
+def test_any_parquet_table_is_imported_as_json() -> None:
+    """Types that JSON does not have become text."""
+    table = pa.table(
+        {
+            "id": [7, None],
+            "tags": [["a", "b"], []],
+            "price": [Decimal("19.99"), None],
+            "day": [date(2026, 1, 31), None],
+            "at": [datetime(2026, 1, 31, 12, tzinfo=UTC), None],
+            "exactly": pa.array([1, None], pa.timestamp("ns")),
+            "uuid": pa.array([UUID(int=1).bytes, None], pa.uuid()),
+            "nested": [{"photo": b"\xff", "size": float("nan")}, None],
+        }
+    )
+    record, bad = imported(parquet_of(table), FileLayout(Format.PARQUET, "id", ["tags", "day"]))
+    assert isinstance(record, NewRecord)
+    assert (record.key, record.indexes) == (b"7", {"tags": [b"a", b"b"], "day": [b"2026-01-31"]})
+    assert json.loads(record.value) == {
+        "id": 7,
+        "tags": ["a", "b"],
+        "price": "19.99",
+        "day": "2026-01-31",
+        "at": "2026-01-31T12:00:00+00:00",
+        "exactly": "1970-01-01 00:00:00.000000001",
+        "uuid": "00000000-0000-0000-0000-000000000001",
+        "nested": {"photo": {"base64": "/w=="}, "size": None},
+    }
+    assert isinstance(bad, BadRow)
+    assert (bad.line, bad.problem) == (2, "the key field 'id' is missing")
+
+
+def test_parquet_columns_are_checked_first() -> None:
+    """A missing or ambiguous column is reported before any row."""
+    with pytest.raises(RowError, match=r"no field 'key'; its fields are 'id'; .* add --key"):
+        imported(parquet_of(pa.table({"id": [1]})), FileLayout(Format.PARQUET))
+    with pytest.raises(RowError, match="two fields named 'id'"):
+        imported(parquet_of(pa.table([[1], [2]], names=["id", "id"])), FileLayout(Format.PARQUET, "id"))
+
+
+def test_damaged_parquet_is_reported() -> None:
+    """A file that is cut is refused. A changed byte in a page is detected by its checksum."""
+    content = exported([Record(b"k%d" % number, b"%d" % number**9, 1, 1) for number in range(200)], Format.PARQUET)
+    middle = pq.ParquetFile(BytesIO(content)).metadata.row_group(0).column(1).data_page_offset + 500
+    changed = content[:middle] + bytes([content[middle] ^ 1]) + content[middle + 1 :]
+    for damaged in (b"", b"key,value\n", content[:-1], content[: len(content) // 2], changed):
+        with pytest.raises(RowError, match="can't be read as Parquet"):
+            imported(damaged, FileLayout(Format.PARQUET))
