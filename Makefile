@@ -198,6 +198,10 @@ client-check: .venv/checks/ready ## Fail if the blocking client is stale.
 settings: installed ## Write the tables of docs/configuration.md from the settings in node/config.py.
 	$(CHECKS)/python scripts/settings.py
 
+.PHONY: openapi
+openapi: installed ## Write api/openapi.json from the routes and models in node/server/rest.
+	$(CHECKS)/python -m scripts.openapi
+
 .PHONY: docs
 docs: installed ## Check the links of the documentation and run the examples of the docstrings.
 	$(PYTEST) tests/test_tidy.py -k "link or named or examples"

@@ -51,21 +51,21 @@ class Limits:
     page_examined_max: int = limit(10_000)
     """Index entries that a node examines for one page of a query with further conditions."""
     message_bytes_max: int = limit(4 * MIB)
-    """Size of a gRPC message."""
+    """Size of a gRPC message, and of the JSON body of a REST request."""
     requests_in_flight_max: int = limit(4_096)
     """Requests that the node processes at a time. More are rejected as `OVERLOADED`. If one client uses them up, others
     can exceed the limit by a quarter."""
     requests_waiting_max: int = limit(8_192)
     """Requests that wait while the event loop of the node is busy. More are cancelled by gRPC."""
     unread_answer_bytes_max: int = limit(128 * MIB)
-    """Size of all answers that clients have not read yet. One client can use half of it. If there is no room for its
-    answer, a request is rejected as `OVERLOADED`."""
+    """Size of all answers that clients have not read yet, and of REST bodies that are still arriving. One client can
+    use half of it. If there is no room, a request is rejected as `OVERLOADED`."""
     deadline_default_s: float = limit(10.0)
     """Seconds that a request without a deadline may take."""
     deadline_max_s: float = limit(60.0)
     """Seconds that a request may take, whatever its deadline."""
     metadata_bytes_max: int = limit(64 * KIB)
-    """Size of the metadata of a gRPC call."""
+    """Size of the metadata of a gRPC call, and of the headers of a REST request."""
     streams_per_connection_max: int = limit(256)
     """Concurrent gRPC calls of a connection."""
 
@@ -82,6 +82,14 @@ class Limits:
     def check_request_id(self, request_id: bytes) -> None:
         if len(request_id) > self.request_id_bytes_max:
             raise too_large("REQUEST_ID_TOO_LARGE", "the request_id", len(request_id), self.request_id_bytes_max)
+
+    def check_batch_length(self, operations: int) -> None:
+        if operations > self.batch_operations_max:
+            raise InvalidRequest(
+                "BATCH_TOO_LARGE",
+                f"a batch has at most {self.batch_operations_max} operations, this one has {operations}",
+                {"count": str(operations), "limit": str(self.batch_operations_max)},
+            )
 
     def check_resolvable(self, request_id: bytes, anchor: int) -> None:
         """Checks the request_id and anchor of a Resolve. The id may have the suffix of api/commands.py."""

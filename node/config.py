@@ -30,6 +30,7 @@ TIB = 1024 * GIB
 
 NAME_LENGTH_MAX = 253  # the longest DNS name, which a machine may have
 NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?")
+ORIGIN = re.compile(r"[a-z][a-z0-9+.-]*://[a-z0-9._:\[\]-]+")
 
 ADDRESSES = "Addresses"
 PLACEMENT = "Name and placement"
@@ -95,6 +96,13 @@ def check_kubernetes_api(url: str) -> str:
     return url
 
 
+def check_origin(origin: str) -> str:
+    """There is no wildcard: with it, any page could read and change the data of a node without users."""
+    if ORIGIN.fullmatch(origin) is None:
+        raise ValueError(f"{origin!r} is not an origin: write https://host or http://host:port, in lower case")
+    return origin
+
+
 def split_list(value: object) -> object:
     """The items of a list that is given as text, by a flag or a variable."""
     if not isinstance(value, str):
@@ -108,6 +116,7 @@ AddressText: TypeAlias = Annotated[
 Folder: TypeAlias = Annotated[Path, BeforeValidator(check_path)]
 Name: TypeAlias = Annotated[str, AfterValidator(check_name)]
 OptionalName: TypeAlias = Annotated[str, AfterValidator(lambda name: name and check_name(name))]
+Origin: TypeAlias = Annotated[str, AfterValidator(check_origin)]
 GrpcImplementation: TypeAlias = Literal["completion-queue", "aio"]
 NodeName: TypeAlias = Annotated[OptionalName, Field(max_length=128)]  # as in NodeDescriptor
 
@@ -125,7 +134,7 @@ class NodeConfig(BaseModel):
     grpc: Annotated[AddressText, Help(ADDRESSES, "HOST:PORT")] = "127.0.0.1:50051"
     """Listen here for clients and nodes."""
     http: Annotated[AddressText, Help(ADDRESSES, "HOST:PORT")] = "127.0.0.1:50052"
-    """Listen here for gossip, consensus, health checks and metrics."""
+    """Listen here for REST, gossip, consensus, health checks and metrics."""
     grpc_server: Annotated[GrpcImplementation, Help(ADDRESSES, "completion-queue|aio")] = "completion-queue"
     """Implementation of the gRPC server.
 
@@ -176,6 +185,14 @@ class NodeConfig(BaseModel):
     """Serve other machines without TLS, or without users.
 
     Without TLS, data and tokens cross the network unencrypted. Without users, every client may do everything."""
+    cors_origins: Annotated[tuple[Origin, ...], BeforeValidator(split_list), Help(SECURITY)] = ()
+    """Web pages that may use the [REST API](reference/rest.md#browsers), such as `https://app.example.com`.
+
+    Requests of all other pages are refused."""
+    http_host_names: Annotated[tuple[Name, ...], BeforeValidator(split_list), Help(SECURITY)] = ()
+    """Public DNS names under which a node without users and TLS serves the REST API.
+
+    Other names are refused, as a defence against [DNS rebinding](reference/rest.md#browsers)."""
 
     bootstrap_expect: Annotated[int | None, Field(ge=1, le=1_000), Help(NEW_CLUSTER, "N")] = None
     """Form a new cluster as soon as N nodes with the same seeds are up.

@@ -17,7 +17,6 @@ from functools import partial
 from pathlib import Path
 
 import grpc
-from aiohttp import web
 from google.protobuf.internal import api_implementation
 
 from ..api.addresses import is_loopback, parse_address
@@ -26,7 +25,7 @@ from ..api.limits import Limits
 from ..gossip.authentication import RequestSender
 from ..gossip.cluster_secrets import ClusterSecrets
 from ..gossip.config import lan, local
-from ..gossip.http import SERVER_KEEPALIVE_S, ClusterGuard, HttpGossipTransport
+from ..gossip.http import ClusterGuard, HttpGossipTransport
 from ..ring.node import NodeDescriptor
 from .admin.node_description import ConnectionSecurity
 from .admin.scrub_reports import ScrubReports
@@ -65,10 +64,12 @@ from .server.access_control import AccessControl
 from .server.calls import GrpcCalls
 from .server.completion_queue import TESTED_VERSIONS, is_tested
 from .server.http import ClusterChecks, application
-from .server.http_connections import HttpConnections
+from .server.http_connections import serving_http
 from .server.listeners import AddressUnavailable, bind
 from .server.metrics import NodeCollector, registry
 from .server.queue_server import CompletionQueueServer
+from .server.rest.api import RestApi
+from .server.rest.browsers import BrowserPolicy
 from .server.services import handlers
 from .server.standard_services import HealthService, add_standard_services
 from .shutdown.kubernetes import KubernetesPolicy, ServiceAccount, StatefulSetApi
@@ -250,8 +251,7 @@ async def running_node(
         opened = OpenedFolder(folder, identity, engine, sequenced)
         health = await add_standard_services(server)
         node = make_node(config, opened, checks, exchange, health, note_damage_and_fail)
-        access = access_control(node, config, cluster_secrets)
-        await start_servers(node, engine, checks, access, server, listeners, stack)
+        await start_servers(node, engine, checks, config, server, listeners, stack)
         follow_changed_files(node, config, checks)
         guard_descriptors(node, config)
         try:
@@ -526,7 +526,7 @@ async def start_servers(
     node: RunningNode,
     engine: Engine,
     checks: ClusterChecks,
-    access: AccessControl,
+    config: NodeConfig,
     server: grpc.aio.Server,
     listeners: Sequence[socket.socket],
     stack: AsyncExitStack,
@@ -535,7 +535,7 @@ async def start_servers(
 
     Until the node is ready they refuse requests, and say why.
     """
-    clock = BootClock()
+    clock, access = BootClock(), access_control(node, config, checks.secrets)
     scrubs = ScrubReports(
         node_name=node.settings.node.name, scrubber=node.scrubber, unhealthy=lambda: node.describe().unhealthy_replicas
     )
@@ -547,46 +547,37 @@ async def start_servers(
         supervisor=node.supervisor,
         access=access,
     )
-    server.add_generic_rpc_handlers(
-        handlers(
-            calls=calls,
-            gateway=node.gateway,
-            status_collector=node.cluster_status,
-            key_explainer=node.key_explainer,
-            admin_commands=node.admin_commands,
-            access_commands=node.access_commands,
-            scrub_reports=scrubs,
-        )
+    services = handlers(
+        calls=calls,
+        gateway=node.gateway,
+        status_collector=node.cluster_status,
+        key_explainer=node.key_explainer,
+        admin_commands=node.admin_commands,
+        access_commands=node.access_commands,
+        scrub_reports=scrubs,
     )
     transport = node.transport
     assert isinstance(transport, NetworkTransport)
-    server.add_generic_rpc_handlers((transport.service(),))
+    server.add_generic_rpc_handlers((*services, transport.service()))
     await server.start()
-    connections = HttpConnections()
-    runner = web.AppRunner(
-        application(
-            node,
-            transport.accept_raft,
-            checks,
-            access,
-            registry(
-                NodeCollector(
-                    node=node,
-                    engine=engine,
-                    calls=calls.counters,
-                    refused_callers=checks.refused_callers,
-                    clock=clock,
-                )
-            ),
-            connections=connections,
-        ),
-        keepalive_timeout=SERVER_KEEPALIVE_S,
-        access_log=None,
+    collector = NodeCollector(
+        node=node, engine=engine, calls=calls.counters, refused_callers=checks.refused_callers, clock=clock
     )
-    await runner.setup()
-    stack.push_async_callback(runner.cleanup)
-    for accepting in await connections.listen(runner, listeners, checks.tls.server_context if checks.tls else None):
-        stack.callback(accepting.close)
+    rest = RestApi(
+        calls=calls,
+        services=services,
+        cluster_id=lambda: node.topology_store.cluster_id,
+        limits=node.settings.limits,
+        browsers=BrowserPolicy(
+            origins=config.cors_origins,
+            host_names={name.lower() for name in (*config.http_host_names, parse_address(config.http_address)[0])},
+            is_open=lambda: checks.tls is None and not node.access_rules.users,
+        ),
+        needs_certificate=config.tls_client_auth,
+    )
+    others = application(node, transport.accept_raft, checks, access, registry(collector))
+    context = checks.tls.server_context if checks.tls else None
+    await stack.enter_async_context(serving_http(others, rest.handle, listeners, context))
 
 
 async def drain(node: RunningNode, server: grpc.aio.Server, drain_timeout_s: float) -> None:

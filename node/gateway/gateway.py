@@ -176,12 +176,7 @@ class Gateway:
         call as a whole exceeds a limit.
         """
         limits = self._limits
-        if len(request.operations) > limits.batch_operations_max:
-            raise InvalidRequest(
-                "BATCH_TOO_LARGE",
-                f"a batch has at most {limits.batch_operations_max} operations, this one has {len(request.operations)}",
-                {"count": str(len(request.operations)), "limit": str(limits.batch_operations_max)},
-            )
+        limits.check_batch_length(len(request.operations))
         if (size := request.ByteSize()) > limits.batch_bytes_max:
             raise too_large("BATCH_TOO_LARGE", "the batch", size, limits.batch_bytes_max)
         limits.check_request_id(request.request_id)

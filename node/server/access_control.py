@@ -18,7 +18,7 @@ from ..runtime.log_limit import LogRateLimit
 from ..tls.subject import Subject
 from .authentication import Authentication
 from .client_certificates import certificate_user, user_of_certificate
-from .rights import AUDITED, CHECKS, keep_allowed, restricted_methods
+from .rights import AUDITED, CHECKS, Check, anybody, keep_allowed, restricted_methods
 
 FIRST_USER_METHOD: Final = "ringhold.v1.Auth/ChangeAccess"
 """While there are no users, anybody could become the administrator with this method. So it is allowed only from the
@@ -69,18 +69,16 @@ class AccessControl:
 
         Raises AccessDenied if the request is not allowed, and Unavailable (NOT_LOCAL) if another node may allow it.
         """
-        permissions = self._check(
-            method,
-            request,
-            context.invocation_metadata() or (),
-            context.peer,
-            lambda: certificate_user(context, self._cluster),
-        )
+        permissions = self._check_call(method, CHECKS[method], request, context)
         if method in AUDITED:
             user = permissions.user if permissions is not None else ""
             figures = {"method": method, "user": user, "peer": context.peer(), "operation": audited_text(request)}
             self._audit("request_allowed", **figures)
         return permissions
+
+    def authenticate(self, method: str, context: Any) -> Permissions | None:
+        """Return the user of a request that has not been read yet, whatever its rights are. Raises as `authorize`."""
+        return self._check_call(method, anybody, None, context)
 
     def restrict_changes(self, method: str, request: Message, response: Any, context: Any) -> None:
         """Remove the changes of keys that the user may not watch. Raises as `authorize`.
@@ -96,11 +94,18 @@ class AccessControl:
 
         `headers` have names in lower case. `owner` is that of the client's certificate.
         """
-        self._check(path, None, headers, lambda: peer, lambda: user_of_certificate(owner, self._cluster))
+        self._check(path, CHECKS[path], None, headers, lambda: peer, lambda: user_of_certificate(owner, self._cluster))
+
+    def _check_call(self, method: str, check: Check, request: Message | None, context: Any) -> Permissions | None:
+        metadata = context.invocation_metadata() or ()
+        return self._check(
+            method, check, request, metadata, context.peer, lambda: certificate_user(context, self._cluster)
+        )
 
     def _check(
         self,
         method: str,
+        check: Check,
         request: Message | None,
         metadata: Iterable[tuple[str, str | bytes]],
         peer: Callable[[], str],
@@ -111,7 +116,7 @@ class AccessControl:
             permissions = self._authentication.user_of(metadata, certificate_user)
             if permissions is not None:
                 user = permissions.user
-                CHECKS[method](permissions, request)
+                check(permissions, request)
                 if not self._are_rules_current():
                     refuse_stale_reads(request)
             elif method == FIRST_USER_METHOD and not is_from_this_machine(peer()):

@@ -1,7 +1,7 @@
 """Common handling of gRPC requests: admission, size limits, deadlines, and errors as rich statuses.
 
 Requests arrive as bytes, so that a request that is too large or malformed gets an error of this project instead of a
-bare status of the library. See docs/protocols/errors.md.
+bare status of the library. The REST API calls the same handlers. See docs/protocols/errors.md.
 """
 
 import asyncio
@@ -213,6 +213,18 @@ class GrpcCalls:
                     share.remove(counted)
 
         return call
+
+    def identify(self, method: str, context: Any) -> str:
+        """The caller of a request that has not been read yet. Raises RingholdError if it is refused in any case."""
+        self._admit(b"", context)
+        return caller_of(None if self._access is None else self._access.authenticate(method, context), context)
+
+    def admit_body(self, size: int, caller: str, context: Any) -> None:
+        """Count a request whose body is still arriving like one whose answer is not read. Raises Overloaded."""
+        self.counters.unread_answers.check(lambda: caller)
+        self._share.admit(caller, self.counters.in_flight + 1)
+        self.hold(size, caller, context)
+        self._share.remove(caller)
 
     def check_room(self, request: Message, caller: str) -> None:
         """Raises RingholdError if there is no room for a large answer."""

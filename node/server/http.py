@@ -25,7 +25,6 @@ from ..tls.credentials import uris_in
 from ..tls.node_tls import NodeTls
 from ..tls.subject import Subject
 from .access_control import AccessControl
-from .http_connections import HttpConnections
 from .metrics_page import MetricsPage
 
 Endpoint: TypeAlias = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -52,11 +51,9 @@ def application(
     checks: ClusterChecks,
     access: AccessControl,
     registry: CollectorRegistry,
-    *,
-    connections: HttpConnections,
 ) -> web.Application:
-    """Build the web application of a node."""
-    middlewares = [connections.middleware(), log_refusals(node.refusal_log)]
+    """Build the web application of a node. The REST API is not a part of it: see `serving_http`."""
+    middlewares = [log_refusals(node.refusal_log)]
     if checks.tls is not None and checks.tls.client_auth:
         middlewares.append(require_certificates(checks.tls.cluster))
     app = web.Application(middlewares=middlewares)

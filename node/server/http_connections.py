@@ -1,62 +1,147 @@
-"""Accepts connections to the HTTP port, and closes those on which no request arrives.
+"""Accepts connections to the HTTP port, and closes those on which no request arrives or no answer is read.
 
-aiohttp limits only the time between requests. Without this limit, anyone could keep connections open forever.
+aiohttp limits only the time between requests. Without these limits, anyone could keep connections open forever.
 """
 
 import asyncio
 import socket
 import ssl
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Any
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from http import HTTPStatus
+from typing import TypeAlias, cast
 
 from aiohttp import web
-from aiohttp.typedefs import Middleware
+from aiohttp.http_exceptions import LineTooLong
+
+from ...api.errors import error_for
+from ...api.limits import KIB
+from ...gossip.http import SERVER_KEEPALIVE_S
+from ..peers.raft_websocket import RAFT_PATH
+from .rest.api import is_rest
+from .rest.browsers import PROTECTIVE_HEADERS
+from .rest.problems import malformed, problem_response
+
+HttpHandler: TypeAlias = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 
 HANDSHAKE_S_MAX = 10.0
 """Limit for the TLS handshake."""
 FIRST_REQUEST_S_MAX = 15.0
-"""Limit for the headers of the first request, including the TLS handshake. Must be higher than HANDSHAKE_S_MAX."""
+"""Limit for the headers of the first request."""
+UNREAD_S_MAX = 30.0
+"""A connection is closed if what was written to it waits for this long."""
+LINGERING_S = 2.0
+"""After an early error, the rest of the body is discarded for this long, so that the client receives the answer."""
+SHUTDOWN_S_MAX = 1.0
+"""How long requests may still run when the node has drained."""
+
+URL_BYTES_MAX = 64 * KIB
+"""Enough for two bounds of 4 KiB in percent-encoding and a page token."""
+HEADER_BYTES_MAX = 17 * KIB
+"""Enough for the id of an event in a cluster with 1,024 partitions."""
+HEADERS_MAX = 64
+BODY_BUFFER_BYTES = 64 * KIB
+"""With twice as much of a body that no handler has read, the connection stops reading."""
 
 
-class HttpConnections:
-    """The connections that have not sent a request yet."""
+class HttpConnection(web.RequestHandler):
+    """aiohttp's protocol with time limits. It answers requests in order, and reads at most 32 of them ahead."""
 
-    def __init__(self) -> None:
-        self._timers: dict[object, asyncio.TimerHandle] = {}
+    def __init__(self, server: web.Server) -> None:
+        super().__init__(
+            server,
+            loop=asyncio.get_running_loop(),
+            keepalive_timeout=SERVER_KEEPALIVE_S,
+            lingering_time=LINGERING_S,
+            access_log=None,  # type: ignore[arg-type]  # as documented for AppRunner
+            auto_decompress=False,
+            max_line_size=URL_BYTES_MAX,
+            max_field_size=HEADER_BYTES_MAX,
+            max_headers=HEADERS_MAX,
+            read_bufsize=BODY_BUFFER_BYTES,
+        )
+        self.has_requests = False
+        self._socket: asyncio.Transport | None = None
+        """aiohttp forgets the transport when it begins to close it."""
+        self._abort_timer: asyncio.TimerHandle | None = None
 
-    async def listen(
-        self, runner: web.AppRunner, listeners: Sequence[socket.socket], context: ssl.SSLContext | None
-    ) -> list[asyncio.Server]:
-        """Accept connections for an application. The caller must close what this returns."""
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._socket = cast("asyncio.Transport", transport)
+        self._abort_after(FIRST_REQUEST_S_MAX)
+        super().connection_made(transport)
+
+    def begin_requests(self, path: str) -> None:
+        """A request has arrived. From now on each answer waits until it has left. Raft's WebSocket keeps its buffer."""
+        self._abort_after(None)
+        if self._socket is not None and path != RAFT_PATH:
+            self.has_requests = True
+            self._socket.set_write_buffer_limits(high=1)
+
+    def pause_writing(self) -> None:
+        super().pause_writing()
+        self._abort_after(UNREAD_S_MAX)
+
+    def resume_writing(self) -> None:
+        self._abort_after(None)
+        super().resume_writing()
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        self._abort_after(None)
+        self._socket = None
+        super().connection_lost(exc)
+
+    def _abort_after(self, seconds: float | None) -> None:
+        """Replace the time at which the connection is aborted. With None there is none."""
+        if self._abort_timer is not None:
+            self._abort_timer.cancel()
+        if seconds is None or self._socket is None:
+            self._abort_timer = None
+        else:
+            self._abort_timer = asyncio.get_running_loop().call_later(seconds, self._socket.abort)
+
+    def handle_error(
+        self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
+    ) -> web.StreamResponse:
+        """Answer what is not HTTP, or has caused an internal error."""
+        error = error_for("UNKNOWN", "the node failed to process the request; its log has the error")
+        if status == HTTPStatus.BAD_REQUEST:
+            limits = f"a URL has at most {URL_BYTES_MAX} bytes, and a header {HEADER_BYTES_MAX}"
+            error = malformed(limits if isinstance(exc, LineTooLong) else "the request is not valid HTTP/1.1")
+        super().handle_error(request, status, exc, message)
+        response = problem_response(error, list(PROTECTIVE_HEADERS))
+        response.force_close()
+        return response
+
+
+@asynccontextmanager
+async def serving_http(
+    application: web.Application,
+    rest: HttpHandler,
+    listeners: Sequence[socket.socket],
+    context: ssl.SSLContext | None,
+) -> AsyncIterator[None]:
+    """Accept connections during the block. `rest` gets the requests of the REST API, and `application` all others.
+
+    The REST API needs paths as they were sent, and decides itself when to accept a body. So it uses no router.
+    """
+    runner = web.AppRunner(application, shutdown_timeout=SHUTDOWN_S_MAX)
+    await runner.setup()
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(runner.cleanup)
+        server = cast("web.Server", runner.server)
+        others = server.request_handler
+
+        def dispatch(request: web.BaseRequest) -> Awaitable[web.StreamResponse]:
+            connection, path = cast("HttpConnection", request.protocol), request.rel_url.raw_path
+            if not connection.has_requests:
+                connection.begin_requests(path)
+            return rest(request) if is_rest(path) else others(request)
+
+        server.request_handler = dispatch
         timeout = None if context is None else HANDSHAKE_S_MAX
-        loop, make = asyncio.get_running_loop(), runner.server
-        assert make is not None, "the runner was not set up"
-        return [
-            await loop.create_server(
-                lambda: self._accept(make()), sock=listener, ssl=context, ssl_handshake_timeout=timeout
+        for listener in listeners:
+            accepting = await asyncio.get_running_loop().create_server(
+                lambda: HttpConnection(server), sock=listener, ssl=context, ssl_handshake_timeout=timeout
             )
-            for listener in listeners
-        ]
-
-    def _accept(self, connection: Any) -> Any:
-        self._timers[connection] = asyncio.get_running_loop().call_later(FIRST_REQUEST_S_MAX, self._close, connection)
-        return connection
-
-    def _close(self, connection: Any) -> None:
-        del self._timers[connection]
-        if connection.transport is not None:
-            connection.transport.abort()
-
-    def middleware(self) -> Middleware:
-        """Notices requests. Must be the first middleware of the application."""
-
-        @web.middleware
-        async def handle(
-            request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
-        ) -> web.StreamResponse:
-            timer = self._timers.pop(request.protocol, None)
-            if timer is not None:
-                timer.cancel()
-            return await handler(request)
-
-        return handle
+            stack.callback(accepting.close)
+        yield

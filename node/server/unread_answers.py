@@ -30,7 +30,7 @@ class UnreadAnswers:
         """Raises Overloaded if there is no room for answers to this caller."""
         free = self._bytes_max - self.bytes
         if self.bytes >= free and self._by_caller.get(caller(), 0) >= free:
-            message = "too many answers wait until the client reads them"
+            message = "too many answers wait until the client reads them, or requests until it has sent them"
             raise Overloaded("OVERLOADED", message, {"retry_after_ms": "500"})
 
     def add(self, caller: str, size: int) -> Callable[[], None]:

@@ -44,16 +44,18 @@ def three_with_tls(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequenc
 
 
 def test_only_health_checks_need_no_certificate(three_with_tls: Sequence[NodeProcess]) -> None:
-    """Callers without a certificate get the health, but no metrics. Without TLS there is no answer at all."""
+    """Callers without a certificate get the health, but no metrics or data. Without TLS there is no answer at all."""
     node = three_with_tls[0]
     assert node.certificates is not None
     assert "ringhold_requests_total" in metrics_of(node)
     stranger = ssl.create_default_context(cafile=node.certificates / "ca.crt")
     with urlopen(f"https://{node.http}/health/ready", context=stranger) as response:
         assert response.status == 200
-    with pytest.raises(HTTPError, match="401") as refused:
-        urlopen(f"https://{node.http}/metrics", context=stranger)
-    refused.value.close()
+    for path in ("/metrics", "/v1/scan"):
+        with pytest.raises(HTTPError, match="401") as refused:
+            urlopen(f"https://{node.http}{path}", context=stranger)
+        refused.value.close()
+    assert node.http_status("/v1/scan") == 200
     assert replace(node, certificates=None).http_status("/health/ready") == 0
 
 

@@ -92,6 +92,7 @@ def test_every_setting_has_a_variable(tmp_path: Path, monkeypatch: pytest.Monkey
         **dict.fromkeys(("grpc", "http"), "127.0.0.9:1"),
         **dict.fromkeys(("advertise_grpc", "advertise_http"), "h:1"),
         "bootstrap_expect": "1",
+        "cors_origins": "http://localhost:3000",
         "disk_reserve_bytes": "5",
         "drain_timeout_s": "3",
         "engine": "rocksdb",
@@ -119,7 +120,7 @@ def test_every_setting_has_a_variable(tmp_path: Path, monkeypatch: pytest.Monkey
         with monkeypatch.context() as environment:
             environment.setenv(f"RINGHOLD_{setting.upper()}", value)
             loaded = getattr(load_config(flags, None), setting)
-        assert loaded == ("s:1",) if setting == "seeds" else loaded == type(loaded)(value), setting
+        assert loaded == (value,) if isinstance(loaded, tuple) else loaded == type(loaded)(value), setting
 
 
 def test_the_kubernetes_api_is_found_in_the_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -350,6 +351,8 @@ def test_flags_of_serve() -> None:
     """Settings that are rarely changed have no flag."""
     without = {name for name, setting in described_settings().items() if not setting.flag}
     assert {name for name in without if not name.startswith("limits.")} == {
+        "cors_origins",
+        "http_host_names",
         "drain_timeout_s",
         "row_cache_bytes",
         "snapshot_bytes_per_s_max",

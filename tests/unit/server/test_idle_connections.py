@@ -3,6 +3,7 @@
 import asyncio
 import socket
 from contextlib import closing
+from typing import cast
 
 import pytest
 from aiohttp import web
@@ -14,7 +15,7 @@ from ringhold.node import process
 from ringhold.node.config import GrpcImplementation
 from ringhold.node.server import http_connections
 from ringhold.node.server.http import live
-from ringhold.node.server.http_connections import HttpConnections
+from ringhold.node.server.http_connections import HttpHandler, serving_http
 
 REQUEST = b"GET /health/live HTTP/1.1\r\nHost: test\r\n\r\n"
 
@@ -35,23 +36,18 @@ async def wait_until_closed(address: str, beginning: bytes) -> None:
 async def test_http_connections_without_a_request(monkeypatch: pytest.MonkeyPatch, beginning: bytes) -> None:
     """They are closed. A connection that has sent a request stays open."""
     monkeypatch.setattr(http_connections, "FIRST_REQUEST_S_MAX", 0.2)
-    connections = HttpConnections()
-    application = web.Application(middlewares=[connections.middleware()])
+    application = web.Application()
     application.router.add_get("/health/live", live)
-    runner = web.AppRunner(application)
-    await runner.setup()
     listener = socket.create_server(("127.0.0.1", 0))
     address = f"127.0.0.1:{listener.getsockname()[1]}"
-    (server,) = await connections.listen(runner, [listener], None)
-    reader, writer = await asyncio.open_connection(*listener.getsockname())
-    with closing(writer):
-        writer.write(REQUEST)
-        assert await reader.readuntil(b"live\n")
-        await wait_until_closed(address, beginning)
-        writer.write(REQUEST)
-        assert await reader.readuntil(b"live\n")
-    server.close()
-    await runner.cleanup()
+    async with serving_http(application, cast("HttpHandler", live), [listener], None):
+        reader, writer = await asyncio.open_connection(*listener.getsockname())
+        with closing(writer):
+            writer.write(REQUEST)
+            assert await reader.readuntil(b"live\n")
+            await wait_until_closed(address, beginning)
+            writer.write(REQUEST)
+            assert await reader.readuntil(b"live\n")
 
 
 @pytest.mark.parametrize("implementation", ["aio", "completion-queue"])

@@ -1,0 +1,212 @@
+"""Serves a request: finds its route, checks who sends it, receives its body, and sends the answer.
+
+Rights, limits and metrics are those of the gRPC method that the route calls. This module adds only what HTTP needs.
+"""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+import grpc
+import msgspec
+from aiohttp import HttpVersion11, web
+from aiohttp.http import HttpProcessingError
+
+from ....api.durations import parse_duration
+from ....api.errors import CLUSTER_ID_KEY, RingholdError, error_for
+from ....api.limits import Limits, too_large
+from ..calls import GrpcCalls
+from ..services import KV
+from ..unread_answers import SMALL_ANSWER_BYTES_MAX
+from .browsers import PROTECTIVE_HEADERS, BrowserPolicy
+from .call import MethodHandler, RestCall
+from .parameters import CLUSTER_ID
+from .parsing import ParameterParser
+from .problems import malformed, problem_response
+from .routes import JSON_TYPE, ROUTES, Route
+
+PREFIX = "/v1/"
+NO_METHOD = "REST"
+"""Stands for the method in the metrics of a request that has none."""
+
+PREFLIGHT_S = 600
+"""How long a browser may remember which requests are allowed."""
+
+
+class MethodLookup(NamedTuple):
+    """What gRPC's services need to find the handler of a method."""
+
+    method: str
+    invocation_metadata: tuple[()] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class ServedRoute:
+    """A route with the gRPC method that it calls. `handler` is None if there is none."""
+
+    route: Route
+    parser: ParameterParser
+    method: str
+    handler: MethodHandler | None
+
+
+def serve(route: Route, services: Sequence[Any]) -> ServedRoute:
+    if not route.rpc:
+        return ServedRoute(route, ParameterParser(route), NO_METHOD, None)
+    method = f"{KV}/{route.rpc}"
+    (found,) = filter(None, (service.service(MethodLookup(f"/{method}")) for service in services))
+    return ServedRoute(route, ParameterParser(route), method, found.unary_unary or found.unary_stream)
+
+
+def is_rest(path: str) -> bool:
+    """Whether a path of the HTTP port belongs to this API."""
+    return path.startswith(PREFIX) or path in ("/", "/v1")
+
+
+class RestApi:
+    """`services` are those of the gRPC server, which `calls` has built.
+
+    With `needs_certificate`, clients without a certificate are refused, as on the gRPC port.
+    """
+
+    def __init__(
+        self,
+        *,
+        calls: GrpcCalls,
+        services: Sequence[grpc.GenericRpcHandler],
+        cluster_id: Callable[[], str],
+        limits: Limits,
+        browsers: BrowserPolicy,
+        needs_certificate: bool,
+    ) -> None:
+        self._calls = calls
+        self._cluster_id = cluster_id
+        self._limits = limits
+        self._browsers = browsers
+        self._needs_certificate = needs_certificate
+        self._routes: dict[str, dict[str, ServedRoute]] = {}
+        """By the path up to its parameter, and by the HTTP method."""
+        for route in ROUTES:
+            self._routes.setdefault(route.path.partition("{")[0], {})[route.method] = serve(route, services)
+
+    async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
+        """Answer a request whose path `is_rest`."""
+        call, method, caller = RestCall(request, self._limits), NO_METHOD, ""
+        response: web.StreamResponse
+        try:
+            self._check_headers(call)
+            url = request.rel_url
+            path = url.raw_path
+            end = path.find("/", len(PREFIX)) + 1 or len(path)
+            served = self._routes.get(path[:end], {}).get(request.method)
+            if served is None:
+                return self._answer_without_route(call, path[:end])
+            method = served.method
+            given = served.parser.parse(path[end:], url.raw_query_string, call.metadata)
+            if given.timeout:
+                call.timeout_s = min(parse_duration(given.timeout).total_seconds(), self._limits.deadline_max_s)
+            if served.handler is not None:
+                call.handler, caller = served.handler, self._calls.identify(method, call)
+                if request.body_exists:
+                    call.body = await self._receive(call, served.route, caller)
+            answer = await served.route.handler(call, given)
+            if isinstance(answer, web.StreamResponse):
+                response = answer
+            else:
+                body = msgspec.json.encode(answer) + b"\n"
+                response = web.Response(body=body, headers=call.headers, content_type=JSON_TYPE)
+        except RingholdError as error:
+            if not call.is_counted:
+                self._calls.counters.count(method, error.reason)
+            response = problem_response(error, call.headers)
+            if not request.content.is_eof():
+                response.force_close()  # the client may or may not send the rest of the body
+            return response
+        finally:
+            call.release()
+        size = response.content_length or 0
+        if size > SMALL_ANSWER_BYTES_MAX and caller:
+            await self._send_counted(call, response, size, caller)
+        return response
+
+    def _check_headers(self, call: RestCall) -> None:
+        """Note the headers of the request, and those that each answer has. Raises RingholdError."""
+        call.headers += PROTECTIVE_HEADERS
+        if self._needs_certificate and not call.request.get_extra_info("peercert"):
+            raise error_for("UNAUTHENTICATED", "this node accepts only clients with a certificate")
+        size = 0
+        for name, value in call.request.headers.items():
+            lower = name.lower()
+            size += len(name) + len(value)
+            if lower == "host":
+                self._browsers.check_host(value)
+            elif lower == "origin":
+                call.headers += self._browsers.check_origin(value)
+            elif lower == "content-encoding":
+                raise error_for("ENCODING_UNSUPPORTED", "a body with Content-Encoding is not accepted")
+            elif lower == CLUSTER_ID_KEY and not value.isascii():
+                raise malformed(f"the header {CLUSTER_ID} is not the id of a cluster")
+            else:
+                call.metadata.append((lower, value))
+        if size > self._limits.metadata_bytes_max:
+            raise too_large("MESSAGE_TOO_LARGE", "the section of headers", size, self._limits.metadata_bytes_max)
+        if cluster_id := self._cluster_id():
+            call.headers.append((CLUSTER_ID, cluster_id))
+
+    def _answer_without_route(self, call: RestCall, path: str) -> web.Response:
+        """The answer to OPTIONS, which browsers send first. Raises RingholdError for other methods."""
+        if path not in self._routes:
+            raise error_for("UNIMPLEMENTED", "there is no such route; GET / lists all")
+        allowed = ", ".join([*self._routes[path], "OPTIONS"])
+        if call.request.method != "OPTIONS":
+            raise error_for("METHOD_NOT_ALLOWED", f"this route takes only {allowed}", {"allow": allowed})
+        call.headers.append(("Allow", allowed))
+        if "Origin" in call.request.headers:
+            call.headers += [
+                ("Access-Control-Allow-Methods", allowed),
+                ("Access-Control-Allow-Headers", "*, Authorization"),
+                ("Access-Control-Max-Age", str(PREFLIGHT_S)),
+            ]
+        return web.Response(status=204, headers=call.headers)
+
+    async def _receive(self, call: RestCall, route: Route, caller: str) -> bytes:
+        """The body. While it arrives, it counts like an answer that is not read. Raises RingholdError."""
+        request, limits = call.request, self._limits
+        if route.body is bytes:
+            reason, what, bytes_max = "VALUE_TOO_LARGE", "the value", limits.value_bytes_max
+        elif route.body is None:
+            reason, what, bytes_max = "MESSAGE_MALFORMED", "this route takes no body, but this one", 0
+        else:
+            reason, what, bytes_max = "MESSAGE_TOO_LARGE", "the body", limits.message_bytes_max
+        announced = request.content_length
+        if announced is not None and announced > bytes_max:
+            raise too_large(reason, what, announced, bytes_max)
+        self._calls.admit_body(announced or bytes_max, caller, call)
+        body = bytearray()
+        try:
+            async with asyncio.timeout(call.timeout_s):
+                if request.version >= HttpVersion11 and request.headers.get("Expect", "").lower() == "100-continue":
+                    await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+                    request.writer.output_size = 0  # as aiohttp does: the answer has not begun
+                while chunk := await request.content.readany():
+                    body += chunk
+                    if len(body) > bytes_max:
+                        raise too_large(reason, f"{what} so far", len(body), bytes_max)
+        except TimeoutError as error:
+            raise error_for("BODY_TIMED_OUT", f"the body did not arrive within {call.timeout_s:g} s") from error
+        except (OSError, HttpProcessingError, web.RequestPayloadError) as error:
+            raise malformed("the body is incomplete, or its chunks are not valid") from error
+        call.release()
+        return bytes(body)
+
+    async def _send_counted(self, call: RestCall, response: web.StreamResponse, size: int, caller: str) -> None:
+        """Send a large answer. Until it has left, it counts against the caller's share of the memory."""
+        self._calls.hold(size, caller, call)
+        try:
+            with suppress(ConnectionError):  # aiohttp gets it again when it ends the request
+                await response.prepare(call.request)
+                await response.write_eof()
+        finally:
+            call.release()

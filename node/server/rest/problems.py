@@ -1,0 +1,80 @@
+"""Errors as HTTP statuses and problem details (RFC 9457). They follow from the table of api/errors.py."""
+
+from collections.abc import Mapping
+from http import HTTPStatus
+from math import ceil
+from typing import Final
+
+import msgspec
+from aiohttp import web
+
+from ....api.errors import Code, InvalidRequest, RingholdError, code_of, number_in
+from .models import ProblemJson
+from .parameters import ANCHOR
+
+PROBLEM_TYPE: Final = "application/problem+json"
+
+STATUS_BY_CODE: Final[Mapping[Code, int]] = {
+    Code.UNAUTHENTICATED: 401,
+    Code.PERMISSION_DENIED: 403,
+    Code.NOT_FOUND: 404,
+    Code.UNIMPLEMENTED: 404,
+    Code.FAILED_PRECONDITION: 409,
+    Code.OUT_OF_RANGE: 410,
+    Code.INVALID_ARGUMENT: 422,
+    Code.RESOURCE_EXHAUSTED: 429,
+    Code.UNKNOWN: 500,
+    Code.DATA_LOSS: 500,
+    Code.UNAVAILABLE: 503,
+    Code.DEADLINE_EXCEEDED: 504,
+}
+
+STATUS_BY_REASON: Final[Mapping[str, int]] = {
+    "MESSAGE_MALFORMED": 400,
+    "NOT_LOCAL": 403,
+    "METHOD_NOT_ALLOWED": 405,
+    "BODY_TIMED_OUT": 408,
+    "CONDITION_NOT_MET": 412,
+    "BATCH_TOO_LARGE": 413,
+    "MESSAGE_TOO_LARGE": 413,
+    "VALUE_TOO_LARGE": 413,
+    "ENCODING_UNSUPPORTED": 415,
+    "CLUSTER_MISMATCH": 421,
+    "TIMED_OUT": 503,  # nothing was applied, unlike with 504
+    "DISK_FULL": 507,
+}
+"""The reasons for which HTTP has a more precise status than that of their code."""
+
+
+def malformed(message: str) -> InvalidRequest:
+    """The error for a request that contradicts api/openapi.json."""
+    return InvalidRequest("MESSAGE_MALFORMED", message)
+
+
+def problem_json(error: RingholdError) -> ProblemJson:
+    """The type is `about:blank` and the title that of the status, because `reason` identifies the error."""
+    status = STATUS_BY_REASON.get(error.reason) or STATUS_BY_CODE[code_of(error)]
+    return ProblemJson(
+        type="about:blank",
+        title=HTTPStatus(status).phrase,
+        status=status,
+        detail=error.message.encode(errors="backslashreplace").decode(),  # it may quote bytes that are not UTF-8
+        reason=error.reason,
+        metadata=error.details,
+    )
+
+
+def problem_response(error: RingholdError, headers: list[tuple[str, str]]) -> web.Response:
+    """The answer to a request that has failed. It has `headers`, and those that follow from the error."""
+    problem = problem_json(error)
+    body = msgspec.json.encode(problem) + b"\n"
+    response = web.Response(status=problem.status, body=body, headers=headers, content_type=PROBLEM_TYPE)
+    if problem.status == HTTPStatus.UNAUTHORIZED:
+        response.headers["WWW-Authenticate"] = "Bearer"
+    if "allow" in error.details:
+        response.headers["Allow"] = error.details["allow"]
+    if (retry_after_ms := number_in(error.details, "retry_after_ms")) is not None:
+        response.headers["Retry-After"] = str(ceil(retry_after_ms / 1000))
+    if log_time_ms := number_in(error.details, "log_time_ms"):
+        response.headers[ANCHOR] = str(log_time_ms)
+    return response

@@ -1,0 +1,144 @@
+"""`python -m scripts.openapi`: writes api/openapi.json from the routes, parameters and models of the REST API."""
+
+import inspect
+import json
+import re
+from pathlib import Path
+from typing import Any, get_args, get_type_hints
+
+import msgspec
+
+from ringhold.node.server.rest import models, parameters, routes
+from ringhold.node.server.rest.parsing import Parameter, ParameterParser
+from ringhold.node.server.rest.problems import PROBLEM_TYPE, STATUS_BY_CODE, STATUS_BY_REASON
+from ringhold.node.server.rest.routes import EVENTS_TYPE, JSON_TYPE, RAW_TYPE, ROUTES, Route
+
+DOCUMENT = Path(__file__).resolve().parent.parent / "api" / "openapi.json"
+REFERENCE = "#/components/schemas/{name}"
+BYTES = {"type": "string", "format": "binary"}
+ANSWER_HEADERS = {
+    "ETag": "The version of the record, in quotes.",
+    parameters.ANCHOR: "The anchor for the next mutation of this key that has a request id.",
+    parameters.CREATE_VERSION: "The version with which the record was created.",
+    parameters.TTL: "The time until the record expires, such as 1500ms.",
+    parameters.INDEX: "Index entries: NAME=VALUE, percent-encoded.",
+    parameters.TYPED_INDEX: "Index entries with a type: NAME=TYPE:VALUE.",
+    parameters.BEHIND: "Only after a stale read: how far it may be behind, such as 20ms, or `unknown`.",
+    parameters.CLUSTER_ID: "The id of the node's cluster.",
+}
+HEADERS_BY_RPC = {
+    "Get": tuple(ANSWER_HEADERS),
+    **dict.fromkeys(("Set", "Increment", "Touch"), ("ETag", parameters.ANCHOR, parameters.CLUSTER_ID)),
+    **dict.fromkeys(("Delete", "Transact"), (parameters.ANCHOR, parameters.CLUSTER_ID)),
+}
+
+Json = dict[str, Any]
+
+
+class Components:
+    """The schemas of all models that the routes have used so far."""
+
+    def __init__(self) -> None:
+        self.schemas: Json = {}
+
+    def schema(self, model: Any) -> Json:
+        (schema,), used = msgspec.json.schema_components([model], ref_template=REFERENCE)
+        self.schemas |= used
+        return schema
+
+
+def parameter_object(parameter: Parameter, model: type, components: Components) -> Json:
+    own = Components()
+    own.schema(model)
+    schema = own.schemas[model.__name__]["properties"][parameter.name]
+    schema = schema.get("anyOf", [schema])[0]
+    schema = {name: value for name, value in schema.items() if name not in ("description", "default")}
+    described: Json = {"name": parameter.name, "in": parameter.place, "description": parameter.description}
+    if parameter.name == "where":
+        return {**described, "content": {JSON_TYPE: {"schema": components.schema(models.Filters)}}}
+    if "$ref" in schema:
+        schema = {"type": "string", "enum": own.schemas[schema["$ref"].rpartition("/")[2]]["enum"]}
+    return {**described, "required": parameter.is_required, "schema": schema}
+
+
+def event_schema(components: Components) -> Json:
+    data = {"anyOf": [components.schema(list[models.ChangeJson]), components.schema(models.ProblemJson)]}
+    fields = {
+        "id": components.schema(models.Token),
+        "event": {"const": "problem"},
+        "data": {"type": "string", "contentMediaType": JSON_TYPE, "contentSchema": data},
+    }
+    return {"type": "object", "description": "One event.", "properties": fields}
+
+
+def success(route: Route, components: Components) -> Json:
+    returned = get_type_hints(route.handler)["return"]
+    model = (get_args(returned) or (returned,))[-1]
+    content: Json = {JSON_TYPE: {"schema": components.schema(model)}} if issubclass(model, models.AnswerModel) else {}
+    if route.rpc == "Get":
+        content = {RAW_TYPE: {"schema": BYTES}, **content}
+    elif route.rpc == "Watch":
+        content = {EVENTS_TYPE: {"schema": event_schema(components)}}
+    elif route.handler is routes.openapi:
+        content = {JSON_TYPE: {"schema": {"type": "object"}}}
+    names = HEADERS_BY_RPC.get(route.rpc, (parameters.CLUSTER_ID,))
+    headers = {name: {"$ref": f"#/components/headers/{name}"} for name in names}
+    return {"description": "Success.", "headers": headers, **({} if route.method == "HEAD" else {"content": content})}
+
+
+def operation(route: Route, components: Components) -> Json:
+    parser, is_head = ParameterParser(route), route.method == "HEAD"
+    responses: Json = {"200": success(route, components)}
+    if route.rpc == "Get":
+        responses["304"] = {"description": "The record has a version that If-None-Match lists."}
+    problem = {"description": "An error."} if is_head else {"$ref": "#/components/responses/Problem"}
+    responses |= dict.fromkeys(("4XX", "5XX"), problem)
+    described: Json = {
+        "operationId": "head" if is_head else route.handler.__name__,
+        "summary": route.summary,
+        "description": " ".join(inspect.cleandoc(route.handler.__doc__ or "").split()),
+        "parameters": [parameter_object(each, parser.model, components) for each in parser.parameters],
+        "responses": responses,
+    }
+    if route.body is bytes:
+        described["requestBody"] = {"content": {RAW_TYPE: {"schema": BYTES}}}
+    elif route.body is not None:
+        described["requestBody"] = {"required": True, "content": {JSON_TYPE: {"schema": components.schema(route.body)}}}
+    if not route.rpc:
+        described["security"] = []
+    return described
+
+
+def document() -> str:
+    """The text of api/openapi.json."""
+    components, paths = Components(), dict[str, Json]()
+    for route in ROUTES:
+        paths.setdefault(route.path, {})[route.method.lower()] = operation(route, components)
+    statuses = ", ".join(map(str, sorted({*STATUS_BY_CODE.values(), *STATUS_BY_REASON.values()})))
+    problem = {
+        "description": f"An error, with one of the statuses {statuses}.",
+        "content": {PROBLEM_TYPE: {"schema": components.schema(models.ProblemJson)}},
+    }
+    headers = {name: {"description": text, "schema": {"type": "string"}} for name, text in ANSWER_HEADERS.items()}
+    whole = {
+        "openapi": "3.1.0",
+        "info": {
+            "title": "Ringhold",
+            "version": "1",
+            "description": "The data API. Every node answers for every key. A cluster without users needs no token.",
+            "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
+        },
+        "security": [{"token": []}],
+        "paths": paths,
+        "components": {
+            "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
+            "headers": headers,
+            "responses": {"Problem": problem},
+            "schemas": dict(sorted(components.schemas.items())),
+        },
+    }
+    return re.sub(r'(?<=[a-z])Json(?=")', "", json.dumps(whole, indent=1, ensure_ascii=False)) + "\n"
+
+
+if __name__ == "__main__":
+    DOCUMENT.write_text(document())

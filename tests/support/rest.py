@@ -1,0 +1,161 @@
+"""The REST API of a node in this process, in front of a small cluster, and a client that sends bytes as they are."""
+
+import asyncio
+import json
+import socket
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from typing import Any, cast
+
+from aiohttp import web
+from multidict import CIMultiDict
+
+from ringhold.api.limits import Limits
+from ringhold.gossip.cluster_secrets import ClusterSecrets
+from ringhold.node.runtime.supervisor import Supervisor
+from ringhold.node.server.access_control import AccessControl
+from ringhold.node.server.calls import GrpcCalls
+from ringhold.node.server.http_connections import serving_http
+from ringhold.node.server.rest.api import RestApi
+from ringhold.node.server.rest.browsers import BrowserPolicy
+from ringhold.node.server.services import handlers
+from ringhold.ring.access import AccessRules
+
+from .small_cluster import SmallCluster, small_cluster
+
+ALLOWED_ORIGIN = "https://app.example.com"
+ALLOWED_HOST = "db.example.com"
+
+
+class Unused:
+    """Stands for the parts of a node that serve other services than KV."""
+
+    def __getattr__(self, _name: str) -> None:
+        return None
+
+
+class RestNode:
+    """Node "a" of a cluster. Tests may replace `rules`, and set `refusal` to make it not ready."""
+
+    def __init__(self, cluster: SmallCluster, rules: AccessRules, limits: Limits) -> None:
+        self.cluster = cluster
+        self.rules = rules
+        self.refusal: Exception | None = None
+        self.audit: list[tuple[str, Mapping[str, object]]] = []
+        self.port = 0
+        self.calls = GrpcCalls(
+            check_ready=self._check_ready,
+            cluster_id=lambda: cluster.topology.cluster_id,
+            limits=limits,
+            clock=cluster.clock,
+            supervisor=Supervisor(lambda _, error: cluster.failures.append(error)),
+            access=AccessControl(
+                rules=lambda: self.rules,
+                are_rules_current=lambda: True,
+                cluster="c",
+                secrets=ClusterSecrets([b"secret"]),
+                audit=lambda event, /, **figures: self.audit.append((event, figures)),
+                clock=cluster.clock,
+            ),
+        )
+        unused = cast("Any", Unused())
+        others = ("status_collector", "key_explainer", "admin_commands", "access_commands", "scrub_reports")
+        self.api = RestApi(
+            calls=self.calls,
+            services=handlers(calls=self.calls, gateway=cluster.nodes["a"].gateway, **dict.fromkeys(others, unused)),
+            cluster_id=lambda: cluster.topology.cluster_id,
+            limits=limits,
+            browsers=BrowserPolicy(
+                origins=[ALLOWED_ORIGIN], host_names=[ALLOWED_HOST], is_open=lambda: not self.rules.users
+            ),
+            needs_certificate=False,
+        )
+
+    def _check_ready(self) -> None:
+        if self.refusal is not None:
+            raise self.refusal
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no request has a part of the limits."""
+        return self.calls.counters.in_flight == self.calls.counters.unread_answers.bytes == 0
+
+    @asynccontextmanager
+    async def connect(self) -> AsyncIterator["HttpClient"]:
+        reader, writer = await asyncio.open_connection("127.0.0.1", self.port, limit=2**20)
+        try:
+            yield HttpClient(reader, writer)
+        finally:
+            writer.transport.abort()
+
+    async def ask(self, line: str, body: object = None, headers: Sequence[str] = ()) -> "HttpAnswer":
+        """Send one request on a connection of its own. `line` is its method and its URL."""
+        async with self.connect() as client:
+            client.send(line, body, headers)
+            return await client.answer(has_body=not line.startswith("HEAD"))
+
+
+@dataclass
+class HttpAnswer:
+    status: int
+    headers: CIMultiDict[str] = field(default_factory=CIMultiDict)
+    body: bytes = b""
+
+    @property
+    def json(self) -> Any:
+        return json.loads(self.body)
+
+    @property
+    def problem(self) -> tuple[int, str]:
+        """The status and the reason of an error."""
+        assert self.headers["Content-Type"] == "application/problem+json", self
+        assert self.json["status"] == self.status
+        return self.status, self.json["reason"]
+
+
+def request_bytes(line: str, body: object = None, headers: Sequence[str] = ()) -> bytes:
+    """A request. A body that is not bytes is sent as JSON. Surrogates stand for bytes that are not UTF-8."""
+    encoded = b"" if body is None else body if isinstance(body, bytes) else json.dumps(body).encode()
+    lines = [f"{line} HTTP/1.1", *headers, *([f"Content-Length: {len(encoded)}"] if encoded else [])]
+    if not any(header.startswith("Host:") for header in headers):
+        lines.append("Host: 127.0.0.1")
+    return "\r\n".join([*lines, "", ""]).encode(errors="surrogateescape") + encoded
+
+
+@dataclass
+class HttpClient:
+    """One connection."""
+
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+
+    def send(self, line: str, body: object = None, headers: Sequence[str] = ()) -> None:
+        self.writer.write(request_bytes(line, body, headers))
+
+    async def answer(self, *, has_body: bool = True) -> HttpAnswer:
+        """The next answer. The chunks of a stream are left for `event`."""
+        first, *lines = (await self.reader.readuntil(b"\r\n\r\n")).decode().split("\r\n")[:-2]
+        answer = HttpAnswer(int(first.split()[1]), CIMultiDict(line.partition(": ")[::2] for line in lines))
+        if has_body:
+            answer.body = await self.reader.readexactly(int(answer.headers.get("Content-Length", 0)))
+        return answer
+
+    async def event(self) -> dict[str, str] | None:
+        """The fields of the next server-sent event. None at the proper end of the stream."""
+        size = int(await self.reader.readline(), 16)
+        lines = (await self.reader.readexactly(size + 2)).decode().split("\n")[:-3]
+        return dict(line.partition(": ")[::2] for line in lines) if size else None
+
+
+@asynccontextmanager
+async def rest_node(
+    *node_ids: str, rules: AccessRules | None = None, limits: Limits | None = None
+) -> AsyncIterator[RestNode]:
+    """Serve on a free port. By default node "a" is the only one."""
+    async with small_cluster(*node_ids or ("a",), limits=limits) as cluster:
+        node = RestNode(cluster, rules or AccessRules(), limits or Limits())
+        listener = socket.create_server(("127.0.0.1", 0))
+        node.port = listener.getsockname()[1]
+        async with serving_http(web.Application(), node.api.handle, [listener], None):
+            yield node

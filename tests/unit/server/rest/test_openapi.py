@@ -1,0 +1,25 @@
+"""The OpenAPI document and the reference page say what the routes do."""
+
+from ringhold.node.server.rest.parsing import ParameterParser
+from ringhold.node.server.rest.problems import STATUS_BY_CODE, STATUS_BY_REASON
+from ringhold.node.server.rest.routes import ROUTES
+from scripts import openapi
+
+REFERENCE = openapi.DOCUMENT.parents[1] / "docs" / "reference" / "rest.md"
+
+
+def test_the_document_is_fresh() -> None:
+    """It is what the routes and models give."""
+    assert openapi.DOCUMENT.read_text() == openapi.document(), "run `make openapi`"
+
+
+def test_the_reference_is_complete() -> None:
+    """It has each route with its query parameters, each header, and each status with its own reasons."""
+    page = REFERENCE.read_text()
+    rows = [line for line in page.splitlines() if line.startswith("|")]
+    for route in ROUTES:
+        (row,) = [row for row in rows if f" {route.path}`" in row and f"`{route.method}" in row]
+        for parameter in ParameterParser(route).parameters:
+            assert parameter.place == "path" or f"`{parameter.name}" in (row if parameter.place == "query" else page)
+    for reason, status in (*STATUS_BY_REASON.items(), *(("", status) for status in STATUS_BY_CODE.values())):
+        assert any(row.startswith(f"| {status} |") and reason in row for row in rows)

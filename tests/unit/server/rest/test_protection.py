@@ -1,0 +1,180 @@
+"""Rights, browsers, and clients that are slow or send too much."""
+
+import json
+import socket
+from hashlib import sha256
+
+import pytest
+from support.rest import ALLOWED_HOST, ALLOWED_ORIGIN, request_bytes, rest_node
+from support.virtual_time import eventually
+
+from ringhold.api.errors import CLASS_BY_REASON, error_for
+from ringhold.api.limits import KIB, MIB, Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.server import http_connections
+from ringhold.node.server.rest.problems import STATUS_BY_REASON, problem_json
+from ringhold.node.server.rest.routes import ROUTES
+from ringhold.node.server.rights import CHECKS
+from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User
+
+GRANTS = (*(Grant(right, b"a/") for right in (Right.READ, Right.WRITE, Right.WATCH)), Grant(Right.QUERY, b"city"))
+RULES = AccessRules().changed(
+    [
+        *(User("root", ("admin",)), Role("a", GRANTS), User("ann", ("a",)), User("nobody", ())),
+        *(Token(sha256(user.encode()).digest(), user) for user in ("root", "ann", "nobody")),
+    ]
+)
+ROOT, ANN, NOBODY = ([f"Authorization: Bearer {user}"] for user in ("root", "ann", "nobody"))
+
+
+def test_the_routes_cover_the_data_api() -> None:
+    """Each method has a route, each route the rule of its method, and each reason a status."""
+    methods = {method.name for method in kv_pb2.DESCRIPTOR.services_by_name["KV"].methods}
+    assert {route.rpc for route in ROUTES if route.rpc} == methods - {"GetChanges"}  # Watch repeats it
+    assert {f"ringhold.v1.KV/{method}" for method in methods} <= CHECKS.keys()
+    assert [route.path for route in ROUTES if not route.rpc] == ["/v1/openapi.json", "/"]
+    assert STATUS_BY_REASON.keys() <= CLASS_BY_REASON.keys()
+    assert all(problem_json(error_for(reason, "")).status >= 400 for reason in CLASS_BY_REASON)
+
+
+async def test_each_route_needs_a_token_and_a_right() -> None:
+    """Refusals are in the audit log and the metrics, under the method of the route."""
+    operation = [{"op": "delete", "key": "k"}]
+    bodies = {"Batch": {"operations": operation}, "Transact": {"then": operation}}
+    needed = {"Touch": ["Ringhold-TTL: 1s"], "Resolve": ["Ringhold-Request-Id: 01", "Ringhold-Anchor: 1"]}
+    async with rest_node(rules=RULES) as node:
+        for route in ROUTES:
+            line = f"{route.method} {route.path.format(key='k', name='i')}{'?all=true' * (route.rpc == 'DeleteRange')}"
+            body, headers = bodies.get(route.rpc), needed.get(route.rpc, [])
+            stranger, known = [await node.ask(line, body, [*headers, *user]) for user in ([], NOBODY)]
+            if not route.rpc:
+                assert stranger.status == 200
+                continue
+            assert (stranger.status, stranger.headers["WWW-Authenticate"]) == (401, "Bearer"), line
+            assert (known.json["results"][0]["error"]["status"] if route.rpc == "Batch" else known.status) == 403, line
+            method = f"ringhold.v1.KV/{route.rpc}"
+            assert node.calls.counters.finished[method, "UNAUTHENTICATED"] <= 2
+            assert any(event == "request_refused" and figures["method"] == method for event, figures in node.audit)
+        assert node.calls.counters.finished["ringhold.v1.KV/Set", "PERMISSION_DENIED"] == 1
+        refused = await node.ask("GET /v1/kv/k?access_token=root", None, ROOT)
+        assert (refused.status, b"must not be in a URL" in refused.body, b"root" in refused.body) == (400, True, False)
+
+
+async def test_answers_have_only_what_the_user_may_read() -> None:
+    """A watch ends when its right is revoked."""
+    async with rest_node(rules=RULES) as node, node.connect() as watcher:
+        watcher.send("GET /v1/watch?index=city&eq=Paris", None, ANN)
+        await watcher.answer()
+        for key in ("b/1", "a/1"):
+            await node.ask(f"PUT /v1/kv/{key}", b"v", [*ROOT, "Ringhold-Index: city=Paris"])
+        assert [each["key"] for each in (await node.ask("GET /v1/index/city", None, ANN)).json["matches"]] == ["a/1"]
+        while "data" not in (event := await watcher.event() or {}):
+            assert event
+        assert [change["key"] for change in json.loads(event["data"])] == ["a/1"]
+        node.rules = RULES.changed([User("ann", ())])
+        while "data" not in (event := await watcher.event() or {}):
+            assert event
+        assert (event["event"], json.loads(event["data"])["status"]) == ("problem", 403)
+
+
+async def test_pages_of_other_sites_are_refused() -> None:
+    """Their requests are not executed. Those of an allowed origin get the headers of CORS."""
+    form = {"operations": [{"op": "set", "key": "k", "value": "<script>"}]}
+    async with rest_node() as node:
+        for origin in ("https://evil.example.com", "null"):
+            refused = await node.ask("POST /v1/batch", form, [f"Origin: {origin}", "Content-Type: text/plain"])
+            assert refused.problem == (403, "PERMISSION_DENIED")
+            assert "Access-Control-Allow-Origin" not in refused.headers
+        missing = await node.ask("GET /v1/kv/k", None, [f"Origin: {ALLOWED_ORIGIN}"])
+        assert (missing.status, missing.headers["Access-Control-Allow-Origin"]) == (404, ALLOWED_ORIGIN)
+        preflight = await node.ask("OPTIONS /v1/kv/k", None, [f"Origin: {ALLOWED_ORIGIN}"])
+        assert (preflight.status, "PUT" in preflight.headers["Access-Control-Allow-Methods"]) == (204, True)
+        await node.ask("PUT /v1/kv/k", b"<script>", ["Content-Type: text/html"])
+        headers = (await node.ask("GET /v1/kv/k", None, ["Accept: text/html"])).headers
+        assert (headers["Content-Type"], headers["X-Content-Type-Options"]) == ("application/octet-stream", "nosniff")
+
+
+async def test_an_open_node_answers_only_to_its_names() -> None:
+    """Otherwise a page could point its own name at the node. With users, such a page has no token."""
+    async with rest_node() as node:
+        for host, status in (("evil.example.com:80", 403), (ALLOWED_HOST, 200), ("localhost:1", 200), ("[::1]", 200)):
+            assert (await node.ask("GET /v1/scan", None, [f"Host: {host}"])).status == status
+        node.rules = RULES
+        assert (await node.ask("GET /v1/scan", None, ["Host: evil.example.com", *ROOT])).status == 200
+
+
+async def test_a_body_is_requested_only_if_it_is_wanted() -> None:
+    """A stranger, or a value that is too large, gets its error instead of 100 Continue."""
+    async with rest_node(rules=RULES) as node:
+        for user, size, status in (([], 1, 401), (ROOT, MIB + 1, 413)):
+            answer = await node.ask("PUT /v1/kv/k", None, [*user, "Expect: 100-continue", f"Content-Length: {size}"])
+            assert (answer.status, answer.headers["Connection"]) == (status, "close")
+        async with node.connect() as client:
+            client.send("PUT /v1/kv/k", None, [*ROOT, "Expect: 100-continue", f"Content-Length: {MIB}"])
+            assert (await client.answer()).status == 100
+            client.writer.write(bytes(MIB))
+            assert (await client.answer()).status == 200
+
+
+async def test_bodies_are_limited_in_time_and_size() -> None:
+    """One that is cut off, too slow or too long is not stored."""
+    async with rest_node(limits=Limits(value_bytes_max=10)) as node:
+        slow = await node.ask("PUT /v1/kv/k", None, ["Content-Length: 5", "Ringhold-Timeout: 50ms"])
+        assert slow.problem == (408, "BODY_TIMED_OUT")
+        async with node.connect() as client:
+            client.writer.write(
+                request_bytes("PUT /v1/kv/k", None, ["Transfer-Encoding: chunked"]) + b"1\r\nv\r\n" * 11
+            )
+            assert (await client.answer()).problem == (413, "VALUE_TOO_LARGE")
+        async with node.connect() as client:
+            client.writer.write(request_bytes("PUT /v1/kv/k", b"value")[:-1])
+            await eventually(lambda: not node.is_idle)
+        await eventually(lambda: node.is_idle)
+        assert (await node.ask("GET /v1/kv/k")).status == 404
+
+
+async def test_slow_senders_use_only_their_own_share() -> None:
+    """Bodies that are still arriving count against the memory of their user (P12)."""
+    async with rest_node(rules=RULES, limits=Limits(unread_answer_bytes_max=2 * MIB)) as node, node.connect() as slow:
+        slow.send("PUT /v1/kv/a/1", None, [*ANN, f"Content-Length: {MIB}", "Ringhold-Timeout: 1m"])
+        await eventually(lambda: not node.is_idle)
+        refused = await node.ask("PUT /v1/kv/a/2", b"v", ANN)
+        assert (refused.problem, refused.headers["Retry-After"]) == ((429, "OVERLOADED"), "1")
+        assert (await node.ask("PUT /v1/kv/a/2", b"v", ROOT)).status == 200
+
+
+async def test_an_answer_that_is_not_read_ends_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Until then it is counted in the size of its JSON, and the requests after it wait."""
+    async with rest_node() as node, node.connect() as client:
+        await node.ask("PUT /v1/kv/k", bytes(MIB))
+        monkeypatch.setattr(http_connections, "UNREAD_S_MAX", 0.3)
+        client.writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 * KIB)
+        client.writer.transport.pause_reading()  # type: ignore[attr-defined]
+        for _ in range(100):
+            client.send("GET /v1/kv/k?output=json")
+        await eventually(lambda: node.calls.counters.unread_answers.bytes > 6 * MIB)
+        await eventually(lambda: node.is_idle)
+        assert node.calls.counters.finished["ringhold.v1.KV/Get", "OK"] < 10
+
+
+async def test_pipelined_requests_run_in_order() -> None:
+    """Also if there are more than the node reads ahead."""
+    async with rest_node() as node, node.connect() as client:
+        for _ in range(100):
+            client.send("POST /v1/increment/n")
+        assert [(await client.answer()).json["number"] for _ in range(100)] == list(range(1, 101))
+
+
+async def test_what_is_not_http_is_a_problem_too() -> None:
+    """So are headers above their limits, and requests to a node that is not ready."""
+    async with rest_node() as node:
+        for line, headers, status in (
+            ("GET /v1/kv/a b", [], 400),
+            (f"GET /v1/kv/{'k' * 65 * KIB}", [], 400),
+            ("GET /v1/kv/k", ["X: 1"] * 65, 400),
+            ("GET /v1/kv/k", [f"X: {'x' * 16 * KIB}"] * 4, 413),
+        ):
+            assert (await node.ask(line, None, headers)).problem[0] == status
+        node.refusal = error_for("DRAINING", "this node is stopping")
+        draining = await node.ask("GET /v1/kv/k")
+        assert (draining.problem, draining.headers["Ringhold-Cluster-Id"]) == ((503, "DRAINING"), "c1")
