@@ -38,8 +38,12 @@ ONE_PARAMETER_PER_CONDITION = {
     "api/client/core.py: scan",
     "api/client/core.py: set",
     "node/cli/commands/importing.py: import_file",
-    "node/cli/commands/records.py: find_records",
-    "node/cli/commands/records.py: scan_records",
+    "node/cli/commands/queries.py: count_records",
+    "node/cli/commands/queries.py: find_records",
+    "node/cli/commands/queries.py: scan_records",
+    "node/cli/commands/records.py: delete_records",
+    "node/cli/commands/records.py: set_record",
+    "node/cli/commands/watches.py: watch_records",
 }
 """Queries and mutations, whose callers give any of the conditions by name. Typer makes an option of each parameter."""
 POSITIONAL_CONSTRUCTORS = {

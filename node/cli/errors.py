@@ -5,6 +5,7 @@ import sys
 from enum import IntEnum
 
 from ...api.errors import (
+    ConditionNotMet,
     Incomplete,
     InDoubt,
     InvalidRequest,
@@ -14,6 +15,7 @@ from ...api.errors import (
     TimedOut,
     Unavailable,
 )
+from .escaping import escaped
 
 
 class ExitCode(IntEnum):
@@ -23,6 +25,7 @@ class ExitCode(IntEnum):
     NOT_FOUND = 3
     UNAVAILABLE = 4
     IN_DOUBT = 5
+    CONDITION_NOT_MET = 6
     INTERRUPTED = 130
 
 
@@ -43,6 +46,8 @@ def exit_code_of(error: RingholdError) -> ExitCode:
     match error:
         case KeyNotFound():
             return ExitCode.NOT_FOUND
+        case ConditionNotMet():
+            return ExitCode.CONDITION_NOT_MET
         case TimedOut() | InDoubt():
             return ExitCode.IN_DOUBT
         case Unavailable() | Incomplete() | Overloaded():
@@ -88,4 +93,9 @@ def cannot_read(path: str, error: OSError) -> CommandFailed:
 
 def print_error(message: str) -> None:
     """Print one line to stderr, after `ringhold: `."""
-    print(f"ringhold: {' '.join(message.split())}", file=sys.stderr)
+    print_note(f"ringhold: {' '.join(message.split())}")
+
+
+def print_note(line: str) -> None:
+    """Print one line to stderr. It may contain any data."""
+    print(escaped(line), file=sys.stderr)

@@ -1,11 +1,12 @@
 """Command groups that accept the common options before the subcommand, too, as kubectl and etcdctl do."""
 
 import inspect
+import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 import typer
-from typer.core import TyperGroup
+from typer.core import TyperCommand, TyperGroup
 
 PANEL = "Common options, also accepted after the command"
 
@@ -46,6 +47,50 @@ def shared_arguments(options: Mapping[str, str | None]) -> list[str]:
     ['--endpoints=a:1,b:1', '--tls-ca-file=ca.crt']
     """
     return [f"--{name.replace('_', '-')}={options[name]}" for name in SHARED_OPTIONS if options.get(name) is not None]
+
+
+class SplitArguments(NamedTuple):
+    """The words of a command: options with their values, and the others. `missing` values of `last_option` follow."""
+
+    options: list[str]
+    positional: list[str]
+    last_option: Any
+    missing: int
+
+
+def split_arguments(command: Any, words: Sequence[str]) -> SplitArguments:
+    """Sort the words of a command as its parser does, except that a negative number is not an option."""
+    valued = {
+        name: each
+        for each in command.params
+        if each.param_type_name == "option" and not each.is_flag
+        for name in each.opts
+    }
+    options: list[str] = []
+    positional: list[str] = []
+    option, missing, rest = None, 0, iter(words)
+    for word in rest:
+        if missing:
+            options.append(word)
+            missing -= 1
+        elif word == "--":
+            positional += rest
+        elif re.match(r"-[^0-9]", word):
+            options.append(word)
+            name, sign, _ = word.partition("=")
+            option = valued.get(name)
+            missing = option.nargs - len(sign) if option else 0
+        else:
+            positional.append(word)
+    return SplitArguments(options, positional, option, missing)
+
+
+class RecordCommand(TyperCommand):
+    """A command whose arguments may be negative numbers, without `--` before them."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        split = split_arguments(self, args)
+        return super().parse_args(ctx, split.options if split.missing else [*split.options, "--", *split.positional])
 
 
 def set_options(run: Callable[..., None], command: Callable[..., None], options: Sequence[inspect.Parameter]) -> None:

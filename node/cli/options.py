@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, Concatenate, ParamSp
 import typer
 from typer.core import HAS_RICH
 
+from ...api.limits import MIB
 from .endpoints import check_endpoints
-from .errors import cannot_read
+from .errors import CommandFailed, ExitCode, cannot_read
 from .groups import set_options
 from .output import OutputFormat, OutputView, show
 
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 OwnOptions = ParamSpec("OwnOptions")
 
 PANEL = "Common options"
+INPUT_BYTES_MAX = 8 * MIB  # above every default limit of a node
 
 Endpoints = Annotated[
     str | None,
@@ -165,6 +167,20 @@ def with_client_options(command: Callable[Concatenate[ClientOptions, OwnOptions]
 def as_bytes(argument: str) -> bytes:
     """The bytes of a command-line argument, which need not be valid text."""
     return os.fsencode(argument)
+
+
+def optional_bytes(argument: str | None) -> bytes | None:
+    return None if argument is None else as_bytes(argument)
+
+
+def read_input(path: str, what: str) -> bytes:
+    """The content of a file, or of stdin for `-`. `what` names it in an error. Raises CommandFailed."""
+    with open_input(path) as file:
+        content = file.read(INPUT_BYTES_MAX + 1)
+    if len(content) > INPUT_BYTES_MAX:
+        name = "stdin" if path == "-" else path
+        raise CommandFailed(f"{what} in {name} is larger than {INPUT_BYTES_MAX // MIB} MiB", ExitCode.USAGE)
+    return content
 
 
 def open_input(path: str) -> AbstractContextManager[BinaryIO]:

@@ -8,6 +8,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from ...api.json_forms import json_bytes
+from .escaping import escaped, escaped_json
 
 if TYPE_CHECKING:
     from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
@@ -91,12 +92,20 @@ def json_line(answer: Json) -> bytes:
     >>> json_line({"value": b"\\xff"})
     b'{"value": {"base64": "/w=="}}\\n'
     """
-    return json.dumps(answer, ensure_ascii=False, default=json_bytes).encode() + b"\n"
+    return escaped_json(json.dumps(answer, ensure_ascii=False, default=json_bytes)).encode() + b"\n"
 
 
 def tab_separated(rows: Iterable[Iterable[object]]) -> bytes:
-    """One line per row, with tabs between the fields."""
-    return "".join("\t".join(map(str, row)) + "\n" for row in rows).encode()
+    """One line per row, with tabs between the fields. Tabs, line ends and other controls in a field are escaped."""
+    lines = ("\t".join([escaped(field if isinstance(field, bytes) else str(field)) for field in row]) for row in rows)
+    return "".join([f"{line}\n" for line in lines]).encode()
+
+
+def raw_value(value: bytes) -> bytes:
+    """The bytes themselves for a file or a pipe. For a terminal, complete lines without controls other than tabs."""
+    if not sys.stdout.isatty():
+        return value
+    return tab_separated(line.split(b"\t") for line in value.removesuffix(b"\n").split(b"\n"))
 
 
 def printable(value: bytes) -> str:
@@ -138,10 +147,10 @@ def count_text(count: int, noun: str) -> str:
 
 
 def styled(text: str, style: str = "") -> "Text":
-    """Text for a table or a line. Markup in it has no effect."""
+    """Text for a table or a line. Markup in it has no effect, and controls are escaped."""
     from rich.text import Text
 
-    return Text(text, style)
+    return Text(escaped(text), style)
 
 
 def stacked(*parts: "RenderableType") -> "RenderableType":

@@ -4,11 +4,28 @@ Slow imports (grpc, NodeConfig, aiohttp, Rich) are made by the commands that nee
 """
 
 from collections.abc import Sequence
-from typing import Annotated, cast
+from functools import cache
+from typing import Annotated, Any, cast
 
 import typer
 
-from .commands import access, certs, changes, cluster, config, dev, exporting, importing, records, recover, scrub, serve
+from .commands import (
+    access,
+    certs,
+    changes,
+    cluster,
+    config,
+    dev,
+    exporting,
+    importing,
+    queries,
+    records,
+    recover,
+    scrub,
+    serve,
+    transactions,
+    watches,
+)
 from .errors import CommandFailed, ExitCode
 from .groups import CommandGroup, with_shared_options
 from .options import examples
@@ -16,17 +33,24 @@ from .options import examples
 CommandLineError = cast("type[typer.BadParameter]", typer.BadParameter.__mro__[2])
 """The ClickException of the Click that Typer uses, which is either Typer's own copy or the package."""
 
-app = typer.Typer(
-    name="ringhold",
-    cls=CommandGroup,
-    epilog=examples("ringhold dev", "ringhold set hello world", "ringhold get hello"),
-    no_args_is_help=True,
-    rich_markup_mode="markdown",
-    pretty_exceptions_enable=False,
-    context_settings={"help_option_names": ["-h", "--help"]},
+MODULES = (
+    records,
+    queries,
+    transactions,
+    watches,
+    importing,
+    exporting,
+    cluster,
+    changes,
+    access,
+    scrub,
+    serve,
+    config,
+    certs,
+    dev,
+    recover,
 )
-for commands in (records, importing, exporting, cluster, changes, access, scrub, serve, config, certs, dev, recover):
-    app.add_typer(commands.app)
+"""In the order of the help."""
 
 
 def show_version(wanted: bool) -> None:
@@ -37,7 +61,6 @@ def show_version(wanted: bool) -> None:
         raise typer.Exit
 
 
-@app.callback()
 @with_shared_options
 def options(
     version: Annotated[
@@ -47,10 +70,43 @@ def options(
     """A sharded, replicated key-value store with secondary indexes."""
 
 
+def application(*parts: typer.Typer) -> typer.Typer:
+    whole = typer.Typer(
+        name="ringhold",
+        cls=CommandGroup,
+        callback=options,
+        epilog=examples("ringhold dev", "ringhold set hello world", "ringhold get hello"),
+        no_args_is_help=True,
+        rich_markup_mode="markdown",
+        pretty_exceptions_enable=False,
+        context_settings={"help_option_names": ["-h", "--help"]},
+    )
+    for part in parts:
+        whole.add_typer(part)
+    return whole
+
+
+app = application(*(module.app for module in MODULES))
+
+
+@cache
+def parser_for(name: str | None) -> Any:
+    """The parser for command lines that start with `name`. Typer takes a millisecond for each command that it has."""
+    for module in MODULES:
+        for command in module.app.registered_commands:
+            if name is not None and command.name == name:
+                alone = typer.Typer()
+                alone.registered_commands.append(command)
+                return typer.main.get_command(application(alone))
+    return typer.main.get_command(app) if name is None else parser_for(None)
+
+
 def run_command(arguments: Sequence[str]) -> int:
     """Run a command line and return its exit code. Raises CommandFailed if the command line is wrong."""
     try:
-        code = typer.main.get_command(app).main(list(arguments), prog_name="ringhold", standalone_mode=False)
+        code = parser_for(arguments[0] if arguments else None).main(
+            list(arguments), prog_name="ringhold", standalone_mode=False
+        )
     except CommandLineError as error:
         return raise_usage_error(error, arguments)
     except typer.Abort as error:

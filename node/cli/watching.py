@@ -36,7 +36,7 @@ def watch(client: "Client", form: OutputFormat, wide: bool = False) -> None:
             case OutputFormat.PLAIN:
                 write_stdout(tab_separated(each.fields for each in news))
             case OutputFormat.TABLE:
-                write_stdout("".join(f"{each.sentence}\n" for each in news).encode())
+                write_stdout(tab_separated([each.sentence] for each in news))
         sys.stdout.flush()  # the reader of a pipe gets each event immediately
         before = status
 

@@ -22,6 +22,7 @@ from fuzz.targets import (
     snapshot_chunks,
     stored_records,
     topologies,
+    transaction_texts,
     watches_and_ranges,
 )
 
@@ -47,5 +48,6 @@ TARGETS: Mapping[str, Check] = {
     "snapshot_chunks": snapshot_chunks.check,
     "stored_records": stored_records.check,
     "topologies": topologies.check,
+    "transaction_texts": transaction_texts.check,
     "watches_and_ranges": watches_and_ranges.check,
 }

@@ -1,8 +1,8 @@
-"""Runs commands of `ringhold` in this process, against a fake cluster."""
+"""Runs commands of `ringhold` in this process, against a fake cluster or real nodes."""
 
 import io
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 import pytest
@@ -28,7 +28,14 @@ def command_runner(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, capsysbinary: pytest.CaptureFixture[bytes]
 ) -> RunCommand:
     """A function that runs a command against the fake cluster."""
-    monkeypatch.setenv("RINGHOLD_ENDPOINTS", ",".join(cluster.endpoints))
+    return runner_for(cluster.endpoints, monkeypatch, capsysbinary)
+
+
+def runner_for(
+    endpoints: Sequence[str], monkeypatch: pytest.MonkeyPatch, capsysbinary: pytest.CaptureFixture[bytes]
+) -> RunCommand:
+    """A function that runs a command against these endpoints."""
+    monkeypatch.setenv("RINGHOLD_ENDPOINTS", ",".join(endpoints))
 
     def run(*arguments: str, stdin: bytes = b"") -> CommandResult:
         monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(stdin)))

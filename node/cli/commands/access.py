@@ -1,10 +1,10 @@
 """`user`, `role`, `token` and `whoami`: commands that show and change the rights of users."""
 
-import re
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from ..durations import parse_duration
 from ..errors import CommandFailed, ExitCode
 from ..groups import CommandGroup, accept_shared_options
 from ..options import ClientOptions, examples, with_client_options
@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     from ....ring.access import AccessOperation
 
 PANEL = "Access"
-DURATION_UNITS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 
 UserName = Annotated[str, typer.Argument(metavar="NAME", help="The name of the user.", show_default=False)]
 RoleName = Annotated[str, typer.Argument(metavar="NAME", help="The name of the role.", show_default=False)]
@@ -160,7 +159,7 @@ def create_token(
     """Create another token for a user and print it. It can't be shown again."""
     from ..views.access import token_view
 
-    expires_in_s = None if expires_in is None else parse_duration(expires_in)
+    expires_in_s = None if expires_in is None else parse_duration(expires_in).total_seconds()
     with options.connect() as client:
         created = client.create_token(name, expires_in_s=expires_in_s, description=description)
     options.show(token_view(f"token for user {name} created", created))
@@ -226,15 +225,3 @@ def parse_grants(text: str) -> "list[Grant]":
         raise CommandFailed(f"{text!r}: {error}", ExitCode.USAGE) from error
     except ValueError as error:
         raise CommandFailed(f"{text!r} has an unknown right; known are {', '.join(Right)}", ExitCode.USAGE) from error
-
-
-def parse_duration(text: str) -> float:
-    """Seconds. Raises CommandFailed.
-
-    >>> parse_duration("90d"), parse_duration("12h")
-    (7776000.0, 43200.0)
-    """
-    match = re.fullmatch(r"([0-9]{1,6})([smhd])", text, re.ASCII)
-    if match is None:
-        raise CommandFailed(f"{text!r} is not a time such as 90d, 12h or 30m", ExitCode.USAGE)
-    return float(match[1]) * DURATION_UNITS[match[2]]

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ..errors import CommandFailed, ExitCode
+from ..escaping import escaped
 from ..groups import CommandGroup, accept_shared_options
 from ..options import ClientOptions, examples, with_client_options
 from ..output import OutputFormat
@@ -61,7 +62,7 @@ def decommission_node(
 
         wait_until_removed(client, name, change.epoch)
     if options.output is OutputFormat.TABLE:
-        typer.echo(f"{name} is decommissioned")
+        typer.echo(f"{escaped(name)} is decommissioned")
 
 
 @node.command("recommission", epilog=examples("ringhold node recommission node-3"))

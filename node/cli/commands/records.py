@@ -1,50 +1,57 @@
-"""`set`, `get`, `delete`, `find`, `scan` and `resolve`: commands that read and write records."""
+"""`set`, `get`, `delete`, `incr`, `touch` and `resolve`: commands that read and write records by their keys."""
 
-import itertools
 import sys
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, Annotated, TypeVar
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ....api.json_forms import TypeName, parse_index_value
-from ....api.limits import MIB
+from ....api.errors import format_key
+from ....api.json_forms import TypeName
+from ..durations import NEVER, parse_ttl
 from ..errors import CommandFailed, ExitCode
-from ..options import ClientOptions, as_bytes, examples, open_input, with_client_options
-from ..output import OutputFormat, json_line, show_table, write_stdout
+from ..groups import RecordCommand
+from ..index_values import indexes_of
+from ..options import ClientOptions, as_bytes, examples, optional_bytes, read_input, with_client_options
+from ..output import OutputFormat, count_text, json_line, show_table, write_stdout
 
 if TYPE_CHECKING:
-    from ....api.client import Results
-    from ....api.client.operations import IndexValue
-    from ..views.records import ListView
-
-Item = TypeVar("Item")
-
-VALUE_BYTES_MAX = 8 * MIB  # above every default limit of a node
-
-TABLE_ROWS_MAX = 1_000
-"""A table is laid out as a whole, so its size is limited. `-o json` and `-o plain` stream all results."""
+    from ....api.client import Consistency
+    from ....api.client.operations import IncrementOptions, RangeOptions
 
 PANEL = "Records"
+ANSWER_BYTES_MAX = 4_096  # of the answer to a question: a line of a terminal
 
 Key = Annotated[str, typer.Argument(metavar="KEY", help="The key of the record.", show_default=False)]
+KeyPrefix = Annotated[str | None, typer.Option("--prefix", metavar="P", help="Select keys that start with P.")]
+KeyStart = Annotated[str | None, typer.Option("--from", metavar="A", help="Select keys from A, inclusive.")]
+KeyEnd = Annotated[str | None, typer.Option("--to", metavar="B", help="Select keys up to B, exclusive.")]
 Stale = Annotated[
     bool,
     typer.Option("--stale", help="Read from any replica. The answer may be out of date and says by how much."),
 ]
+Ttl = Annotated[
+    str, typer.Option("--ttl", metavar="TIME", help=f"Expire after this time: 500ms, 2s, 5m, 1h, 7d, or `{NEVER}`.")
+]
+IfAbsent = Annotated[bool, typer.Option("--if-absent", help="Only if the key does not exist.")]
+IfPresent = Annotated[bool, typer.Option("--if-present", help="Only if the key exists.")]
+IfVersion = Annotated[
+    int | None, typer.Option("--if-version", metavar="N", min=1, help="Only if the record has version N.")
+]
+Previous = Annotated[bool, typer.Option("--previous", help="Also show the record before the change.")]
 
 app = typer.Typer()
 
 
 @app.command(
     "set",
+    cls=RecordCommand,
     rich_help_panel=PANEL,
     epilog=examples(
         "ringhold set greeting hello",
+        "ringhold set session:9 ada --ttl 5m --if-absent",
         "ringhold set user:7 @user.json --index city=Paris --index tag=new",
-        "ringhold set user:8 Ada --typed-index age=number:36 --typed-index joined=date:2026-01-31",
+        "ringhold set user:8 Ada --typed-index age=number:36",
         "date | ringhold set now -",
-        "ringhold set -- balance -5",
     ),
 )
 @with_client_options
@@ -69,199 +76,212 @@ def set_record(
             help=f"Index entry that is not a text. TYPE is {', '.join(TypeName)}. Repeatable.",
         ),
     ] = None,
+    ttl: Ttl = NEVER,
+    if_absent: IfAbsent = False,
+    if_present: IfPresent = False,
+    if_version: IfVersion = None,
+    previous: Previous = False,
 ) -> None:
     """Store a record: a value and its index entries under a key.
 
-    Replaces an existing record, including all of its index entries.
+    Replaces an existing record, including its index entries and its TTL. The exit code is 6 if a condition is not met.
     """
-    from ..views.records import set_view
+    from ..views.records import previous_view, set_view
 
-    indexes = indexes_of(index or [], typed_index or [])
-    content = read_value(value)
+    indexes, lifetime = indexes_of(index or [], typed_index or []), parse_ttl(ttl)
+    condition = condition_options(if_absent, if_present, if_version)
+    content = read_input(value.removeprefix("@"), "the value") if value == "-" or value[:1] == "@" else as_bytes(value)
+    name = as_bytes(key)
     with options.connect() as client:
-        version = client.set(as_bytes(key), content, indexes=indexes)
-    options.show(set_view(as_bytes(key), version))
+        if previous:
+            version, before = client.set(name, content, indexes, ttl=lifetime, return_previous=True, **condition)
+            options.show(previous_view(set_view(name, version), before))
+        else:
+            options.show(set_view(name, client.set(name, content, indexes, ttl=lifetime, **condition)))
 
 
-def read_value(argument: str) -> bytes:
-    """The value that an argument stands for: itself, stdin for `-`, or a file for `@path`. Raises CommandFailed."""
-    if argument != "-" and not argument.startswith("@"):
-        return as_bytes(argument)
-    path = argument.removeprefix("@")
-    with open_input(path) as file:
-        value = file.read(VALUE_BYTES_MAX + 1)
-    if len(value) > VALUE_BYTES_MAX:
-        name = "stdin" if path == "-" else path
-        raise CommandFailed(f"the value in {name} is larger than {VALUE_BYTES_MAX // MIB} MiB", ExitCode.USAGE)
-    return value
+def condition_options(if_absent: bool, if_present: bool, if_version: int | None) -> "IncrementOptions":
+    """The condition as arguments for the client. Raises CommandFailed if there are several."""
+    if if_absent + if_present + (if_version is not None) > 1:
+        raise CommandFailed("give only one of --if-absent, --if-present and --if-version", ExitCode.USAGE)
+    return {"if_absent": if_absent, "if_present": if_present, "if_version": if_version}
 
 
 @app.command(
     "get",
+    cls=RecordCommand,
     rich_help_panel=PANEL,
     epilog=examples(
         "ringhold get greeting",
+        "ringhold get user:7 user:8",
         "ringhold get photo -o plain > photo.jpg",
         "ringhold get user:7 -o json | jq -r .value",
         "ringhold get user:7 --stale",
     ),
 )
 @with_client_options
-def get_record(options: ClientOptions, key: Key, stale: Stale = False) -> None:
-    """Show the record stored under a key.
-
-    With `-o plain`, prints only the bytes of the value. The exit code is 3 if the key does not exist.
-    """
-    from ..views.records import record_view
-
-    with options.connect() as client:
-        record = client.get(as_bytes(key), consistency="stale" if stale else "linearizable")
-    options.show(record_view(record))
-
-
-@app.command("delete", rich_help_panel=PANEL, epilog=examples("ringhold delete greeting"))
-@with_client_options
-def delete_record(options: ClientOptions, key: Key) -> None:
-    """Delete the record stored under a key.
-
-    Succeeds if the key does not exist.
-    """
-    from ..views.records import delete_view
-
-    with options.connect() as client:
-        version = client.delete(as_bytes(key))
-    options.show(delete_view(as_bytes(key), version))
-
-
-@app.command(
-    "find",
-    rich_help_panel=PANEL,
-    epilog=examples(
-        "ringhold find city Paris",
-        "ringhold find city --prefix P --values",
-        "ringhold find born --from 1980 --to 1990 --desc --limit 10",
-        "ringhold find age --type number --from 18",
-        "ringhold find city Paris -o plain | wc -l",
-    ),
-)
-@with_client_options
-def find_records(
+def get_records(
     options: ClientOptions,
-    name: Annotated[str, typer.Argument(metavar="NAME", help="The name of the index.", show_default=False)],
-    value: Annotated[str | None, typer.Argument(metavar="VALUE", help="Match this value.", show_default=False)] = None,
-    prefix: Annotated[str | None, typer.Option(metavar="P", help="Match values that start with P.")] = None,
-    start: Annotated[str | None, typer.Option("--from", metavar="A", help="Match values from A, inclusive.")] = None,
-    end: Annotated[str | None, typer.Option("--to", metavar="B", help="Match values up to B, exclusive.")] = None,
-    kind: Annotated[
-        TypeName | None,
-        typer.Option("--type", metavar="TYPE", help=f"The type of VALUE, A and B, if not text: {', '.join(TypeName)}."),
-    ] = None,
-    limit: Annotated[int | None, typer.Option(metavar="N", min=1, help="Return at most N matches.")] = None,
-    values: Annotated[bool, typer.Option("--values", help="Also show the values of the records.")] = False,
-    descending: Annotated[bool, typer.Option("--desc", help="Sort in descending order.")] = False,
+    keys: Annotated[list[str], typer.Argument(metavar="KEY...", help="One or more keys.", show_default=False)],
     stale: Stale = False,
 ) -> None:
-    """Find records by an index.
+    """Show the records stored under one or more keys.
 
-    Give a VALUE, a prefix or a range. Matches are sorted by index value, then by key.
+    With one key and `-o plain`, prints only the bytes of the value. The exit code is 3 if a key does not exist.
     """
-    if [value is not None, prefix is not None, start is not None or end is not None].count(True) != 1:
-        raise CommandFailed("give either a VALUE, or --prefix, or --from and --to", ExitCode.USAGE)
-    if kind is not None and prefix is not None:
-        raise CommandFailed("--prefix is for texts only, so it can't have a --type", ExitCode.USAGE)
-    from ..views.records import matches_view
+    from ..views.records import age_line, record_plain, record_view, scan_table
 
-    wanted, first, last = (query_value(kind, each) for each in (value, start, end))
+    names = list(map(as_bytes, keys))
     with options.connect() as client:
-        matches = client.find(
-            name,
-            wanted,
-            prefix=optional_bytes(prefix),
-            start=first,
-            end=last,
-            limit=limit,
-            descending=descending,
-            with_records=values,
-            consistency="stale" if stale else "linearizable",
-        )
-        show_results(options.output, matches, matches_view(), "matches")
-
-
-@app.command(
-    "scan",
-    rich_help_panel=PANEL,
-    epilog=examples(
-        "ringhold scan user:",
-        "ringhold scan user: --keys-only -o plain",
-        "ringhold scan --from user:1 --to user:5 --desc --limit 10",
-        "ringhold scan user: --count",
-    ),
-)
-@with_client_options
-def scan_records(
-    options: ClientOptions,
-    prefix: Annotated[
-        str | None, typer.Argument(metavar="PREFIX", help="Select keys that start with this.", show_default=False)
-    ] = None,
-    start: Annotated[str | None, typer.Option("--from", metavar="A", help="Select keys from A, inclusive.")] = None,
-    end: Annotated[str | None, typer.Option("--to", metavar="B", help="Select keys up to B, exclusive.")] = None,
-    limit: Annotated[int | None, typer.Option(metavar="N", min=1, help="Return at most N records.")] = None,
-    keys_only: Annotated[bool, typer.Option("--keys-only", help="Show only the keys.")] = False,
-    count: Annotated[bool, typer.Option("--count", help="Show only the number of records.")] = False,
-    descending: Annotated[bool, typer.Option("--desc", help="Sort in descending order.")] = False,
-    stale: Stale = False,
-) -> None:
-    """Show records in the order of their keys.
-
-    Give a PREFIX or a range of keys. If omitted, shows all records.
-    """
-    from ..views.records import count_view, scan_view
-
-    if prefix is not None and (start is not None or end is not None):
-        raise CommandFailed("give either a PREFIX, or --from and --to", ExitCode.USAGE)
-    if count and (limit is not None or keys_only or descending or stale):
-        raise CommandFailed("--count takes only a PREFIX, or --from and --to", ExitCode.USAGE)
-    with options.connect() as client:
-        if count:
-            records = client.count(prefix=optional_bytes(prefix), start=optional_bytes(start), end=optional_bytes(end))
-            options.show(count_view(records))
+        if len(names) == 1:
+            options.show(record_view(client.get(names[0], consistency=consistency_of(stale))))
             return
-        results = client.scan(
-            prefix=optional_bytes(prefix),
-            start=optional_bytes(start),
-            end=optional_bytes(end),
-            keys_only=keys_only,
-            limit=limit,
-            descending=descending,
-            consistency="stale" if stale else "linearizable",
-        )
-        show_results(options.output, results, scan_view(results), "records")
-
-
-def optional_bytes(argument: str | None) -> bytes | None:
-    return None if argument is None else as_bytes(argument)
-
-
-def query_value(kind: TypeName | None, argument: str | None) -> "IndexValue | None":
-    if kind is None or argument is None:
-        return optional_bytes(argument)
-    return parse_index_value(kind, argument)
-
-
-def show_results(output: OutputFormat, results: "Results[Item]", view: "ListView[Item]", plural: str) -> None:
-    from ..views.records import age_line
-
-    if output is not OutputFormat.TABLE:
-        for result in results:
-            write_stdout(json_line(view.json(result)) if output is OutputFormat.JSON else view.plain(result))
+        records = client.get_many(names, consistency=consistency_of(stale))
+    found = [record for record in records if record is not None]
+    if options.output is not OutputFormat.TABLE:
+        for record in found:
+            is_json = options.output is OutputFormat.JSON
+            write_stdout(json_line(record_view(record).json()) if is_json else record_plain(record))
+    elif found:
+        show_table(scan_table(found))
+        if stale:
+            ages = [record.behind_ms for record in found]
+            show_table(age_line(None if None in ages else max(age or 0 for age in ages)))
+    if missing := [format_key(name) for name, record in zip(names, records, strict=True) if record is None]:
         sys.stdout.flush()
+        raise CommandFailed(f"{count_text(len(missing), 'key')} not found: {', '.join(missing)}", ExitCode.NOT_FOUND)
+
+
+def consistency_of(stale: bool) -> "Consistency":
+    return "stale" if stale else "linearizable"
+
+
+@app.command(
+    "delete",
+    cls=RecordCommand,
+    rich_help_panel=PANEL,
+    epilog=examples(
+        "ringhold delete greeting",
+        "ringhold delete lock --if-version 7",
+        "ringhold delete --prefix session:",
+        "ringhold delete --from log/2025 --to log/2026 --yes",
+    ),
+)
+@with_client_options
+def delete_records(
+    options: ClientOptions,
+    key: Annotated[str | None, typer.Argument(metavar="KEY", help="The key of the record.", show_default=False)] = None,
+    if_present: IfPresent = False,
+    if_version: IfVersion = None,
+    previous: Previous = False,
+    prefix: KeyPrefix = None,
+    start: KeyStart = None,
+    end: KeyEnd = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only count the selected records.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Delete the selected records without asking.")] = False,
+) -> None:
+    """Delete a record, or all records with a prefix or in a range.
+
+    Succeeds if the key does not exist. The exit code is 6 if a condition is not met. The records of a prefix or a range
+    are counted first, and deleted if you confirm it. They are not deleted in one atomic step.
+    """
+    from ..views.records import delete_range_view, delete_view, dry_run_view, previous_view
+
+    if (key is None) == ((prefix, start, end) == (None, None, None)):
+        raise CommandFailed("give either a KEY, or --prefix, or --from and --to", ExitCode.USAGE)
+    if key is None:
+        if if_present or if_version or previous:
+            raise CommandFailed("--if-present, --if-version and --previous need a KEY", ExitCode.USAGE)
+        selection = key_range(prefix, start, end)
+        with options.connect() as client:
+            if dry_run:
+                options.show(dry_run_view(client.delete_range(**selection, dry_run=True)))
+            elif yes or is_deletion_confirmed(client.delete_range(**selection, dry_run=True)):
+                options.show(delete_range_view(client.delete_range(**selection)))
+            else:
+                options.show(delete_range_view(0))
         return
-    rows = list(itertools.islice(results, TABLE_ROWS_MAX))
-    show_table(view.table(rows))
-    if results.stale:
-        show_table(age_line(results.behind_ms))
-    if len(rows) == TABLE_ROWS_MAX and next(results, None) is not None:
-        typer.echo(f"showing the first {TABLE_ROWS_MAX} {plural}; use -o plain or -o json for all", err=True)
+    if dry_run:
+        raise CommandFailed("--dry-run needs --prefix, or --from and --to", ExitCode.USAGE)
+    condition_options(False, if_present, if_version)
+    name = as_bytes(key)
+    with options.connect() as client:
+        if previous:
+            version, before = client.delete(name, if_present=if_present, if_version=if_version, return_previous=True)
+            options.show(previous_view(delete_view(name, version), before))
+        else:
+            options.show(delete_view(name, client.delete(name, if_present=if_present, if_version=if_version)))
+
+
+def key_range(prefix: str | None, start: str | None, end: str | None) -> "RangeOptions":
+    """The selection as arguments for the client. Raises CommandFailed if there are two."""
+    if prefix is not None and (start is not None or end is not None):
+        raise CommandFailed("give either --prefix, or --from and --to", ExitCode.USAGE)
+    return {"prefix": optional_bytes(prefix), "start": optional_bytes(start), "end": optional_bytes(end)}
+
+
+def is_deletion_confirmed(count: int) -> bool:
+    """Ask whether to delete `count` records. False if there are none. Raises CommandFailed unless the answer is yes."""
+    if not count:
+        return False
+    typer.echo(f"Delete {count_text(count, 'record')}? [y/N] ", nl=False, err=True)
+    answer = sys.stdin.buffer.readline(ANSWER_BYTES_MAX)
+    if not sys.stdin.isatty() or not answer.endswith(b"\n"):
+        typer.echo(err=True)
+    if answer.strip().lower() not in (b"y", b"yes"):
+        raise CommandFailed("nothing was deleted" if answer else "nothing was deleted: confirm it, or add --yes")
+    return True
+
+
+@app.command(
+    "incr",
+    cls=RecordCommand,
+    rich_help_panel=PANEL,
+    epilog=examples("ringhold incr visits", "ringhold incr stock:7 -3 --if-present"),
+)
+@with_client_options
+def increment_record(
+    options: ClientOptions,
+    key: Key,
+    by: Annotated[int, typer.Argument(metavar="BY", help="The number to add. It may be negative.")] = 1,
+    if_absent: IfAbsent = False,
+    if_present: IfPresent = False,
+    if_version: IfVersion = None,
+    previous: Previous = False,
+) -> None:
+    """Add to the number in a record, and print the new number.
+
+    A key that does not exist counts from 0. Index entries and the TTL are kept.
+    """
+    from ..views.records import increment_view, previous_view
+
+    name, condition = as_bytes(key), condition_options(if_absent, if_present, if_version)
+    with options.connect() as client:
+        if previous:
+            number, before = client.increment(name, by, return_previous=True, **condition)
+            options.show(previous_view(increment_view(name, number), before))
+        else:
+            options.show(increment_view(name, client.increment(name, by, **condition)))
+
+
+@app.command(
+    "touch",
+    cls=RecordCommand,
+    rich_help_panel=PANEL,
+    epilog=examples("ringhold touch session:9 --ttl 30m", f"ringhold touch session:9 --ttl {NEVER}"),
+)
+@with_client_options
+def touch_record(options: ClientOptions, key: Key, ttl: Ttl, if_version: IfVersion = None) -> None:
+    """Set, renew or remove the TTL of a record.
+
+    Its value and version do not change. The exit code is 3 if the key does not exist.
+    """
+    from ..views.records import touch_view
+
+    lifetime = parse_ttl(ttl)
+    with options.connect() as client:
+        version = client.touch(as_bytes(key), lifetime, if_version=if_version)
+    options.show(touch_view(as_bytes(key), version, lifetime))
 
 
 @app.command(
@@ -283,7 +303,7 @@ def resolve_outcome(
 ) -> None:
     """Find out whether a write with an unknown outcome was applied.
 
-    When a `set` or `delete` gets no answer, its error message contains the `resolve` command to run. If the write was
+    When a write gets no answer, its error message contains the `resolve` command to run. If the write was
     not applied, it never will be, so it can be repeated. After five minutes the outcome can't be determined any longer,
     and the exit code is 5.
     """
@@ -299,27 +319,3 @@ def resolve_outcome(
     options.show(resolution_view(as_bytes(key), resolution))
     if resolution.outcome is RequestOutcome.UNKNOWN:
         raise typer.Exit(ExitCode.IN_DOUBT)
-
-
-def indexes_of(entries: Iterable[str], typed_entries: Iterable[str]) -> "dict[str, list[IndexValue]]":
-    """Index entries from `NAME=VALUE` and `NAME=TYPE:VALUE` arguments. Several values of one name keep their order.
-
-    >>> indexes_of(["city=Paris", "tag=a", "tag=b"], ["age=number:36"])
-    {'city': [b'Paris'], 'tag': [b'a', b'b'], 'age': [Decimal('36')]}
-    """
-    indexes: dict[str, list[IndexValue]] = {}
-    for entry in entries:
-        name, sign, value = entry.partition("=")
-        if not sign or not name:
-            raise CommandFailed(f"--index: {entry!r} is not of the form NAME=VALUE", ExitCode.USAGE)
-        indexes.setdefault(name, []).append(as_bytes(value))
-    for entry in typed_entries:
-        name, _, typed = entry.partition("=")
-        kind, sign, value = typed.partition(":")
-        if not sign or not name or kind not in tuple(TypeName):
-            message = (
-                f"--typed-index: {entry!r} is not of the form NAME=TYPE:VALUE, with a TYPE of {', '.join(TypeName)}"
-            )
-            raise CommandFailed(message, ExitCode.USAGE)
-        indexes.setdefault(name, []).append(parse_index_value(TypeName(kind), value))
-    return indexes

@@ -278,7 +278,7 @@ def ring_table(topology: "ClusterTopology") -> "RenderableType":
     table.add_column("partition", justify="right", footer="leads")
     for name in names:
         leads = sum(partition.leader == name for partition in topology.partitions)
-        table.add_column(name, justify="center", footer=str(leads))
+        table.add_column(styled(name), justify="center", footer=str(leads))
     for partition in topology.partitions:
         marks: dict[str | None, str] = dict.fromkeys(partition.replicas, "○")
         marks[partition.leader] = "[green]●[/]"

@@ -1,12 +1,12 @@
 """Formats a recovery plan as a table."""
 
 from rich.box import SIMPLE_HEAD
-from rich.console import Group, RenderableType
+from rich.console import RenderableType
 from rich.table import Table
-from rich.text import Text
 
 from ...quorum_recovery.plans import GroupVerdict, RecoveryPlan
 from ...quorum_recovery.verdicts import describe_replicas, explain_verdict, summarize
+from ..output import stacked, styled
 
 STYLES = {
     GroupVerdict.INTACT: "green",
@@ -20,6 +20,6 @@ def plan_table(plan: RecoveryPlan) -> RenderableType:
     """One row per group with the possible loss and the surviving copies, then a summary."""
     table = Table("group", "possible loss", "surviving copies", box=SIMPLE_HEAD)
     for group in plan.groups:
-        copies = "\n".join(describe_replicas(plan, group)) or "-"
-        table.add_row(Text(group.name), Text(explain_verdict(plan, group), style=STYLES[group.verdict]), Text(copies))
-    return Group(table, *map(Text, summarize(plan)))
+        copies = stacked(*map(styled, [*describe_replicas(plan, group)] or ["-"]))
+        table.add_row(styled(group.name), styled(explain_verdict(plan, group), STYLES[group.verdict]), copies)
+    return stacked(table, *map(styled, summarize(plan)))

@@ -53,7 +53,7 @@ def scrub_table(reports: "Sequence[ScrubReport]") -> "RenderableType":
     notes = []
     for report in reports:
         name, counts = report.node, [str(len(report.damage)), str(len(report.unhealthy))]
-        table.add_row(name, f"{report.records:,}", size_text(report.bytes), f"{report.seconds:,.1f}", *counts)
+        table.add_row(styled(name), f"{report.records:,}", size_text(report.bytes), f"{report.seconds:,.1f}", *counts)
         notes += [
             styled(f"{name}: {damage_place(damage)}: {damage.description}; {damage.action}", "bold red")
             for damage in report.damage

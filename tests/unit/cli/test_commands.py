@@ -18,7 +18,7 @@ from ringhold import Client
 from ringhold.api.client.index_values import IndexValueType
 from ringhold.api.errors import error_for
 from ringhold.api.json_forms import TypeName
-from ringhold.node.cli.commands import records
+from ringhold.node.cli.commands import queries
 from ringhold.node.cli.errors import shell_quote
 from ringhold.node.cli.output import count_text
 
@@ -97,9 +97,11 @@ def test_key_of_any_bytes(ringhold: RunCommand, cluster: FakeCluster) -> None:
 
 
 def test_value_with_dash(ringhold: RunCommand) -> None:
-    """Arguments after -- are never options."""
-    assert ringhold("set", "--", "k", "-5").code == 0
-    assert ringhold("get", "k", "-o", "plain").out == b"-5"
+    """Arguments after -- are never options, nor are negative numbers."""
+    assert ringhold("set", "--", "k", "--ttl").code == 0
+    assert ringhold("get", "k", "-o", "plain").out == b"--ttl"
+    assert ringhold("set", "-1", "--index", "i=x", "-5", "-o", "plain").code == 0
+    assert ringhold("get", "-1", "-o", "plain").out == b"-5"
 
 
 def test_delete(ringhold: RunCommand) -> None:
@@ -211,10 +213,10 @@ def test_find_takes_one_kind_of_query(ringhold: RunCommand) -> None:
     ("selection", "keys"),
     [
         ([], ["a:1", "a:2", "b"]),
-        (["a:"], ["a:1", "a:2"]),
+        (["--prefix", "a:"], ["a:1", "a:2"]),
         (["--from", "a:2"], ["a:2", "b"]),
         (["--from", "a:1", "--to", "b"], ["a:1", "a:2"]),
-        (["nothing"], []),
+        (["--prefix", "nothing"], []),
     ],
 )
 def test_scan(selection: list[str], keys: list[str], ringhold: RunCommand) -> None:
@@ -226,11 +228,11 @@ def test_scan(selection: list[str], keys: list[str], ringhold: RunCommand) -> No
     assert ringhold("scan", *selection, "--keys-only", "-o", "plain").out.decode().split() == keys
     last = ringhold("scan", *selection, "--desc", "--limit", "2", "--keys-only", "-o", "plain")
     assert last.out.decode().split() == keys[::-1][:2]
-    assert ringhold("scan", *selection, "--count", "-o", "plain").out == b"%d\n" % len(keys)
+    assert ringhold("count", *selection, "-o", "plain").out == b"%d\n" % len(keys)
     objects = [json.loads(line) for line in ringhold("scan", *selection, "-o", "json").out.splitlines()]
     assert [(found["key"], found["value"]) for found in objects] == [(key, f"value {key}") for key in keys]
-    for flag in ([], ["--keys-only"], ["--count"]):
-        table = ringhold("scan", *selection, *flag)
+    for command in (["scan"], ["scan", "--keys-only"], ["count"]):
+        table = ringhold(*command, *selection)
         assert count_text(len(keys), "record") in table.out.decode()
 
 
@@ -243,19 +245,18 @@ def test_stale_scan(ringhold: RunCommand) -> None:
         assert (found["key"], found["stale"], found["behind_ms"]) == ("k", True, 40)
 
 
-def test_scan_refuses_options_that_contradict_each_other(ringhold: RunCommand) -> None:
-    """Instead of ignoring one of them."""
-    assert ringhold("scan", "a", "--from", "b") == CommandResult(
-        2, b"", "ringhold: give either a PREFIX, or --from and --to\n"
-    )
-    for option in (["--limit", "1"], ["--keys-only"], ["--desc"], ["--stale"]):
-        ended = ringhold("scan", "a", "--count", *option)
-        assert (ended.code, ended.err) == (2, "ringhold: --count takes only a PREFIX, or --from and --to\n")
+@pytest.mark.parametrize("command", [["scan"], ["find", "name", "x"]], ids=["scan", "find"])
+def test_partial_results(command: list[str], ringhold: RunCommand) -> None:
+    """They are returned only on request, and the missing partitions are named."""
+    ringhold("set", "k", "v", "--index", "name=x")
+    assert ringhold(*command).err == ""
+    partial = ringhold(*command, "--allow-partial", "-o", "plain")
+    assert (partial.code, partial.out[:1], partial.err) == (0, b"k", "incomplete: these partitions did not answer: 3\n")
 
 
 def test_long_table(ringhold: RunCommand, monkeypatch: pytest.MonkeyPatch) -> None:
     """A table shows a limited number of matches and says so."""
-    monkeypatch.setattr(records, "TABLE_ROWS_MAX", 2)
+    monkeypatch.setattr(queries, "TABLE_ROWS_MAX", 2)
     for key in ("1", "2", "3"):
         ringhold("set", key, "v", "--index", "name=x")
     ended = ringhold("find", "name", "x")
@@ -334,7 +335,7 @@ def test_read_timeout(ringhold: RunCommand, cluster: FakeCluster) -> None:
 def test_usage(ringhold: RunCommand) -> None:
     """A wrong command line gives one line on stderr and exit code 2."""
     wrong = [
-        (["get"], "Missing argument 'KEY'"),
+        (["get"], "Missing argument 'KEY"),
         (["frobnicate"], "No such command 'frobnicate'"),
         (["get", "k", "--frob"], "--frob"),
         (["get", "k", "--timeout", "soon"], "--timeout"),
@@ -343,6 +344,32 @@ def test_usage(ringhold: RunCommand) -> None:
         (["get", "k", "--endpoints", "nowhere"], "'nowhere' is not an address"),
         (["get", "k", "--endpoints", ","], "is not an address"),
         (["set", "k", "v", "--index", "city"], "--index: 'city' is not of the form NAME=VALUE"),
+        (["set", "k", "v", "--ttl", "5"], "'5' is not a time above 0 such as 500ms"),
+        (["set", "k", "v", "--ttl", "0s"], "is not a time"),
+        (["set", "k", "v", "--ttl", "-1s"], "is not a time"),
+        (["set", "k", "v", "--ttl", "99999999d"], "at most 100 years"),
+        (["set", "k", "v", "--ttl"], "--ttl"),
+        (["set", "k", "v", "--if-absent", "--if-version", "1"], "only one of"),
+        (["touch", "k"], "--ttl"),
+        (["incr", "k", "1.5"], "BY"),
+        (["incr", "--frob"], "--frob"),
+        (["incr", "k", str(2**63)], "64 bits"),
+        (["scan", "a"], "unexpected extra argument"),
+        (["scan", "--prefix", "a", "--from", "b"], "give either --prefix, or --from and --to"),
+        (["count", "a"], "--prefix selects keys"),
+        (["count", "--index", "i"], "give either a VALUE"),
+        (["delete"], "give either a KEY"),
+        (["delete", "k", "--prefix", "a"], "give either a KEY"),
+        (["delete", "k", "--dry-run"], "--dry-run needs"),
+        (["delete", "--prefix", "a", "--if-version", "1", "--yes"], "need a KEY"),
+        (["find", "i", "x", "--where", "j"], "--where: 'j' is not of the form"),
+        (["find", "i", "x", "--where", "j<=1"], "a range of `>=` and `<`"),
+        (["find", "i", "x", "--where", "j=1", "--where", "j=2"], "can have one `=`"),
+        (["find", "i", "x", "--typed-where", "j^=number:1"], "with a text"),
+        (["watch", "k", "--prefix", "a"], "give either a KEY"),
+        (["watch", "--type", "number"], "--type needs --index"),
+        (["watch", "--resume", ""], "the token is damaged"),
+        (["watch", "--resume", "ä"], "the token is damaged"),
         (["resolve", "k", "--anchor", "1"], "--request-id"),
         (["resolve", "k", "--request-id", "xyz", "--anchor", "1"], "hexadecimal"),
         (["resolve", "k", "--request-id", "", "--anchor", "1"], "missing"),
@@ -413,6 +440,12 @@ def test_help_names_every_command(ringhold: RunCommand) -> None:
         "resolve",
         "find",
         "scan",
+        "count",
+        "incr",
+        "touch",
+        "txn",
+        "watch",
+        "indexes",
         "import",
         "export",
         "status",

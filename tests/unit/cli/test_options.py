@@ -48,7 +48,7 @@ def test_shared_options_before_and_within_a_group(ringhold: RunCommand) -> None:
 def test_usage_errors_name_the_help_of_their_command(ringhold: RunCommand) -> None:
     """A usage error refers to the help of the subcommand that was used."""
     wrong = [
-        (["get"], "Missing argument 'KEY'", "ringhold get"),
+        (["get"], "Missing argument 'KEY", "ringhold get"),
         (["get", "k", "--frob"], "--frob", "ringhold get"),
         (["-o", "xml", "get", "k"], "xml", "ringhold get"),
         (["--timeout", "soon", "get", "k"], "--timeout", "ringhold get"),

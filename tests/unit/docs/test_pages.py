@@ -33,7 +33,7 @@ def commands() -> Iterator[tuple[str, list[str]]]:
 
 def arguments_of(words: list[str]) -> list[str]:
     """The arguments of the command, without pipes, redirections and `&`."""
-    ends = [position for position, word in enumerate(words) if word in {"&", "|", ">", "<", "&&"}]
+    ends = [position for position, word in enumerate(words) if word in {"&", "|", ">", "<", "<<EOF", "&&"}]
     return words[1 : min(ends, default=len(words))]
 
 

@@ -1,0 +1,20 @@
+"""The text that `ringhold txn` reads, and the words of a line of the shell."""
+
+import os
+from contextlib import suppress
+
+from ringhold.api.client import wire
+from ringhold.api.errors import InvalidRequest
+from ringhold.node.cli.errors import CommandFailed
+from ringhold.node.cli.transaction_format import parse_transaction
+from ringhold.node.cli.words import quoted_word, split_words
+
+
+def check(data: bytes) -> None:
+    """A text becomes a request or is refused with a message. Any bytes can be typed as one word."""
+    assert [os.fsencode(word) for word in split_words(quoted_word(data))] == [data]
+    with suppress(CommandFailed, InvalidRequest):
+        parts = parse_transaction(data)
+        for comparison in parts.when:
+            wire.comparison_of(comparison)
+        wire.branch_of([*parts.then, *parts.otherwise])
