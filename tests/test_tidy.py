@@ -54,7 +54,6 @@ POSITIONAL_CONSTRUCTORS = {
     "api/client/calls.py: MutationCall",
     "api/client/calls.py: ReadCall",
     "api/client/retry_state.py: MutationRetryState",
-    "node/replication/pending.py: PendingCommand",
     "node/server/queue_call.py: QueueCall",
 }
 """Programs write `Client("host:port")`. The others are created for each request, where names cost time."""

@@ -7,8 +7,9 @@ anything else happens (P9). Errors are those of api/errors.py.
 import asyncio
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
 from typing import Any, TypeAlias
+
+import msgspec
 
 from ...api.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
 from ...api.errors import DataLoss, InDoubt, InvalidRequest, KeyNotFound, RingholdError, error_for
@@ -326,8 +327,7 @@ class Gateway:
         return applied_outcome(applied, changes=None), header_of(partition, topology, applied.log_time_ms)
 
 
-@dataclass(slots=True)
-class BatchCommand:
+class BatchCommand(msgspec.Struct):
     """Mutations of a batch that form one command, and the positions of their operations in the batch.
 
     If a command is full, the next mutations go into another one. `mutations_counted` counts the mutations of this
@@ -338,8 +338,8 @@ class BatchCommand:
     request_id: bytes
     anchor: int
     mutations_counted: int
-    positions: list[int] = field(default_factory=list)
-    operations: list[bytes] = field(default_factory=list)
+    positions: list[int] = msgspec.field(default_factory=list)
+    operations: list[bytes] = msgspec.field(default_factory=list)
     grows: bool = False
 
     def add(self, position: int, operation: bytes, *, grows: bool) -> None:

@@ -4,8 +4,10 @@ If the leader is unknown, the router tries the replicas in turn: one of them is 
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
 from typing import TypeAlias
+
+import msgspec
+from msgspec.structs import replace
 
 from ...ring.topology import NodeState, Topology
 from ..raft.support import DRIFT_MAX
@@ -17,8 +19,7 @@ IsReachable: TypeAlias = Callable[[str], bool]
 """Whether a node can answer a request: it is this node, or it is connected and sent a heartbeat recently."""
 
 
-@dataclass(frozen=True, slots=True)
-class CachedLeader:
+class CachedLeader(msgspec.Struct, frozen=True):
     """The leader of a group in `term`, and its last known log time (0 means unknown) with the time of its receipt.
 
     `learned_at` is when this node last learned of the leader. If it is None, `leader` is only a guess: the replica that

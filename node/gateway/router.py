@@ -9,7 +9,9 @@ import asyncio
 import random
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, TypeAlias, TypeVar
+
+import msgspec
 
 from ...api.errors import DataLoss, RingholdError, Unavailable, error_for, number_in
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Failure, ReadRequest, RelayRequest, Reply, Request
@@ -35,14 +37,14 @@ AttemptError: TypeAlias = NotLeader | RequestNotSent | RequestLost | AnchorOutOf
 ATTEMPT_ERRORS = (NotLeader, RequestNotSent, RequestLost, AnchorOutOfRange, RingholdError)
 
 
-class LocalAttempt(NamedTuple):
+class LocalAttempt(msgspec.Struct, frozen=True):
     """An attempt on this node: the command is in the log's open entry, and a timer ends the attempt."""
 
     future: asyncio.Future[Applied]
     timer: asyncio.TimerHandle
 
 
-class RemoteAttempt(NamedTuple):
+class RemoteAttempt(msgspec.Struct, frozen=True):
     """An attempt on another node. `position` is the position of the outcome in the reply."""
 
     future: asyncio.Future[Reply]

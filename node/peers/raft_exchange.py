@@ -9,6 +9,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+import msgspec
+
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftFrame, RaftMessage
 from ..runtime.supervisor import Supervisor
 from .send_queues import FrameBudget, SendQueue, SendQueues
@@ -64,8 +66,7 @@ class RaftExchangeConfig:
     unsent_bytes_max: int = 32 * 1024 * 1024
 
 
-@dataclass(frozen=True, slots=True)
-class QueuedMessage:
+class QueuedMessage(msgspec.Struct, frozen=True):
     """`last_received_heartbeat` has the value from when the message was posted."""
 
     message: RaftMessage

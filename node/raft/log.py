@@ -8,8 +8,9 @@ which of its entries storage does not have yet, as in etcd's `log_unstable.go`.
 from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 from typing import TypeAlias
+
+import msgspec
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from .compacted import CompactedEntries, count_within_bounds
@@ -21,8 +22,7 @@ BYTES_IN_MEMORY_MAX = 128 * 1024
 """Size of these entries. A larger entry is read from storage, because each of thousands of groups may have one."""
 
 
-@dataclass(slots=True)
-class Entry:
+class Entry(msgspec.Struct):
     """A log entry, encoded as it is stored and sent, and decoded."""
 
     index: int

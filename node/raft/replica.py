@@ -11,7 +11,9 @@ sync are in the `Ready` of `persisted`, so they can't be sent earlier.
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from math import inf
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, Generic, TypeVar
+
+import msgspec
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import RaftKind, RaftMessage
 from ...api.proto.ringhold.storage.v1.records_pb2 import HardState, LogEntry
@@ -84,7 +86,7 @@ Pending = TypeVar("Pending")
 """What the caller needs to complete a command or a read, such as a future. The core only hands it back."""
 
 
-class QueuedCommand(NamedTuple, Generic[Pending]):
+class QueuedCommand(msgspec.Struct, Generic[Pending], frozen=True):
     """A command that is in no log entry yet. `weight`: the number of its mutations."""
 
     command: bytes
@@ -302,9 +304,9 @@ class Replica(Generic[Pending]):
 
     def _append_queued(self, now: float, weight_max: int, bytes_max: int) -> None:
         count = weight = size = 0
-        for command, _, command_weight in self._queued:
-            weight += command_weight
-            size += len(command)
+        for each in self._queued:
+            weight += each.weight
+            size += len(each.command)
             if count and (weight > weight_max or size > bytes_max):
                 break
             count += 1

@@ -6,6 +6,8 @@ from enum import Enum
 from math import inf
 from typing import Generic, Protocol, TypeVar
 
+import msgspec
+
 from ...api.proto.ringhold.storage.v1.records_pb2 import HardState
 from .configuration import Configuration
 from .log import Entry, Log
@@ -86,8 +88,7 @@ class ReplicaConfig:
     log_bounds: LogBounds = field(default_factory=LogBounds)
 
 
-@dataclass(slots=True)
-class Writes:
+class Writes(msgspec.Struct):
     """What the caller must store for a replica, in this order: truncated entries are deleted, new ones are put.
 
     After the sync the caller passes it to `persisted`. The other fields are for that call only.
@@ -106,20 +107,19 @@ class Writes:
     """The term of this replica, and the last entry of its log, after these writes."""
 
 
-@dataclass(slots=True)
-class Ready(Generic[Pending]):
+class Ready(msgspec.Struct, Generic[Pending]):
     """What the caller of a replica must carry out after an event, as in etcd's raft. The order does not matter."""
 
     writes: Writes | None = None
     """Only from `write`. To be stored and synced."""
-    messages: list[Outbound] = field(default_factory=list)
+    messages: list[Outbound] = msgspec.field(default_factory=list)
     """To be sent now. They depend on nothing that is not durable."""
-    confirmed_reads: list[Pending] = field(default_factory=list)
+    confirmed_reads: list[Pending] = msgspec.field(default_factory=list)
     """The applied rows now have everything that was acknowledged before these reads."""
-    rejected_reads: list[Pending] = field(default_factory=list)
-    rejected_commands: list[Pending] = field(default_factory=list)
+    rejected_reads: list[Pending] = msgspec.field(default_factory=list)
+    rejected_commands: list[Pending] = msgspec.field(default_factory=list)
     """These commands are in no log and never will be."""
-    unknown_commands: list[Pending] = field(default_factory=list)
+    unknown_commands: list[Pending] = msgspec.field(default_factory=list)
     """The leader appended these commands and then stepped down. A later leader commits or removes them."""
     snapshot_offered_by: str | None = None
     """The leader that has offered a snapshot, if this replica needs it."""
@@ -131,8 +131,7 @@ class Ready(Generic[Pending]):
     """The number of entries that `take_committed` would return."""
 
 
-@dataclass(frozen=True, slots=True)
-class CommittedEntry(Generic[Pending]):
+class CommittedEntry(msgspec.Struct, Generic[Pending], frozen=True):
     """An entry to apply. `pending`: its commands, if this replica has accepted them since its start."""
 
     entry: Entry

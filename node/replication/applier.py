@@ -5,6 +5,8 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import NamedTuple
 
+import msgspec
+
 from ...api.limits import KIB
 from ..raft.replica import Replica
 from ..raft.states import CommittedEntry
@@ -41,7 +43,7 @@ class ApplierConfig:
     delete_bytes_max: int = 512 * KIB
 
 
-class EntryToApply(NamedTuple):
+class EntryToApply(msgspec.Struct, frozen=True):
     """A committed entry, the state machine that applies it, and the keys that this reads."""
 
     group: int
@@ -50,7 +52,7 @@ class EntryToApply(NamedTuple):
     reads: Sequence[bytes]
 
 
-class AppliedEntry(NamedTuple):
+class AppliedEntry(msgspec.Struct, frozen=True):
     """An applied entry and the encoded outcomes of its commands."""
 
     group: int
@@ -118,7 +120,8 @@ class Applier:
         staged.prefetch(chain.from_iterable(each.reads for each in slice_))
         applied: list[AppliedEntry] = []
         failures: dict[int, Failure | None] = {}
-        for group, state_machine, committed, _ in slice_:
+        for each in slice_:
+            group, state_machine, committed = each.group, each.state_machine, each.committed
             if self.state_machines.get(group) is not state_machine:
                 failures.setdefault(group, None)
             if group in failures:
@@ -178,7 +181,7 @@ def discard_staged(batch: WriteBatch, group: int) -> None:
 def failed_groups(slice_: Iterable[EntryToApply], failures: Mapping[int, Failure | None]) -> list[FailedGroup]:
     """The groups that failed in a slice, each with all of its commands in the slice."""
     pending: dict[int, list[PendingCommand]] = {group: [] for group in failures}
-    for group, _, committed, _ in slice_:
-        if group in pending:
-            pending[group] += committed.pending
+    for each in slice_:
+        if each.group in pending:
+            pending[each.group] += each.committed.pending
     return [FailedGroup(group, failures[group], commands) for group, commands in pending.items()]

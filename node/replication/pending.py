@@ -2,7 +2,9 @@
 
 import asyncio
 from collections.abc import Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, TypeAlias
+
+import msgspec
 
 from ...api.errors import DataLoss, Overloaded
 from ...api.limits import too_large
@@ -38,7 +40,7 @@ class LeadershipLost(Exception):
     """The command was appended, but this node can't tell its outcome: another leader may commit or remove it."""
 
 
-class Applied(NamedTuple):
+class Applied(msgspec.Struct, frozen=True):
     """The encoded outcome of an applied command, with the term of the leader and the log time of the entry."""
 
     outcome: bytes
@@ -46,7 +48,7 @@ class Applied(NamedTuple):
     log_time_ms: int
 
 
-class ReadAnswer(NamedTuple):
+class ReadAnswer(msgspec.Struct, frozen=True):
     """The stored rows under the requested keys, in the order of the keys (None if absent).
 
     `behind_ms` is the staleness bound. 0 means that the rows are the newest, None that the bound is unknown.
@@ -62,22 +64,17 @@ CommandId: TypeAlias = tuple[int, bytes]
 """The group of a command and the checksum of its bytes, which contain the request_id."""
 
 
-class PendingCommand:
+class PendingCommand(msgspec.Struct, eq=False):
     """A command that waits for its outcome, or a read that waits for a confirmed leadership (with size 0).
 
     `repeats` are the futures of later proposals of the same command.
     """
 
-    __slots__ = ("command_id", "future", "proposed_at", "repeats", "size")
-
-    def __init__(
-        self, future: "asyncio.Future[Any]", size: int, proposed_at: float, command_id: CommandId | None = None
-    ) -> None:
-        self.future = future
-        self.size = size
-        self.proposed_at = proposed_at
-        self.command_id = command_id
-        self.repeats: list[asyncio.Future[Applied]] = []
+    future: "asyncio.Future[Any]"
+    size: int
+    proposed_at: float
+    command_id: CommandId | None = None
+    repeats: "list[asyncio.Future[Applied]]" = msgspec.field(default_factory=list)
 
 
 class CommandAdmission:

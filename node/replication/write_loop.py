@@ -238,19 +238,20 @@ class WriteLoop:
     def _complete(self, applied: Sequence[AppliedEntry]) -> None:
         """Answer the commands of applied entries. The engine write has returned, so reads see their effects (P4)."""
         now = self._clock.now()
-        for group, committed, outcomes in applied:
-            replica = self._replicas[group]
+        for each in applied:
+            replica, committed = self._replicas[each.group], each.committed
             self.carry_out(replica, replica.applied(committed.entry.index, now))
             log_time_ms = committed.entry.content.log_time_ms
-            for command, outcome in zip(committed.pending, outcomes, strict=bool(committed.pending)):
+            for command, outcome in zip(committed.pending, each.outcomes, strict=bool(committed.pending)):
                 self._admission.complete(command, Applied(outcome, replica.term, log_time_ms))
                 self._admission.latency.observe(now - command.proposed_at, now)
         for group in dict.fromkeys(each.group for each in applied):
             self._applier.state_machines[group].after_write()
-        for group, committed, _ in applied:
-            if committed.entry.content.HasField("configuration") and group in self._replicas:
-                configuration = Configuration.decode(committed.entry.content.configuration)
-                self.publish(ConfigurationApplied(group, committed.entry.index, configuration))
+        for each in applied:
+            entry = each.committed.entry
+            if entry.content.HasField("configuration") and each.group in self._replicas:
+                configuration = Configuration.decode(entry.content.configuration)
+                self.publish(ConfigurationApplied(each.group, entry.index, configuration))
 
     def _fail_group(self, group: int, failure: Failure | None, pending: Sequence[PendingCommand]) -> None:
         """Fail the commands that can't be applied here.

@@ -17,11 +17,11 @@ change has the next one.
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from enum import IntEnum
 from struct import Struct, error
 from typing import NamedTuple, TypeAlias
 
+import msgspec
 from xxhash import xxh3_64_digest
 
 from ...api.limits import TTL_MS_MAX
@@ -136,8 +136,7 @@ class Verdict(IntEnum):
     ABORTED = 5
 
 
-@dataclass(slots=True)
-class Command:
+class Command(msgspec.Struct):
     """The operations of one request for one group. They are applied atomically, and at most once per request_id.
 
     `operations` are encoded; `operation_count` is their number. `grows`: whether the stored data may increase by more
@@ -158,7 +157,7 @@ class Command:
         return _COMMAND_HEAD.pack(kind, self.anchor_ms, len(self.request_id)) + self.request_id + self.operations
 
 
-class ParsedCommand(NamedTuple):
+class ParsedCommand(msgspec.Struct, frozen=True):
     """A command as the state machine applies it. The fingerprint has 8 bytes."""
 
     request_id: bytes
@@ -403,7 +402,7 @@ def decode_indexes(content: bytes) -> list[IndexEntry]:
     return entries
 
 
-class OperationResult(NamedTuple):
+class OperationResult(msgspec.Struct, frozen=True):
     """The version of the change, 0 if there was none, and whether the key existed before.
 
     `number` is the new number after an INCREMENT. `refusal` is the reason why the operation changed nothing, one of
@@ -417,7 +416,7 @@ class OperationResult(NamedTuple):
     row: bytes | None = None
 
 
-class Outcome(NamedTuple):
+class Outcome(msgspec.Struct, frozen=True):
     """The outcome of a command, stored as its deduplication record. Only an APPLIED command has results.
 
     `succeeded` says whether the comparisons of a transaction held. It is None for other commands.

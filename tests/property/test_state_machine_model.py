@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+import msgspec
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.rows import DictEngine, apply, command_of, delete_of, increment_of, resolve_of, set_of
@@ -142,7 +143,7 @@ class Model:
         number = int(value) + delta
         if not is_number(b"%d" % number):
             return refusal(NUMBER_OUT_OF_RANGE, old)
-        return self.store(key, b"%d" % number, indexes)._replace(number=number)
+        return msgspec.structs.replace(self.store(key, b"%d" % number, indexes), number=number)
 
     def check(self, encoded: bytes, answer: bytes, log_time_ms: int) -> None:
         command, outcome = parse_command(encoded), decode_outcome(answer)
