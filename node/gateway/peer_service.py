@@ -23,7 +23,15 @@ from ..replication.groups import Groups
 from ..replication.pending import AnchorOutOfRange, Applied, LeadershipLost, NotLeader, ReadAnswer
 from ..runtime.supervisor import Supervisor
 from ..statemachine.contract import UnknownCommand
-from ..statemachine.encoding import SET, ParsedCommand, decode_indexes, parse_command, record_content, value_of
+from ..statemachine.encoding import (
+    NO_INDEXES,
+    SET,
+    ParsedCommand,
+    decode_indexes,
+    parse_command,
+    record_content,
+    value_of,
+)
 from ..statemachine.queries import FILTERS_MAX
 from .index_query import query_spec
 from .local_history import LocalHistory
@@ -208,5 +216,6 @@ def parse_proposed(group: int, encoded: bytes, limits: Limits) -> ParsedCommand:
         content = operand if kind == SET else record_content(kind, operand)
         if content:
             limits.check_value(value_of(content))
-            limits.check_indexes(decode_indexes(content))
+            if not content.startswith(NO_INDEXES):
+                limits.check_indexes(decode_indexes(content))
     return command

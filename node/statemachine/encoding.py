@@ -25,7 +25,7 @@ import msgspec
 from xxhash import xxh3_64_digest
 
 from ...api.limits import TTL_MS_MAX
-from ..storage.keyspace import escape, split_component
+from ..storage.keyspace import END, escape, split_component
 from .contract import UnknownCommand
 
 MUTATE = 1
@@ -263,7 +263,9 @@ def is_valid_content(content: bytes) -> bool:
     if content[:SIZE_BYTES] == NO_INDEXES:
         return True
     try:
-        decode_indexes(content)
+        for entry in split_indexes(content):
+            if not entry.isascii():
+                split_component(entry)[0].decode()
     except ValueError:
         return False
     return True
@@ -336,9 +338,8 @@ def split_indexes(content: bytes) -> list[bytes]:
         entry_start = start + SIZE_BYTES
         start = entry_start + int.from_bytes(content[start:entry_start], "big")
         entry = content[entry_start:start]
-        _, value = split_component(entry)
-        if split_component(value)[1]:
-            raise ValueError("an index entry is longer than its value")
+        if entry.count(END) != 2 or not entry.endswith(END):
+            raise ValueError("an index entry is not a name and a value")
         entries.append(entry)
     if start != end or end > len(content):
         raise ValueError("the index entries are incomplete")

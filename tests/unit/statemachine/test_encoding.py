@@ -170,6 +170,8 @@ def test_index_entries_with_wrong_sizes_are_refused() -> None:
         size_of(entry + b"rest") + entry + b"rest",
         size_of(entry) + entry + b"\x00",
         size_of(entry) + entry[:-2],
+        size_of(entry + escape(b"")) + entry + escape(b""),
+        size_of(escape(b"name")) + escape(b"name"),
     ):
         assert not is_valid_content(size_of(encoded) + encoded)
     valid = size_of(entry) + entry
