@@ -33,6 +33,9 @@ MIB = 1024 * 1024
 LOCK_FILE = "engine.lock"
 FILES = "rows.rocksdb"
 
+MEMTABLE_FILTER_RATIO = 0.005
+"""The size of a memtable's Bloom filter, in relation to RocksDB's limit: 160 KiB, about 13 bits for each small row."""
+
 
 @dataclass(frozen=True, slots=True)
 class RocksdbConfig:
@@ -78,6 +81,9 @@ def options_of(config: RocksdbConfig) -> Options:
     options.create_if_missing(True)
     options.set_block_based_table_factory(blocks)
     options.set_write_buffer_size(4 * config.write_buffer_bytes)  # never reached: the engine flushes earlier
+    # Each new command looks up its request id, and each new key its row. A filter answers these without a search.
+    options.set_memtable_whole_key_filtering(True)
+    options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO)
     options.set_max_write_buffer_number(config.write_buffers_max)
     options.set_level_zero_slowdown_writes_trigger(config.unsorted_files_max // 2)
     options.set_level_zero_stop_writes_trigger(config.unsorted_files_max)

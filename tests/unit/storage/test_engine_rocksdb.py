@@ -152,3 +152,4 @@ def test_filters_and_indexes_are_partitioned(tmp_path: Path) -> None:
     options = {line.strip() for line in stated.read_text().splitlines()}
     assert {"index_type=kTwoLevelIndexSearch", "partition_filters=true", "metadata_block_size=4096"} <= options
     assert {"cache_index_and_filter_blocks=true", "pin_top_level_index_and_filter=true"} <= options
+    assert {"memtable_whole_key_filtering=true", "memtable_prefix_bloom_size_ratio=0.005000"} <= options
