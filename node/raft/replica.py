@@ -117,8 +117,6 @@ class LeaderState(Generic[Pending]):
     transfer: LeadershipTransfer | None = None
     lease_disabled: bool = False
     lease_cached_until: float = -inf
-    quiet_until: float = -inf
-    """Ticks have nothing to do before this time, unless another event happens first."""
     progress: dict[str, Progress] = field(default_factory=dict)
 
 
@@ -166,6 +164,8 @@ class Replica(Generic[Pending]):
         self._may_vote_from = may_vote_from
         self._campaign_at: float | None = None
         """When the election timer expires. None while this replica follows. A leader does not use it."""
+        self._quiet_until = -inf
+        """Ticks have nothing to do before this time, unless another event happens first."""
         self._votes: dict[str, bool] = {}
 
         self._leader_epoch = 0
@@ -417,16 +417,17 @@ class Replica(Generic[Pending]):
 
     def tick(self, now: float) -> Ready[Pending] | None:
         """Runs timeouts. Called several times per `SUPPORT_S`."""
+        if now < self._quiet_until:
+            return None
         state = self.leader_state
         if state is not None:
-            if now < state.quiet_until:
-                return None
             self._tick_leader(state, now)
             ready = self._take_ready()
             if ready is None:
                 self._become_quiet(state, now)
             return ready
         if self.supports_leader(now):
+            self._quiet_until = self._supports_leader_until()
             return None
         if self._campaign_at is None:
             self._reset_election_timer(now)
@@ -436,9 +437,9 @@ class Replica(Generic[Pending]):
 
     def session_changed(self, node: str, now: float) -> None:
         """The session with a node has begun or ended, so messages in flight may be lost."""
+        self._quiet_until = -inf
         state = self.leader_state
         if state is not None:
-            state.quiet_until = -inf
             state.quorum_active_at = min(state.quorum_active_at, now)
             progress = state.progress.get(node)
             if progress is not None:
@@ -450,6 +451,7 @@ class Replica(Generic[Pending]):
     def peer_restarted(self, node: str, now: float) -> None:
         """Another node has restarted, so it is not the leader any longer. The next event reports this."""
         if self.leader == node:
+            self._quiet_until = -inf
             self._forget_leader(now)
 
     def probe_member(self, node: str, now: float) -> Ready[Pending] | None:
@@ -576,11 +578,13 @@ class Replica(Generic[Pending]):
         Its node supports the leader's node in the epoch in which the replica follows. Or the leader has sent a message
         within the same time (section 4.2.3), because support may not have begun yet for a new leader.
         """
+        return now < self._supports_leader_until()
+
+    def _supports_leader_until(self) -> float:
         if self.leader is None:
-            return False
-        return now < self._last_leader_message_at + SUPPORT_S or now < self.support.support_for_until(
-            self.leader, self._leader_epoch
-        )
+            return -inf
+        supported_until = self.support.support_for_until(self.leader, self._leader_epoch)
+        return max(self._last_leader_message_at + SUPPORT_S, supported_until)
 
     def _follow(self, leader: str, now: float) -> None:
         """Follows the leader of this term (section 3.2), and supports it in the present epoch of this node."""
@@ -917,7 +921,7 @@ class Replica(Generic[Pending]):
                 return
             until = min(until, self._supported_until(state, node))
         if until > now:
-            state.quiet_until = state.quorum_active_at = until
+            self._quiet_until = state.quorum_active_at = until
 
     # Replication (figure 2 and section 3.5, with the pipelining of section 10.2)
 
@@ -1318,8 +1322,7 @@ class Replica(Generic[Pending]):
     def _take_ready(self) -> Ready[Pending] | None:
         """What the event has caused, and whether there is something to write or to apply. None if there is nothing."""
         ready, log, state = self._ready, self.log, self.leader_state
-        if state is not None:
-            state.quiet_until = -inf
+        self._quiet_until = -inf
         ready.must_write = bool(
             self._messages_after_sync
             or self._hard_state_changed

@@ -533,13 +533,15 @@ class Groups:
         """Tick the timers of all replicas, check for a stuck sync, and start leadership transfers, until cancelled."""
         while True:
             await self._clock.sleep(TICK_INTERVAL_S)
+            now = self._clock.now()
             for count, replica in enumerate(list(self._replicas.values()), 1):
-                self._write_loop.carry_out(replica, replica.tick(self._clock.now()))
+                if (ready := replica.tick(now)) is not None:
+                    self._write_loop.carry_out(replica, ready)
                 if self._applier.has_log_to_compact(replica):
                     self._write_loop.schedule(replica.group)  # an idle group has no other reason for a write cycle
                 if count % REPLICAS_PER_SLICE == 0:
                     await asyncio.sleep(0)
-            now = self._clock.now()
+                    now = self._clock.now()
             if self.sync_running_s >= SYNC_STUCK_S:
                 self._sync_stuck_until = now + SYNC_STUCK_HOLD_S
             self._transfers.set_leadership_blocker(SYNC_STUCK, now < self._sync_stuck_until)

@@ -68,7 +68,7 @@ class LeaderTransfers:
         for replica in replicas:
             if len(started) == TRANSFERS_PER_TICK_MAX:
                 break
-            target = self._due_target(replica, now)
+            target = None if replica.leader_state is None else self._due_target(replica, now)
             if target is not None:
                 self._not_before[replica.group] = now + TRANSFER_RETRY_S
                 started.append((replica, replica.transfer_leadership(target, now)))
@@ -112,15 +112,17 @@ class LeaderTransfers:
         )
 
     def _due_target(self, replica: Replica[Any], now: float) -> str | None:
-        if not replica.is_leader or replica.is_transferring_leadership:
+        """The node to which a leader should transfer its leadership now, if any."""
+        must_leave = bool(self._blockers) or not replica.is_healthy
+        preferred = self.preferred_leaders.get(replica.group, self._node_id)
+        if (preferred == self._node_id and not must_leave) or replica.is_transferring_leadership:
             return None
         if not replica.has_applied_current_term and replica.is_healthy:
             return None
-        if self.refuses_leadership or not replica.is_healthy:
+        if must_leave:
             if self._not_before.get(replica.group, 0.0) > now + LEADERSHIP_S_MIN:
                 return None
             return self._best_target(replica, now)
-        preferred = self.preferred_leaders.get(replica.group, self._node_id)
         is_due = self._not_before.get(replica.group, 0.0) <= now
         return preferred if is_due and self._is_transfer_target(replica, preferred, now) else None
 

@@ -23,7 +23,11 @@ USED_RATIO_MAX = 0.75
 """If more of the soft limit is used, connections are closed until `USED_RATIO_WANTED` of it is used."""
 
 USED_RATIO_WANTED = 0.5
-CHECK_INTERVAL_S = 0.05
+CHECK_INTERVAL_S_MIN = 0.05
+CHECK_INTERVAL_S_MAX = 1.0
+ACCEPTS_PER_S_MAX = 25_000
+"""More connections than a process can accept. The next check is due when they could reach `USED_RATIO_MAX`."""
+
 LOG_INTERVAL_S = 60.0
 
 FREE_MIN = 64
@@ -78,7 +82,7 @@ class DescriptorGuard:
                 self._report(used, soft)
             elif soft == hard:
                 limit_descriptors()
-            await self._clock.sleep(CHECK_INTERVAL_S)
+            await self._clock.sleep(check_interval_s(used, soft))
 
     def _report(self, used: int, limit: int) -> None:
         now = self._clock.now()
@@ -86,6 +90,15 @@ class DescriptorGuard:
             self._next_log_at = now + LOG_INTERVAL_S
             self._warn("too_many_connections", descriptors_used=used, limit=limit, connections_closed=self._closed)
             self._closed = 0
+
+
+def check_interval_s(used: int, limit: int) -> float:
+    """The time until the next check. An idle node with many free descriptors wakes up rarely.
+
+    >>> check_interval_s(50, 1_024), check_interval_s(2_500, 20_000), check_interval_s(50, 1_000_000)
+    (0.05, 0.5, 1.0)
+    """
+    return min(CHECK_INTERVAL_S_MAX, max(CHECK_INTERVAL_S_MIN, (USED_RATIO_MAX * limit - used) / ACCEPTS_PER_S_MAX))
 
 
 def close_connections(ports: Collection[int], count: int) -> int:

@@ -278,3 +278,15 @@ def test_an_idle_leader_skips_its_ticks(monkeypatch: pytest.MonkeyPatch) -> None
     assert leader.replica.is_leader
     leader.pass_time(0.02)
     assert not leader.replica.is_leader
+
+
+def test_a_follower_skips_its_ticks_until_its_leader_restarts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The restart ends the support, so the follower campaigns long before the support would have expired."""
+    follower = supporting_follower()
+    follower.pass_time(0)
+    with monkeypatch.context() as patched:
+        patched.setattr(Replica, "supports_leader", pytest.fail)
+        follower.pass_time(0.1)
+    follower.receive_heartbeat("n2", generation=2, last_received=0)
+    follower.pass_time(SUPPORT_S / 2)
+    assert [message.kind for message in follower.take_sent_to("n3")] == [PRE_VOTE]
