@@ -11,7 +11,7 @@ from types import TracebackType
 from typing import NoReturn
 
 from ...api.errors import RingholdError
-from .errors import CommandFailed, ExitCode, error_message, exit_code_of, print_error
+from .errors import CommandFailed, ExitCode, print_error, report_failure
 
 
 def run() -> NoReturn:
@@ -28,19 +28,12 @@ def main(arguments: Sequence[str]) -> int:
 
         code = run_command(arguments)
         sys.stdout.flush()
-    except RingholdError as error:
-        return fail(error_message(error), exit_code_of(error))
-    except CommandFailed as error:
-        return fail(str(error), error.exit_code)
+    except (RingholdError, CommandFailed) as error:
+        return report_failure(error)
     except KeyboardInterrupt:
         return ExitCode.INTERRUPTED
     except BrokenPipeError:
         return handle_broken_pipe()
-    return code
-
-
-def fail(message: str, code: ExitCode) -> int:
-    print_error(message)
     return code
 
 

@@ -91,6 +91,15 @@ def cannot_read(path: str, error: OSError) -> CommandFailed:
     return CommandFailed(f"can't read {path}: {error.strerror or error}")
 
 
+def report_failure(error: RingholdError | CommandFailed) -> ExitCode:
+    """Print the error that has ended a command, and return its exit code."""
+    if isinstance(error, CommandFailed):
+        print_error(str(error))
+        return error.exit_code
+    print_error(error_message(error))
+    return exit_code_of(error)
+
+
 def print_error(message: str) -> None:
     """Print one line to stderr, after `ringhold: `."""
     print_note(f"ringhold: {' '.join(message.split())}")

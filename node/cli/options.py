@@ -3,9 +3,9 @@
 import inspect
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, Concatenate, ParamSpec
 
 import typer
@@ -106,9 +106,16 @@ TokenFile = Annotated[
 ]
 
 
+CONNECTION_SETTINGS = ("endpoints", "tls_ca_file", "tls_cert_file", "tls_key_file", "token_file")
+CONNECTION_OPTIONS = (*CONNECTION_SETTINGS, "context")
+
+
 @dataclass(frozen=True, slots=True)
 class ClientOptions:
-    """The options that all client commands have. Each field is an option. docs/client.md says how contexts work."""
+    """The options that all client commands have. docs/client.md says how contexts work.
+
+    Each field is an option, except `shell_client`, which the commands of a shell share.
+    """
 
     endpoints: Endpoints = None
     output: Output = OutputFormat.TABLE
@@ -118,6 +125,7 @@ class ClientOptions:
     tls_cert_file: TlsCertFile = None
     tls_key_file: TlsKeyFile = None
     token_file: TokenFile = None
+    shell_client: "Client | None" = None
 
     def connection(self) -> "ConnectionSettings":
         """How to connect. Raises InvalidRequest.
@@ -126,13 +134,14 @@ class ClientOptions:
         """
         from ...api.client.contexts import connection_settings
 
-        names = ("endpoints", "tls_ca_file", "tls_cert_file", "tls_key_file", "token_file")
-        given = {name: getattr(self, name) for name in names}
+        given = {name: getattr(self, name) for name in CONNECTION_SETTINGS}
         token = None if self.token_file else os.environ.get("RINGHOLD_TOKEN")
         return connection_settings({**given, "token": token}, self.context)
 
-    def connect(self) -> "Client":
+    def connect(self) -> "AbstractContextManager[Client]":
         """A client for the endpoints. Raises InvalidRequest for a wrong one, Unavailable if none of them is a node."""
+        if self.shell_client is not None:
+            return nullcontext(self.shell_client)
         from ...api.client import Client
         from ...api.client.arguments import parse_endpoints
 
@@ -142,6 +151,13 @@ class ClientOptions:
         client = Client(addresses, tls=settings.tls or False, token=settings.read_token(), timeout=self.timeout_s)
         check_endpoints(addresses, self.timeout_s, settings.tls)
         return client
+
+    def in_shell(self, typed: Mapping[str, Any]) -> "ClientOptions":
+        """These options of a shell, with those that were typed for one of its commands. Raises CommandFailed."""
+        for name in set(CONNECTION_OPTIONS).intersection(typed):
+            message = f"--{name.replace('_', '-')} is an option of `ringhold shell` itself, which keeps its connection"
+            raise CommandFailed(message, ExitCode.USAGE)
+        return replace(self, **typed, shell_client=None if "timeout_s" in typed else self.shell_client)
 
     def show(self, view: OutputView) -> None:
         """Print the result of the command to stdout."""
@@ -153,14 +169,18 @@ def with_client_options(command: Callable[Concatenate[ClientOptions, OwnOptions]
     shared = [
         inspect.Parameter(each.name, inspect.Parameter.KEYWORD_ONLY, default=each.default, annotation=each.type)
         for each in fields(ClientOptions)
+        if each.name != "shell_client"
     ]
 
-    def run(**given: Any) -> None:
-        options = ClientOptions(**{each.name: given.pop(each.name) for each in shared})
+    def run(ctx: Any, **given: Any) -> None:
+        values = {each.name: given.pop(each.name) for each in shared}
+        typed = {name: value for name, value in values.items() if ctx.get_parameter_source(name).name == "COMMANDLINE"}
+        options = ClientOptions(**values) if ctx.obj is None else ctx.obj.in_shell(typed)
         command(options, **given)  # type: ignore[call-arg]
 
     _, *own = inspect.signature(command).parameters.values()
-    set_options(run, command, [*own, *shared])
+    context = inspect.Parameter("ctx", inspect.Parameter.KEYWORD_ONLY, annotation=typer.Context)
+    set_options(run, command, [*own, context, *shared])
     return run
 
 

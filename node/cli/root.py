@@ -1,10 +1,15 @@
-"""The Typer application with all subcommands.
+"""The Typer application with all subcommands, and `shell`, which runs the others.
 
 Slow imports (grpc, NodeConfig, aiohttp, Rich) are made by the commands that need them. See docs/cli.md.
 """
 
+import math
+import sys
 from collections.abc import Sequence
-from functools import cache
+from dataclasses import replace
+from functools import cache, partial
+from itertools import chain
+from pathlib import Path
 from typing import Annotated, Any, cast
 
 import typer
@@ -28,27 +33,54 @@ from .commands import (
 )
 from .errors import CommandFailed, ExitCode
 from .groups import CommandGroup, with_shared_options
-from .options import examples
+from .options import ClientOptions, examples, with_client_options
 
 CommandLineError = cast("type[typer.BadParameter]", typer.BadParameter.__mro__[2])
 """The ClickException of the Click that Typer uses, which is either Typer's own copy or the package."""
 
-MODULES = (
-    records,
-    queries,
-    transactions,
-    watches,
-    importing,
-    exporting,
-    cluster,
-    changes,
-    access,
-    scrub,
-    serve,
-    config,
-    certs,
-    dev,
-    recover,
+COMMAND_BY_HABIT = {"put": "set", "del": "delete", "mget": "get", "keys": "scan", "expire": "touch", "dbsize": "count"}
+"""Commands of etcdctl and redis-cli, and what an error message suggests for them."""
+
+shell_app = typer.Typer()
+
+
+@shell_app.command(
+    "shell",
+    rich_help_panel=records.PANEL,
+    epilog=examples("ringhold shell", "ringhold shell --context production -o json", "ringhold shell < commands.txt"),
+)
+@with_client_options
+def run_shell(
+    options: ClientOptions,
+    history: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", help="The file of the history. Default: ~/.local/state/ringhold/history."),
+    ] = None,
+    keep_going: Annotated[
+        bool, typer.Option("--keep-going", help="If stdin is not a terminal, continue after a command has failed.")
+    ] = False,
+) -> None:
+    """Run many commands over one connection.
+
+    On a terminal there is a history, and Tab completes commands, options, keys and index names. Ctrl-C ends the running
+    command, Ctrl-D the shell. Otherwise each line of stdin is a command, and the first that fails ends the shell.
+    """
+    from .shell.session import ShellSession, run_script
+
+    with options.connect() as client:
+        session = ShellSession(parser_for(None), partial(run_command, shell=replace(options, shell_client=client)))
+        if not sys.stdin.isatty():
+            raise typer.Exit(run_script(session, failures_max=math.inf if keep_going else 1))
+        from .shell.completion import ClusterNames
+        from .shell.terminal import run_interactively
+
+        run_interactively(session, ClusterNames(client, wait_s=options.timeout_s / 5), history)
+
+
+PARTS = (
+    *(module.app for module in (records, queries, transactions, watches, importing, exporting)),
+    shell_app,
+    *(module.app for module in (cluster, changes, access, scrub, serve, config, certs, dev, recover)),
 )
 """In the order of the help."""
 
@@ -86,27 +118,25 @@ def application(*parts: typer.Typer) -> typer.Typer:
     return whole
 
 
-app = application(*(module.app for module in MODULES))
+app = application(*PARTS)
 
 
 @cache
 def parser_for(name: str | None) -> Any:
-    """The parser for command lines that start with `name`. Typer takes a millisecond for each command that it has."""
-    for module in MODULES:
-        for command in module.app.registered_commands:
-            if name is not None and command.name == name:
-                alone = typer.Typer()
-                alone.registered_commands.append(command)
-                return typer.main.get_command(application(alone))
+    """The parser for command lines that start with `name`. It has only this command, so that it is built fast."""
+    for command in chain.from_iterable(part.registered_commands for part in PARTS):
+        if name is not None and command.name == name:
+            alone = typer.Typer()
+            alone.registered_commands.append(command)
+            return typer.main.get_command(application(alone))
     return typer.main.get_command(app) if name is None else parser_for(None)
 
 
-def run_command(arguments: Sequence[str]) -> int:
-    """Run a command line and return its exit code. Raises CommandFailed if the command line is wrong."""
+def run_command(arguments: Sequence[str], shell: ClientOptions | None = None) -> int:
+    """Run a command line, perhaps that of a `shell`, and return its exit code. Raises CommandFailed if it is wrong."""
+    parser = parser_for(arguments[0] if arguments else None)
     try:
-        code = parser_for(arguments[0] if arguments else None).main(
-            list(arguments), prog_name="ringhold", standalone_mode=False
-        )
+        code = parser.main(list(arguments), prog_name="ringhold", standalone_mode=False, obj=shell)
     except CommandLineError as error:
         return raise_usage_error(error, arguments)
     except typer.Abort as error:
@@ -118,5 +148,7 @@ def raise_usage_error(error: typer.BadParameter, arguments: Sequence[str]) -> in
     message = error.format_message()
     if not arguments or not message:  # the help was printed instead
         return ExitCode.USAGE
+    if meant := COMMAND_BY_HABIT.get(arguments[0]):
+        raise CommandFailed(f"there is no command {arguments[0]!r}; use `ringhold {meant}`", ExitCode.USAGE) from error
     command = error.ctx.command_path if error.ctx else "ringhold"
     raise CommandFailed(f"{message.rstrip('.')} (see `{command} --help`)", ExitCode.USAGE) from error

@@ -2,6 +2,7 @@
 
 import os
 import re
+import string
 
 from .errors import CommandFailed, ExitCode
 from .escaping import escaped
@@ -33,6 +34,20 @@ def split_words(line: str) -> list[str]:
             raise CommandFailed("a closing quote must be followed by a space", ExitCode.USAGE)
         words.append(match["bare"] or match["name"] + unquoted(match["quoted"]))
     return words
+
+
+def split_last_word(line: str) -> tuple[str, str]:
+    """The text before the word that is being typed, and the start of that word. Raises CommandFailed.
+
+    >>> split_last_word('get "a k'), split_last_word("get ")
+    (('get ', 'a k'), ('get ', ''))
+    """
+    last = [None, *WORD.finditer(line)][-1]
+    if last is None or last.end() < len(line):
+        return line, ""
+    closing_quote = last["open"].removeprefix("$")[0] if last["open"] else ""
+    typed = last[0].lstrip(string.whitespace)
+    return line.removesuffix(typed), split_words(typed + closing_quote)[0]
 
 
 def unquoted(text: str) -> str:

@@ -45,6 +45,13 @@ def node_logs(arguments: dict[str, object]) -> list[Path]:
 
 
 @pytest.fixture(scope="module")
+def shared_one(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    """A single node for all tests of a module. Tests must not stop it."""
+    with running_nodes(node_processes(tmp_path_factory.mktemp("one"), 1, ["--partitions", "4"])) as (node,):
+        yield node
+
+
+@pytest.fixture(scope="module")
 def shared_three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequence[NodeProcess]]:
     """Three nodes for all tests of a module. Tests must not stop them."""
     with running_nodes(node_processes(tmp_path_factory.mktemp("three"), 3)) as nodes:

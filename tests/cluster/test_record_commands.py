@@ -1,26 +1,19 @@
 """The commands of the data API against a real node. Each test has keys of its own."""
 
 import json
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from support.command_line import CommandResult, RunCommand, runner_for
-from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
-
-
-@pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    with running_nodes(node_processes(tmp_path_factory.mktemp("one"), 1, ["--partitions", "4"])) as (running,):
-        yield running
+from support.nodes import NodeProcess, wait_until
 
 
 @pytest.fixture
 def ringhold(
-    node: NodeProcess, monkeypatch: pytest.MonkeyPatch, capsysbinary: pytest.CaptureFixture[bytes]
+    shared_one: NodeProcess, monkeypatch: pytest.MonkeyPatch, capsysbinary: pytest.CaptureFixture[bytes]
 ) -> RunCommand:
-    return runner_for([node.grpc], monkeypatch, capsysbinary)
+    return runner_for([shared_one.grpc], monkeypatch, capsysbinary)
 
 
 def objects(result: CommandResult) -> list[Any]:

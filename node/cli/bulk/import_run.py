@@ -14,7 +14,7 @@ from typing import BinaryIO, Self
 import typer
 
 from ....api.client import Client
-from ..errors import CommandFailed, ExitCode, exit_code_of
+from ..errors import CommandFailed, ExitCode, exit_code_of, print_note
 from ..progress import file_progress
 from .checkpoints import CheckpointFile, ImportPosition
 from .formats import STANDARD_STREAM
@@ -43,7 +43,7 @@ class BadLines:
         self.fields = self.fields or row.fields
         if len(self.lines) <= self.allowed:
             problem = " ".join(row.problem[:PROBLEM_CHARACTERS_MAX].split())
-            typer.echo(f"line {row.line}: {problem}", err=True)
+            print_note(f"line {row.line}: {problem}")
 
     @property
     def is_limit_reached(self) -> bool:

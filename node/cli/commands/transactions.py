@@ -1,10 +1,11 @@
 """`txn`: executes a transaction that is given as text."""
 
+import sys
 from typing import Annotated
 
 import typer
 
-from ..errors import ExitCode
+from ..errors import ExitCode, print_note
 from ..options import ClientOptions, examples, read_input, with_client_options
 from .records import PANEL
 
@@ -42,6 +43,8 @@ def run_transaction(
     from ..transaction_format import parse_transaction
     from ..views.transactions import transaction_view
 
+    if file == "-" and sys.stdin.isatty():
+        print_note("Type comparisons, an empty line, operations, an empty line, operations for a failure, then Ctrl-D.")
     parts = parse_transaction(read_input(file, "the transaction"))
     with options.connect() as client:
         result = client.transact().when(*parts.when).then(*parts.then).otherwise(*parts.otherwise).commit()

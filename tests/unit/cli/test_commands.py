@@ -337,6 +337,7 @@ def test_usage(ringhold: RunCommand) -> None:
     wrong = [
         (["get"], "Missing argument 'KEY"),
         (["frobnicate"], "No such command 'frobnicate'"),
+        (["put", "k", "v"], "use `ringhold set`"),
         (["get", "k", "--frob"], "--frob"),
         (["get", "k", "--timeout", "soon"], "--timeout"),
         (["get", "k", "--timeout", "0"], "--timeout"),
@@ -446,6 +447,7 @@ def test_help_names_every_command(ringhold: RunCommand) -> None:
         "txn",
         "watch",
         "indexes",
+        "shell",
         "import",
         "export",
         "status",
@@ -477,6 +479,7 @@ def test_imports_are_lazy(cluster: FakeCluster) -> None:
     )
     loaded = subprocess.run([sys.executable, "-c", script], capture_output=True, check=True, text=True).stdout.split()
     unwanted = {"aiohttp", "structlog", "ringhold.node.config", "uhashring", "sqlitedict", "rich", "prometheus_client"}
+    unwanted |= {"prompt_toolkit", "hdrh"}
     assert "grpc" in loaded
     assert not unwanted.intersection(loaded)
 

@@ -1,0 +1,1 @@
+"""`ringhold shell`: runs many commands over one connection. See docs/cli.md."""
