@@ -37,6 +37,7 @@ ONE_PARAMETER_PER_CONDITION = {
     "api/client/core.py: find",
     "api/client/core.py: scan",
     "api/client/core.py: set",
+    "node/cli/commands/bench.py: run_bench",
     "node/cli/commands/importing.py: import_file",
     "node/cli/commands/queries.py: count_records",
     "node/cli/commands/queries.py: find_records",

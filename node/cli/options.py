@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, fields, replace
-from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, Concatenate, ParamSpec
+from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, Concatenate, ParamSpec, TypeVar
 
 import typer
 from typer.core import HAS_RICH
@@ -18,10 +18,11 @@ from .groups import set_options
 from .output import OutputFormat, OutputView, show
 
 if TYPE_CHECKING:
-    from ...api.client import Client
+    from ...api.client import AsyncClient, Client
     from ...api.client.contexts import ConnectionSettings
 
 OwnOptions = ParamSpec("OwnOptions")
+AnyClient = TypeVar("AnyClient", "Client", "AsyncClient")
 
 PANEL = "Common options"
 INPUT_BYTES_MAX = 8 * MIB  # above every default limit of a node
@@ -143,14 +144,16 @@ class ClientOptions:
         if self.shell_client is not None:
             return nullcontext(self.shell_client)
         from ...api.client import Client
-        from ...api.client.arguments import parse_endpoints
 
-        settings = self.connection()
-        given = settings.endpoints
-        addresses = parse_endpoints([each for each in given.split(",") if each.strip()] or given)
-        client = Client(addresses, tls=settings.tls or False, token=settings.read_token(), timeout=self.timeout_s)
-        check_endpoints(addresses, self.timeout_s, settings.tls)
+        client, settings = self.new_client(Client), self.connection()
+        check_endpoints(addresses_of(settings), self.timeout_s, settings.tls)
         return client
+
+    def new_client(self, kind: type[AnyClient]) -> AnyClient:
+        """A client whose endpoints are not checked. Raises InvalidRequest."""
+        settings = self.connection()
+        tls = settings.tls or False
+        return kind(addresses_of(settings), tls=tls, token=settings.read_token(), timeout=self.timeout_s)
 
     def in_shell(self, typed: Mapping[str, Any]) -> "ClientOptions":
         """These options of a shell, with those that were typed for one of its commands. Raises CommandFailed."""
@@ -162,6 +165,13 @@ class ClientOptions:
     def show(self, view: OutputView) -> None:
         """Print the result of the command to stdout."""
         show(self.output, view)
+
+
+def addresses_of(settings: "ConnectionSettings") -> tuple[str, ...]:
+    """Raises InvalidRequest."""
+    from ...api.client.arguments import parse_endpoints
+
+    return parse_endpoints([each for each in settings.endpoints.split(",") if each.strip()] or settings.endpoints)
 
 
 def with_client_options(command: Callable[Concatenate[ClientOptions, OwnOptions], None]) -> Callable[..., None]:

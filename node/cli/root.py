@@ -16,6 +16,7 @@ import typer
 
 from .commands import (
     access,
+    bench,
     certs,
     changes,
     cluster,
@@ -80,7 +81,7 @@ def run_shell(
 PARTS = (
     *(module.app for module in (records, queries, transactions, watches, importing, exporting)),
     shell_app,
-    *(module.app for module in (cluster, changes, access, scrub, serve, config, certs, dev, recover)),
+    *(module.app for module in (cluster, changes, access, scrub, bench, serve, config, certs, dev, recover)),
 )
 """In the order of the help."""
 

@@ -448,6 +448,7 @@ def test_help_names_every_command(ringhold: RunCommand) -> None:
         "watch",
         "indexes",
         "shell",
+        "bench",
         "import",
         "export",
         "status",

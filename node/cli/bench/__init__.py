@@ -1,0 +1,1 @@
+"""`ringhold bench`: the core workloads of YCSB against a running cluster. See docs/cli.md."""
