@@ -60,6 +60,8 @@ class Limits:
     unread_answer_bytes_max: int = limit(128 * MIB)
     """Size of all answers that clients have not read yet, and of REST bodies that are still arriving. One client can
     use half of it. If there is no room, a request is rejected as `OVERLOADED`."""
+    watches_max: int = limit(20_000)
+    """Watches of all streams. One client can use half of it. More are rejected as `OVERLOADED`."""
     deadline_default_s: float = limit(10.0)
     """Seconds that a request without a deadline may take."""
     deadline_max_s: float = limit(60.0)

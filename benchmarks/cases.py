@@ -86,7 +86,6 @@ class CountedCase(H2loadCase):
         sent = driver(streams)
         cpu_s = self._servers.cpu_s() - cpu_before_s
         calls = self._servers.finished_calls() - calls_before
-        del calls["ringhold.v1.KV/GetChanges", "OK"]  # of a watcher, whose cost is measured
         if calls != {(self._workload.method, "OK"): sent.requests}:
             raise InvalidRun(f"{self._workload.title}: of {sent.requests} requests the servers count {dict(calls)}")
         return run_of(self._workload, sent, cpu_s)

@@ -292,6 +292,7 @@ class RunningNode:
             node_id=node_id,
             router=self.router,
             local_history=local_history,
+            retry_policy=retry_policy,
             supervisor=self.supervisor,
             clock=clock,
             rng=rng,

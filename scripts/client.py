@@ -48,7 +48,7 @@ CLASSES = (
 )
 NAMES = {
     **{f"Async{name}": name for name in CLASSES},
-    **{f"Async{name}": f"Blocking{name}" for name in ("Connections", "Repeater")},
+    **{f"Async{name}": f"Blocking{name}" for name in ("Connections", "Repeater", "Signal")},
     **{f"async_{name}": f"blocking_{name}" for name in ("connections", "recipes", "view", "watch")},
     "asynchronous": "blocking",
     "StopAsyncIteration": "StopIteration",

@@ -133,10 +133,10 @@ class AsyncLock:
 
     async def _wait_for_change(self, deadline: float) -> None:
         """The watch begins before the read, so it misses no release."""
-        watch = await self._client.watch(self.key)
-        if await self._client.exists(self.key):
-            with suppress(Compacted):  # the next attempt finds out what has happened
-                await watch.poll(deadline - now_s())
+        async with await self._client.watch(self.key) as watch:
+            if await self._client.exists(self.key):
+                with suppress(Compacted):  # the next attempt finds out what has happened
+                    await watch.poll(deadline - now_s())
 
     async def _renew(self) -> float | None:
         """Returns the time until the next renewal, None if there can be none."""

@@ -13,7 +13,7 @@ from ..errors import TRANSIENT_ERRORS, Incomplete, InDoubt, KeyNotFound, Ringhol
 from ..proto.ringhold.v1.kv_pb2 import ListIndexesRequest, TransactRequest
 from . import wire
 from .access import AccessChange, AccessList, AuthenticatedUser, new_token, token_operation, user_operation
-from .arguments import check_bool, to_bytes
+from .arguments import check_bool, to_bytes, wrong_type
 from .blocking_connections import BlockingConnections
 from .blocking_recipes import Counter, Election, Lock, RateLimiter
 from .blocking_view import View
@@ -555,17 +555,19 @@ class Client:
 
         The iterator has every change after this call, or after the `token` of an earlier watch with the same selection.
         It continues by itself when nodes fail. With `timeout` it raises an error after that time without an answer.
+        All watches of a client share one stream.
         """
         self._connections.check_usable()
-        request = wire.changes_request(key, prefix, index, token, with_previous)
-        if not token:
-            request.token = (self._run(self._core.changes(request, timeout))).token
-        return Watch(
-            request=request,
-            fetch=lambda each: self._run(self._core.changes(each, timeout)),
-            interval_s=self._core.config.watch_interval_s,
+        if not isinstance(token, bytes | None):
+            raise wrong_type("token", "bytes", token)
+        return Watch[bytes](
+            request=wire.watch_request(key, prefix, index, with_previous),
+            token=token or b"",
+            connections=self._connections,
+            run_stream=lambda: self._run(self._core.watch_stream(self._connections.watches)),
+            timeout_s=self._core.call_timeout_s(timeout),
             outlasts_failures=timeout is None,
-        )
+        ).started()
 
     def namespace(self, prefix: Text) -> View[bytes]:
         """Returns a view of the keys with a prefix, which it adds to arguments and removes from results."""

@@ -3,19 +3,21 @@
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
+from queue import SimpleQueue
+from typing import Any, TypeVar
 
 import grpc
 
 from ..channels import open_channel
 from ..errors import RingholdError
-from ..proto.ringhold.v1.kv_pb2 import GetChangesRequest
+from ..proto.ringhold.v1.kv_pb2 import WatchRequest
 from ..status import from_rpc_error
 from .calls import AttemptFailed, Call, Effect, Event, ResponseReceived, SendRequest
-from .channels import Stubs, WatchChannels, channel_options, now_s, stubs_on
+from .channels import Stubs, channel_options, now_s, stubs_on
 from .config import ClientConfig
 from .lifetime import Lifetime, never_free
 from .tls import ClientTls, explain_failure
+from .watch_stream import WatchMultiplexer, silent_stream
 
 Result = TypeVar("Result")
 Outcome = TypeVar("Outcome")
@@ -29,11 +31,12 @@ class BlockingConnections:
         self._tls = tls
         self._lifetime = Lifetime()
         self._lock = threading.Lock()
-        self._watch_channels = WatchChannels()
-        self._channels: dict[tuple[str, int], grpc.Channel] = {}
+        self.watches = WatchMultiplexer()
+        self._background: BlockingRepeater | None = None
+        self._channels: dict[str, grpc.Channel] = {}
         self._replaced: list[grpc.Channel] = []
         """Channels with former certificates. They may still have calls."""
-        self._stubs: dict[tuple[str, int], Stubs] = {}
+        self._stubs: dict[str, Stubs] = {}
 
     def __str__(self) -> str:
         return str(self._lifetime)
@@ -53,8 +56,15 @@ class BlockingConnections:
         with self._lock:
             self._lifetime.is_closed = True
             channels, self._channels, self._stubs = [*self._replaced, *self._channels.values()], {}, {}
+        self.watches.end_all(ValueError("the client is closed"))
         for channel in channels:
             channel.close()
+        if self._background is not None:
+            self._background.stop()
+
+    def run_in_background(self, step: Callable[[], float | None]) -> None:
+        """Repeats the calls of the stream of `watches`, until `close` at most."""
+        self._background = BlockingRepeater(0.0, step)
 
     def run_all(self, calls: Sequence[Call[Result]], run: Callable[[Call[Result]], Outcome]) -> list[Outcome]:
         """Runs the calls side by side: the first one here, each other one in a thread. Returns what `run` returns."""
@@ -81,17 +91,41 @@ class BlockingConnections:
 
     def send(self, send: SendRequest) -> Event:
         """Returns the response or the error, within `send.timeout_s`."""
-        if type(send.request) is not GetChangesRequest:
-            return self._send(send, 0)
-        with self._watch_channels.assign() as number:
-            return self._send(send, number)
-
-    def _send(self, send: SendRequest, channel_number: int) -> Event:
-        stub = self._stubs_of(send.address, channel_number)[type(send.request)]
+        stub = self._stubs_of(send.address)[type(send.request)]
         try:
+            if type(send.request) is WatchRequest:
+                return self._run_stream(stub, send)
             return ResponseReceived(stub(send.request, timeout=send.timeout_s, metadata=send.metadata))
         except grpc.RpcError as error:
             return AttemptFailed(self._to_error(error))
+
+    def _run_stream(self, stub: Callable[..., Any], send: SendRequest) -> Event:
+        """Passes the messages of `watches`, for as long as they need the stream. Raises grpc.RpcError."""
+        unsent: SimpleQueue[WatchRequest | None] = SimpleQueue()
+        stream, silence_s = stub(iter(unsent.get, None), metadata=send.metadata), self._config.watch_silence_s_max
+        received_at = now_s()
+
+        def cancel_if_silent() -> float | None:
+            if (left_s := received_at + silence_s - now_s()) > 0:
+                return left_s
+            stream.cancel()
+            return None
+
+        watchdog = BlockingRepeater(silence_s, cancel_if_silent)  # a blocking read has no timeout
+        self.watches.connect(unsent.put)
+        try:
+            for response in stream:
+                received_at = now_s()
+                if not self.watches.accept(response):
+                    return ResponseReceived(None)
+        except grpc.RpcError:
+            if not stream.cancelled():
+                raise
+        finally:
+            watchdog.stop()
+            stream.cancel()
+            unsent.put(None)
+        return silent_stream()
 
     def _to_error(self, error: grpc.RpcError) -> RingholdError:
         failure = from_rpc_error(error)
@@ -103,19 +137,30 @@ class BlockingConnections:
                 self._channels, self._stubs = {}, {}
         return explain_failure(failure, self._tls)
 
-    def _stubs_of(self, address: str, number: int) -> Stubs:
+    def _stubs_of(self, address: str) -> Stubs:
         with self._lock:
             self._lifetime.check()
-            if (address, number) not in self._stubs:
+            if address not in self._stubs:
                 channel = open_channel(
                     address,
-                    channel_options(self._config, number),
+                    channel_options(self._config),
                     tls=self._tls.channel if self._tls else None,
                     use_proxy=self._config.use_proxy,
                 )
-                self._channels[address, number] = channel
-                self._stubs[address, number] = stubs_on(channel)
-            return self._stubs[address, number]
+                self._channels[address] = channel
+                self._stubs[address] = stubs_on(channel)
+            return self._stubs[address]
+
+
+class BlockingSignal:
+    """Wakes a reader. It stays set until it is cleared."""
+
+    def __init__(self) -> None:
+        self._event = threading.Event()
+        self.set, self.clear = self._event.set, self._event.clear
+
+    def wait(self, seconds: float) -> None:
+        self._event.wait(min(seconds, threading.TIMEOUT_MAX))
 
 
 class BlockingRepeater:
@@ -123,7 +168,7 @@ class BlockingRepeater:
 
     def __init__(self, pause_s: float, step: Callable[[], float | None]) -> None:
         self._is_stopped = threading.Event()
-        self._thread = threading.Thread(target=self._run, args=(pause_s, step), name="ringhold-renewal", daemon=True)
+        self._thread = threading.Thread(target=self._run, args=(pause_s, step), name="ringhold-repeater", daemon=True)
         self._thread.start()
 
     def _run(self, pause_s: float | None, step: Callable[[], float | None]) -> None:

@@ -134,10 +134,10 @@ class Lock:
 
     def _wait_for_change(self, deadline: float) -> None:
         """The watch begins before the read, so it misses no release."""
-        watch = self._client.watch(self.key)
-        if self._client.exists(self.key):
-            with suppress(Compacted):  # the next attempt finds out what has happened
-                watch.poll(deadline - now_s())
+        with self._client.watch(self.key) as watch:
+            if self._client.exists(self.key):
+                with suppress(Compacted):  # the next attempt finds out what has happened
+                    watch.poll(deadline - now_s())
 
     def _renew(self) -> float | None:
         """Returns the time until the next renewal, None if there can be none."""

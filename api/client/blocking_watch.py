@@ -2,55 +2,69 @@
 """The iterator of a watch. See docs/guide/watches.md."""
 
 import time
-from collections import deque
 from collections.abc import Callable, Iterator
-from math import ceil, inf
+from functools import partial
+from math import inf
 from typing import Any, Generic, Self
 
-from ..errors import TRANSIENT_ERRORS
-from ..proto.ringhold.v1.kv_pb2 import GetChangesRequest, GetChangesResponse
-from ..watch_token import WatchToken, decode_watch_token
+from ..errors import TRANSIENT_ERRORS, Overloaded, RingholdError
+from ..proto.ringhold.v1.kv_pb2 import WatchRequest
 from .arguments import check_seconds
+from .blocking_connections import BlockingConnections, BlockingSignal
 from .channels import now_s
 from .operations import Duration
 from .results import Change, Value
+from .watch_stream import WatchMultiplexer, WatchState
 from .wire import change_of
 
-RETRY_PAUSE_S = 0.1
+OVERLOADED_PAUSE_S = 1.0
 
 
 class Watch(Iterator[Change[Value]], Generic[Value]):
     """The changes of selected records, each once, and those of a key in order. It has one reader at a time.
 
-    Changes are fetched only while it is read, so a watch that is dropped holds nothing. Reading raises Compacted if it
-    has fallen too far behind.
+    It ends on the node within a second after it is closed or dropped. Reading raises Compacted if it has fallen too far
+    behind.
     """
 
     def __init__(
         self,
         *,
-        request: GetChangesRequest,
-        fetch: Callable[[GetChangesRequest], GetChangesResponse],
-        interval_s: float,
+        request: WatchRequest,
+        token: bytes,
+        connections: BlockingConnections,
+        run_stream: Callable[[], None],
+        timeout_s: float,
         outlasts_failures: bool,
     ) -> None:
-        self._request = request
-        self._fetch = fetch
-        self._interval_s = interval_s
-        self._tolerated = TRANSIENT_ERRORS if outlasts_failures else ()
-        self._fetched: deque[Change] = deque()
+        self._signal = BlockingSignal()
+        self._state = WatchState(request, self._signal.set, token, token)
+        self._connections = connections
+        self._run_stream = run_stream
+        self._timeout_s = timeout_s
+        self._outlasts_failures = outlasts_failures
         self._convert: Callable[[Change], Change[Any] | None] = lambda change: change
-        self._is_closed = False
 
     def __repr__(self) -> str:
-        return f"<Watch by {self._request.WhichOneof('match')}: {'closed' if self._is_closed else 'open'}>"
+        state = self._state
+        return f"<Watch by {state.request.WhichOneof('match')}: {'closed' if state.is_closed else 'open'}>"
+
+    def __del__(self) -> None:
+        self._state.is_closed = True
 
     @property
     def token(self) -> bytes:
         """The position after the last change that was returned. A new watch with it continues exactly there."""
-        selection, revisions = decode_watch_token(self._request.token)
-        unread = {change.partition: change.version - 1 for change in reversed(self._fetched)}
-        return WatchToken(selection, {**revisions, **unread}).encode()
+        return self._connections.watches.token_of(self._state)
+
+    def started(self) -> Self:
+        """Returns when the watch has a position. The client calls it."""
+        try:
+            if not self._state.token:
+                self._wait(-inf, self._timeout_s)
+        finally:
+            self._state.is_closed = not self._state.token
+        return self
 
     def converted(self, convert: Callable[[Change], Change[Any] | None]) -> "Watch[Any]":
         """From now on returns what `convert` makes of each change, unless that is None. Views use it."""
@@ -58,8 +72,9 @@ class Watch(Iterator[Change[Value]], Generic[Value]):
         return self
 
     def close(self) -> None:
-        """Ends the iteration. A reader that is waiting returns when its request has ended."""
-        self._is_closed = True
+        """Ends the iteration, also for a reader that is waiting."""
+        self._state.is_closed = True
+        self._signal.set()
 
     def __enter__(self) -> Self:
         return self
@@ -68,29 +83,52 @@ class Watch(Iterator[Change[Value]], Generic[Value]):
         self.close()
 
     def poll(self, wait: Duration = 0) -> Change[Value] | None:
-        """Returns the next change, or None if there is none within `wait`.
+        """Returns the next change, or None if none arrives within `wait`.
 
         Raises Unavailable, Incomplete or Overloaded if the cluster does not answer in time. The watch stays usable.
         """
-        deadline, has_fetched = now_s() + check_seconds("wait", wait), False
-        while not self._is_closed:
-            while self._fetched:
-                if (change := self._convert(self._fetched.popleft())) is not None:
-                    return change
-            left_s = max(0.0, deadline - now_s())
-            if has_fetched and not left_s:
-                break
-            self._request.wait_ms = ceil(1000 * min(left_s, self._interval_s))
-            response, has_fetched = self._fetch(self._request), True
-            self._fetched += [change_of(each) for each in response.changes]
-            self._request.token = response.token
-        return None
+        return self._read(now_s() + check_seconds("wait", wait), self._timeout_s)
 
     def __next__(self) -> Change[Value]:
-        while not self._is_closed:
+        while not self._state.is_closed:
             try:
-                if (change := self.poll(inf)) is not None:
+                if (change := self._read(inf, inf if self._outlasts_failures else self._timeout_s)) is not None:
                     return change
-            except self._tolerated:  # the token is unchanged, so nothing is lost
-                time.sleep(RETRY_PAUSE_S)
+            except Overloaded:  # the node has too many watches; the token is unchanged, so nothing is lost
+                if not self._outlasts_failures:
+                    raise
+                time.sleep(OVERLOADED_PAUSE_S)
         raise StopIteration
+
+    def _read(self, deadline: float, timeout_s: float) -> Change[Value] | None:
+        state = self._state
+        while True:
+            if not state.unread:
+                self._wait(deadline, timeout_s)
+            if state.is_closed or not state.unread:
+                return None
+            if (change := self._convert(change_of(state.unread.popleft()))) is not None:
+                return change
+
+    def _wait(self, deadline: float, timeout_s: float) -> None:
+        """See `WatchMultiplexer.wait_s`."""
+        watches = self._connections.watches
+        while not self._state.is_closed:
+            self._connections.check_usable()
+            self._signal.clear()
+            wait_s = watches.wait_s(self._state, deadline, timeout_s, now_s())
+            if not wait_s:
+                return
+            if watches.claim_stream():
+                self._connections.run_in_background(partial(keep_stream, watches, self._run_stream))
+            self._signal.wait(wait_s)
+
+
+def keep_stream(watches: WatchMultiplexer, run_stream: Callable[[], None]) -> float | None:
+    """Runs one call of the stream. Returns the pause before the next one, None if no watch is left."""
+    try:
+        run_stream()
+    except (RingholdError, ValueError) as error:  # the latter if the client is closed
+        if not isinstance(error, TRANSIENT_ERRORS):  # of these the call has told the watches
+            watches.end_all(error)
+    return 0.0 if watches.is_needed() else None

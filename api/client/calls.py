@@ -371,13 +371,6 @@ class SegmentCall(ReadCall[Result]):
         return False
 
 
-class ChangesCall(ReadCall[Result]):
-    """Waits for changes. These calls stay with one node, because each node that is asked follows the partitions."""
-
-    def _choose_endpoint(self, partition: int | None, now: float) -> str:
-        return self._context.routing.choose_watch_endpoint(self._tried, now)
-
-
 class MutationCall(Call[Result]):
     """A mutation or a transaction. It obtains an anchor, then sends the same request until its outcome is known."""
 

@@ -1,11 +1,7 @@
 """The gRPC methods, channel options and clock that both clients use."""
 
-import threading
 import time
-from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from itertools import count
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import grpc
@@ -20,9 +16,6 @@ Stubs: TypeAlias = Mapping[type[Message], Callable[..., Any]]
 
 RECONNECT_MS_MIN = 100
 RECONNECT_MS_MAX = 2_000
-
-WATCHES_PER_CHANNEL_MAX = 200
-"""Nodes accept 256 concurrent calls on a connection."""
 
 
 class Method(NamedTuple):
@@ -54,30 +47,8 @@ def now_s() -> float:
     return time.clock_gettime(CLOCK)
 
 
-class WatchChannels:
-    """Assigns calls that wait for changes to channels of their own, so that they never use up the streams of others."""
-
-    def __init__(self) -> None:
-        self._calls: Counter[int] = Counter()
-        self._lock = threading.Lock()
-
-    @contextmanager
-    def assign(self) -> Iterator[int]:
-        """Yields the number of the channel for one call. 0 is that of ordinary calls."""
-        with self._lock:
-            number = next(each for each in count(1) if self._calls[each] < WATCHES_PER_CHANNEL_MAX)
-            self._calls[number] += 1
-        try:
-            yield number
-        finally:
-            with self._lock:
-                self._calls[number] -= 1
-
-
-def channel_options(config: ClientConfig, number: int = 0) -> Sequence[tuple[str, Any]]:
-    """`number` is that of `WatchChannels`. gRPC lets channels to one address share a connection unless told not to."""
+def channel_options(config: ClientConfig) -> Sequence[tuple[str, Any]]:
     return (
-        ("grpc.use_local_subchannel_pool", int(number > 0)),
         ("grpc.max_send_message_length", config.message_bytes_max),
         ("grpc.max_receive_message_length", config.message_bytes_max),
         ("grpc.max_metadata_size", config.metadata_bytes_max),
@@ -92,7 +63,11 @@ def channel_options(config: ClientConfig, number: int = 0) -> Sequence[tuple[str
 
 def stubs_on(channel: grpc.Channel | grpc.aio.Channel) -> Stubs:
     """The stub of each method on a channel, by request type."""
-    return {
+    stubs: dict[type[Message], Callable[..., Any]] = {
         request: channel.unary_unary(method.path, request.SerializeToString, method.response.FromString)
         for request, method in METHODS.items()
     }
+    stubs[kv_pb2.WatchRequest] = channel.stream_stream(
+        "/ringhold.v1.KV/Watch", kv_pb2.WatchRequest.SerializeToString, kv_pb2.WatchResponse.FromString
+    )
+    return stubs

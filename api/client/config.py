@@ -55,9 +55,9 @@ class ClientConfig:
     keepalive_timeout_s: float = 5.0
     """A tested connection is closed if nothing is received for this long."""
 
-    watch_interval_s: float = 1.0
-    """How long a request of a watch waits for a change. Raising it, up to 30: idle watches cost less, and a node that
-    hangs is noticed later. It does not delay changes."""
+    watch_silence_s_max: float = 4.0
+    """How long the stream of the watches may have no message before another node is tried. Nodes send one in every
+    second. Raising it: a node that hangs delays changes for longer. Lowering it: a busy node is left."""
 
     use_proxy: bool = False
     """Whether to use the proxy in the environment variables `http_proxy`, `https_proxy` and `no_proxy`."""

@@ -40,7 +40,6 @@ from .arguments import (
 from .calls import (
     Call,
     CallContext,
-    ChangesCall,
     MutationCall,
     PreviousRecordCall,
     ReadCall,
@@ -75,6 +74,7 @@ from .results import (
 from .retry_state import ChangeRetryState, ReadRetryState
 from .routing import Routing
 from .split_batch import SplitBatch
+from .watch_stream import WatchMultiplexer, WatchStreamCall
 
 Result = TypeVar("Result")
 
@@ -363,18 +363,8 @@ class ClientCore:
         """The call that returns the response to a request with a page token, which can be repeated."""
         return self._bulk_call(request, timeout, lambda answer, _: answer)
 
-    def changes(self, request: kv_pb2.GetChangesRequest, timeout: Duration | None) -> Call[kv_pb2.GetChangesResponse]:
-        """The time that the request waits is added to the timeout. A node waits for half of an attempt at most."""
-        wait_s = request.wait_ms / 1000
-        attempt_s = self.config.attempt_timeout_s + 2 * wait_s
-        return ChangesCall(
-            self._context,
-            None,
-            self.call_timeout_s(timeout) + wait_s,
-            request,
-            lambda answer, _: answer,
-            attempt_timeout_s=attempt_s,
-        )
+    def watch_stream(self, watches: WatchMultiplexer) -> Call[None]:
+        return WatchStreamCall(self._context, watches)
 
     def topology(self, timeout: Duration | None) -> Call[ClusterTopology]:
         return self._bulk_call(cluster_pb2.TopologyRequest(), timeout, lambda answer, _: wire.topology_of(answer))

@@ -84,7 +84,6 @@ class Routing:
         """The given endpoints that may belong to another cluster. A call takes one, and requests its topology."""
         self._unchecked = set(self._endpoints)
         """The given endpoints that have neither named their cluster nor failed."""
-        self._watch_endpoint = ""
         self._epoch = 0
         self._is_outdated = True
         self._updated_at = 0.0
@@ -127,13 +126,6 @@ class Routing:
             if replica not in tried and not self._is_avoided(replica, now):
                 return replica
         return self.choose_endpoint(partition, tried, now)
-
-    def choose_watch_endpoint(self, tried: Collection[str], now: float) -> str:
-        """Returns the same endpoint as before while it is healthy and untried."""
-        address = self._watch_endpoint
-        if address not in self._addresses or address in tried or self._is_avoided(address, now):
-            self._watch_endpoint = self.choose_endpoint(None, tried, now)
-        return self._watch_endpoint
 
     def is_healthy_leader(self, partition: int | None, address: str) -> bool:
         """Whether the endpoint is the known leader of the partition and the partition's last answer was no failure."""

@@ -362,19 +362,13 @@ def delete_range_request(
     return request
 
 
-def changes_request(
-    key: Text | None,
-    prefix: Text | None,
-    index: tuple[str, IndexValue] | None,
-    token: bytes | None,
-    with_previous: bool,
-) -> kv_pb2.GetChangesRequest:
+def watch_request(
+    key: Text | None, prefix: Text | None, index: tuple[str, IndexValue] | None, with_previous: bool
+) -> kv_pb2.WatchRequest:
     """Without a key, a prefix and an index entry, it selects all records."""
     if (key, prefix, index).count(None) < 2:
         raise InvalidRequest("QUERY_INVALID", "a watch takes only one of: a key; prefix=; index=")
-    if not isinstance(token, bytes | None):
-        raise wrong_type("token", "bytes", token)
-    request = kv_pb2.GetChangesRequest(token=token, with_previous=check_bool("with_previous", with_previous))
+    request = kv_pb2.WatchRequest(with_previous=check_bool("with_previous", with_previous))
     if key is not None:
         request.key = to_bytes("key", key)
     elif index is None:

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ...api.client import Change, Watch
-from ...api.client.blocking_watch import RETRY_PAUSE_S
 from ...api.client.contexts import FILE_BYTES_MAX, read_text
 from ...api.errors import TRANSIENT_ERRORS
 from ...api.watch_token import decode_watch_token
@@ -16,6 +15,7 @@ from .errors import CommandFailed, ExitCode, print_note
 from .output import OutputFormat, json_line, write_stdout
 from .views.records import change_json, change_line, change_plain
 
+RETRY_PAUSE_S = 0.1
 SAVE_INTERVAL_S = 1.0
 """How often the position is saved. After a kill, the changes of up to this time are printed again."""
 

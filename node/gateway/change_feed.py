@@ -5,8 +5,9 @@ While a group is watched, the feed keeps its last changes in memory, and one req
 
 import asyncio
 import random
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from math import inf
 from typing import NamedTuple
 
 from ...api.limits import MIB
@@ -15,21 +16,28 @@ from ..runtime.clock import Clock
 from ..runtime.event_loop import next_slice
 from ..runtime.supervisor import Supervisor
 from ..statemachine.history import StoredChange, decode_change
-from .index_query import incomplete_error
 from .local_history import WAIT_S, LocalHistory
+from .retries import RetryPolicy
 from .router import ATTEMPT_ERRORS, Router
+from .watchers import Watcher, WatcherIndex
 
 ROUND_INTERVAL_S = 0.05
 """The pause between two requests for a group. Lowering it shortens the delay of changes, and costs throughput."""
 
-REQUEST_TIMEOUT_S = 3 * WAIT_S
+REQUEST_TIMEOUT_S = 2 * WAIT_S
+READ_RETRIES_S_MAX = 0.25
+"""How long the read of one watcher is retried. The other watchers of its stream wait in the meantime."""
+
+UNANSWERED_S_MAX = 3.0
+"""If the leader of a partition has not answered for longer, watchers get an error instead of silence (P5)."""
+
 UNUSED_S_MAX = 5.0
 """How long a group is followed after its last watcher."""
 
 CACHED_BYTES_MAX = 8 * MIB
 """For all groups together. A watcher that is further behind reads from the leaders itself."""
 
-LISTENERS_PER_SLICE = 256
+WATCHERS_PER_SLICE = 1_024
 
 
 class GroupChanges(NamedTuple):
@@ -38,16 +46,6 @@ class GroupChanges(NamedTuple):
     revision: int
     compacted: int
     changes: Sequence[StoredChange]
-
-
-class NewChanges(NamedTuple):
-    """What the revisions of a group after `after`, up to `revision`, have changed. `keys` are sorted."""
-
-    group: int
-    after: int
-    revision: int
-    keys: Sequence[bytes]
-    entries: frozenset[tuple[str, bytes]]
 
 
 @dataclass(slots=True)
@@ -60,12 +58,16 @@ class Tail:
     changes: list[StoredChange] = field(default_factory=list)
     size: int = 0
     is_requested: bool = False
-    listeners: dict[Callable[[NewChanges], None], None] = field(default_factory=dict)
+    watchers: int = 0
 
-    def changes_after(self, revision: int) -> Sequence[StoredChange] | None:
-        """None if the first one is not in memory."""
-        start = len(self.changes) - (self.revision - revision)
-        return None if start < 0 else self.changes[start:]
+    @property
+    def start(self) -> int:
+        """The revision before the first change in memory."""
+        return self.revision - len(self.changes)
+
+    def changes_after(self, revision: int) -> Sequence[StoredChange]:
+        """Empty if the first one is not in memory."""
+        return self.changes[revision - self.start :] if revision >= self.start else ()
 
     def extend(self, changes: Sequence[StoredChange], bytes_max: int) -> None:
         self.changes += changes
@@ -87,6 +89,7 @@ class ChangeFeed:
         node_id: str,
         router: Router,
         local_history: LocalHistory,
+        retry_policy: RetryPolicy,
         supervisor: Supervisor,
         clock: Clock,
         rng: random.Random,
@@ -94,33 +97,51 @@ class ChangeFeed:
         self._node_id = node_id
         self._router = router
         self._local_history = local_history
+        self._retry_policy = retry_policy
         self._supervisor = supervisor
         self._clock = clock
         self._rng = rng
-        self._tails: dict[int, Tail] = {}
+        self._index = WatcherIndex()
+        self._has_idle_tail = asyncio.Event()
+        self.tails: dict[int, Tail] = {}
+        self.invalid_replies = 0
 
-    async def tails(self, groups: Sequence[int], deadline: float) -> dict[int, Tail]:
-        """Follow the groups. Raises Incomplete.
+    def is_current(self, group: int) -> bool:
+        """Whether a group is followed, and its leader answers."""
+        return group in self.tails and self._clock.now() - self.tails[group].answered_at <= UNANSWERED_S_MAX
+
+    async def follow(self, groups: Sequence[int]) -> dict[int, int]:
+        """Follow those of the groups whose leaders answer, and return their revisions.
 
         A tail begins at the revision of its leader, never at that of a watcher, which others must not depend on.
         """
-        while missing := [group for group in groups if group not in self._tails]:
-            answers = await self.read(missing, {}, deadline)
-            if not self._tails:
-                self._supervisor.spawn("change_feed", self._run())
-            now = self._clock.now()
-            for group, answer in answers.items():
-                self._tails.setdefault(group, Tail(answer.revision, now, now))
-        tails, now = {group: self._tails[group] for group in groups}, self._clock.now()
-        for tail in tails.values():
-            tail.used_at = now
-        return tails
+        answers, now = await self.read(groups, {}), self._clock.now()
+        if answers and not self.tails:
+            self._supervisor.spawn("change_feed", self._run())
+        for group, answer in answers.items():
+            tail = self.tails.setdefault(group, Tail(answer.revision, now, now))
+            tail.answered_at = tail.used_at = now
+            if not tail.is_requested:
+                self._has_idle_tail.set()
+        return {group: answer.revision for group, answer in answers.items()}
 
-    async def read(self, groups: Sequence[int], after: Mapping[int, int], deadline: float) -> dict[int, GroupChanges]:
-        """Ask the leaders for the changes after revisions, or for none if `after` is empty. Raises Incomplete."""
+    def add(self, watcher: Watcher) -> None:
+        """Notify a watcher from now on. Its groups must be followed, and are until it is removed."""
+        self._index.add(watcher)
+        for group in watcher.groups:
+            self.tails[group].watchers += 1
+
+    def remove(self, watcher: Watcher) -> None:
+        self._index.remove(watcher)
+        for group in watcher.groups:
+            self.tails[group].watchers -= 1
+
+    async def read(self, groups: Sequence[int], after: Mapping[int, int]) -> dict[int, GroupChanges]:
+        """Ask the leaders for the changes after revisions, or for none if `after` is empty. Some may not answer."""
         answers: dict[int, GroupChanges] = {}
-        while True:
-            timeout_s = max(0.001, min(REQUEST_TIMEOUT_S, deadline - self._clock.now()))
+        failures, deadline = 0, self._clock.now() + READ_RETRIES_S_MAX
+        while groups:
+            timeout_s = self._retry_policy.timeout_s(inf)
             requests = [
                 self._ask(node, HistoryRequest(groups=some, after=[after[each] for each in some if after]), timeout_s)
                 for node, some in self._by_leader(groups).items()
@@ -128,11 +149,10 @@ class ChangeFeed:
             for answered in await asyncio.gather(*requests):
                 answers |= answered
             groups = [group for group in groups if group not in answers]
-            if not groups:
-                return answers
-            if self._router.is_isolated or self._clock.now() + ROUND_INTERVAL_S >= deadline:
-                raise incomplete_error(sorted(groups))
-            await self._clock.sleep(ROUND_INTERVAL_S)
+            if groups and not await self._retry_policy.pause(failures, deadline):
+                break
+            failures += 1
+        return answers
 
     def _by_leader(self, groups: Iterable[int]) -> dict[str, list[int]]:
         by_leader: dict[str, list[int]] = {}
@@ -150,13 +170,17 @@ class ChangeFeed:
                 reply = (
                     await self._router.request(node, request.groups[0], Request(history=request), timeout_s)
                 ).history
+        except ATTEMPT_ERRORS:
+            reply = HistoryReply()
+        try:
             answers = {
-                each.group: GroupChanges(each.revision, each.compacted, list(map(decode_change, each.changes)))
+                each.group: changes_of(each, after.get(each.group, each.revision))
                 for each in reply.groups
-                if each.group in asked and is_possible(each, after.get(each.group, each.revision))
+                if each.group in asked
             }
-        except (*ATTEMPT_ERRORS, ValueError):
-            reply, answers = HistoryReply(), {}
+        except ValueError:
+            self.invalid_replies += 1
+            answers = {}
         refused = sorted(asked - answers.keys())
         self._router.record_refusals(node, {group: reply.leader_hints.get(group) or None for group in refused})
         return answers
@@ -164,30 +188,36 @@ class ChangeFeed:
     async def _run(self) -> None:
         """Keep a request open for each tail, until no tail is used."""
         while True:
+            self._has_idle_tail.clear()
             now, idle = self._clock.now(), []
-            for group, tail in list(self._tails.items()):
-                if tail.listeners:
+            for group, tail in list(self.tails.items()):
+                if tail.watchers:
                     tail.used_at = now
                 if tail.is_requested:
                     continue
                 if now - tail.used_at > UNUSED_S_MAX:
-                    del self._tails[group]
+                    del self.tails[group]
                 else:
                     tail.is_requested = True
                     idle.append(group)
-            if not self._tails:
+            if not self.tails:
                 return
             for node, groups in self._by_leader(idle).items():
                 self._supervisor.spawn_request("changes of a leader", self._extend(node, groups), lambda: None)
+            await self._has_idle_tail.wait()
             await self._clock.sleep(ROUND_INTERVAL_S)
 
     async def _extend(self, node: str, groups: list[int]) -> None:
-        """Wait for the next changes of groups, and fetch more at once while the node has more."""
-        tails = {group: self._tails[group] for group in groups}
+        """Wait for the next changes of groups, and fetch more at once while the node has more.
+
+        After a failed request the next one does not wait, so that watchers soon know that the leader answers.
+        """
+        tails = {group: self.tails[group] for group in groups}
         try:
             while True:
                 self._rng.shuffle(groups)  # the first ones may fill the reply
-                request = HistoryRequest(groups=groups, after=[tails[group].revision for group in groups], wait=True)
+                wait = all(self._clock.now() - tail.answered_at < WAIT_S for tail in tails.values())
+                request = HistoryRequest(groups=groups, after=[tails[group].revision for group in groups], wait=wait)
                 answers = await self._ask(node, request, REQUEST_TIMEOUT_S)
                 for group, answer in answers.items():
                     await self._accept(group, tails[group], answer)
@@ -198,26 +228,23 @@ class ChangeFeed:
         finally:
             for tail in tails.values():
                 tail.is_requested = False
+            self._has_idle_tail.set()
 
     async def _accept(self, group: int, tail: Tail, answer: GroupChanges) -> None:
-        tail.answered_at, changes = self._clock.now(), answer.changes
-        if answer.compacted > tail.revision:  # its watchers then ask the leader, and learn what they have missed
-            tail.revision, tail.changes, tail.size, changes = answer.revision, [], 0, []
-        elif not changes:
-            return
-        tail.extend(changes, CACHED_BYTES_MAX // len(self._tails))
-        records = [record for change in changes for record in (change.record, change.previous) if record]
-        entries = frozenset([entry for record in records for entry in record.indexes])
-        news = NewChanges(
-            group, tail.revision - len(changes), tail.revision, sorted([each.key for each in changes]), entries
-        )
-        for number, listener in enumerate(list(tail.listeners), 1):
-            if listener in tail.listeners:
-                listener(news)
-            if number % LISTENERS_PER_SLICE == 0:
+        """The tail moves in the same step in which watchers get their positions, so that none skips a change."""
+        tail.answered_at, before = self._clock.now(), tail.revision
+        if answer.compacted > before:  # its watchers then ask the leader, and learn what they have missed
+            tail.revision, tail.changes, tail.size = answer.revision, [], 0
+            for watcher in self._index:
+                watcher.fall_behind(group, before)
+        elif answer.changes:
+            tail.extend(answer.changes, CACHED_BYTES_MAX // len(self.tails))
+            if self._index.notify(group, before, answer.changes) > WATCHERS_PER_SLICE:
                 await next_slice()
 
 
-def is_possible(answer: GroupHistory, after: int) -> bool:
-    """Whether the numbers of another node's answer agree with each other."""
-    return answer.compacted <= answer.revision and len(answer.changes) <= max(0, answer.revision - after)
+def changes_of(answer: GroupHistory, after: int) -> GroupChanges:
+    """Raises ValueError if another node's answer can't be read, or its numbers contradict each other."""
+    if answer.compacted > answer.revision or len(answer.changes) > max(0, answer.revision - after):
+        raise ValueError("the changes do not fit the revisions")
+    return GroupChanges(answer.revision, answer.compacted, list(map(decode_change, answer.changes)))

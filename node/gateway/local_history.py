@@ -18,11 +18,14 @@ from ..storage.checksums import Damaged
 from ..storage.engine import Engine
 from .local_query import LocalQueries
 
-WAIT_S = 0.5
-"""How long a request waits for a change, and for the command that keeps the history."""
+WAIT_S = 1.0
+"""How long a request waits for a change. Raising it: idle watches cost less, and a leader that hangs is left later."""
+
+KEEP_TIMEOUT_S = 0.5
+"""How long a request waits for the command that keeps the history."""
 
 CHECK_INTERVAL_S = 0.025
-"""How late a waiting request notices a change. Looking is cheaper for the write loop than being notified."""
+"""The pause of a waiting request after entries that do not concern it, so that it does not wake for each cycle."""
 
 RENEW_AFTER_MS = 300_000
 """A watched group logs a command this often."""
@@ -49,9 +52,8 @@ class LocalHistory:
         led = [group for group in asked if group != SYSTEM_GROUP and self._groups.is_leader(group)]
         after = dict(zip(request.groups, request.after, strict=False))
         await asyncio.gather(*(self._keep_history(group) for group in led if self._needs_renewal(group)))
-        wait_until = (self._clock.now() // WAIT_S + 1) * WAIT_S  # requests end together, so that a gateway joins them
-        while request.wait and led == asked and self._is_unchanged(after) and self._clock.now() < wait_until:
-            await self._clock.sleep(CHECK_INTERVAL_S)
+        if request.wait and led == asked:
+            await self._wait_for_change(after)
         reply = self._read(await self._local_queries.readable(led), after)
         for group in set(asked).difference(each.group for each in reply.groups):
             if leader := self._groups.leader_hint(group)[0]:
@@ -72,8 +74,16 @@ class LocalHistory:
         log_time_ms = self._groups.log_time_ms(group)
         command = Command(b"history/%d" % log_time_ms, log_time_ms, encode_operation(KEEP_HISTORY, b""))
         with suppress(NotLeader, LeadershipLost, AnchorOutOfRange, Overloaded, Unavailable, TimeoutError):
-            async with asyncio.timeout(WAIT_S):
+            async with asyncio.timeout(KEEP_TIMEOUT_S):
                 await self._groups.propose(group, command.encode(), log_time_ms, grows=False)
+
+    async def _wait_for_change(self, after: Mapping[int, int]) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(WAIT_S - self._clock.now() % WAIT_S):  # together, so that a gateway joins them
+                while self._is_unchanged(after):
+                    await self._groups.next_applied()
+                    if self._is_unchanged(after):
+                        await self._clock.sleep(CHECK_INTERVAL_S)
 
     def _is_unchanged(self, after: Mapping[int, int]) -> bool:
         groups = self._groups

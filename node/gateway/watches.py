@@ -1,220 +1,311 @@
-"""Answers GetChanges: the selected changes after a token. Nodes keep no state of a watcher between two calls.
+"""Serves streams of watches. See docs/decisions/0050-watchers-read-a-replicated-history.md.
 
-The token has a revision for each partition. It only advances over changes that were returned or are not selected, and
-the changes of a partition are read without gaps. So a watcher gets each change once and in order, from any gateway.
+A position only advances over changes that were returned or are not selected, and the changes of a group are read
+without gaps. So a watch gets each change once and in order, and its token continues it at any gateway. Changes are read
+when the stream is asked for its next response, so a slow reader has no queue.
 """
 
 import asyncio
 import random
-from bisect import bisect_left
-from collections.abc import Callable, Mapping, Sequence
-from typing import NamedTuple, cast
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import islice
+from math import ceil
+from typing import cast
 
-from ...api.errors import Compacted, InvalidRequest
+from ...api.errors import Compacted, InvalidRequest, Overloaded, RingholdError, Unavailable
 from ...api.limits import KIB, Limits
 from ...api.proto.ringhold.v1 import kv_pb2
+from ...api.status import to_operation_error
 from ...api.watch_token import WatchToken, decode_watch_token, token_bytes
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition, partition_of_group
 from ..runtime.clock import Clock
+from ..runtime.event_loop import next_slice
 from ..statemachine.history import StoredChange
-from ..storage.keyspace import Bounds, keys_with_prefix
-from .change_feed import ChangeFeed, NewChanges, Tail
-from .index_query import fill_record, groups_of, incomplete_error
-from .page_token import query_checksum
+from .change_feed import UNANSWERED_S_MAX, ChangeFeed, GroupChanges
+from .index_query import fill_record, incomplete_error
+from .watchers import Selection, Watcher, selection_of
 
-WAIT_MS_DEFAULT = 1_000
-
-UNANSWERED_S_MAX = 3.0
-"""If the leader of a partition has not answered for longer, watchers get an error instead of silence (P5)."""
+PROGRESS_INTERVAL_S = 0.9
+"""Clients are promised a token in every second."""
 
 PAGE_BYTES_MAX = 512 * KIB
-"""A page ends with the change that reaches this size. So it examines at most 512 of them (P8)."""
+"""A response ends with the change that reaches this size. So it examines at most 512 of them (P8)."""
 
+STARTS_PER_TURN = 128
+"""Watches of a stream that begin with one request to each leader."""
 
-class Selection(NamedTuple):
-    """The keys that a watcher selects, and the index entry that they must have, if any."""
+PARTITIONS_PER_WATCH = 128
+"""A watch of more partitions needs more memory, and counts several times towards `watches_max`."""
 
-    keys: Bounds
-    entry: tuple[str, bytes] | None = None
-
-    def includes(self, change: StoredChange) -> bool:
-        if self.entry is not None:
-            return any(record and self.entry in record.indexes for record in (change.record, change.previous))
-        return self._has_key(change.key)
-
-    def includes_any(self, news: NewChanges) -> bool:
-        if self.entry is not None:
-            return self.entry in news.entries
-        first = bisect_left(news.keys, self.keys.start)
-        return first < len(news.keys) and self._has_key(news.keys[first])
-
-    def _has_key(self, key: bytes) -> bool:
-        return self.keys.start <= key and (not self.keys.end or key < self.keys.end)
-
-    def checksum(self, cluster_id: str) -> bytes:
-        """Revisions of another cluster, such as the one before a recovery, mean other changes."""
-        name, value = self.entry or ("", b"")
-        return query_checksum(name, cluster_id, self.keys, Bounds(value, b""), descending=False)
-
-
-class ChangePage:
-    """The response to one call so far. `positions` has the last revision that it has passed, by group."""
-
-    def __init__(self, *, request: kv_pb2.GetChangesRequest, selection: Selection, positions: dict[int, int]) -> None:
-        self.positions = positions
-        self.response = kv_pb2.GetChangesResponse()
-        self.has_news = asyncio.Event()
-        self._with_previous = request.with_previous
-        self._selection = selection
-        self._size = 0
-
-    @property
-    def is_full(self) -> bool:
-        return self._size >= PAGE_BYTES_MAX
-
-    def add(self, group: int, changes: Sequence[StoredChange]) -> None:
-        """Pass the changes that follow the position, as far as there is room."""
-        partition = partition_of_group(group)
-        for change in changes:
-            if self.is_full:
-                return
-            self._size += change.size
-            self.positions[group] = version = self.positions[group] + 1
-            if self._selection.includes(change):
-                kind = cast("kv_pb2.ChangeKind", change.kind)
-                added = self.response.changes.add(kind=kind, key=change.key, partition=partition, version=version)
-                if change.record:
-                    fill_record(added.record, change.key, change.record)
-                if change.previous and self._with_previous:
-                    fill_record(added.previous, change.key, change.previous)
-
-    def notice(self, news: NewChanges) -> None:
-        """Pass changes that are not selected without waking the call."""
-        position = self.positions[news.group]
-        if position < news.after or self._selection.includes_any(news):
-            self.has_news.set()
-        else:
-            self.positions[news.group] = max(position, news.revision)
+ANY_SELECTION = Selection("key", b"")
+"""That of the token of a whole stream. No key is empty."""
 
 
 class Watches:
-    """Serves the watchers of one gateway."""
+    """What the streams of one gateway share."""
 
     def __init__(
         self, *, feed: ChangeFeed, topology: Callable[[], Topology], limits: Limits, clock: Clock, rng: random.Random
     ) -> None:
-        self._feed = feed
-        self._topology = topology
-        self._limits = limits
-        self._clock = clock
-        self._rng = rng
-        self._waiting: dict[ChangePage, None] = {}
-        self._is_closed = False
+        self.feed = feed
+        self.topology = topology
+        self.limits = limits
+        self.clock = clock
+        self.rng = rng
+        self.streams: dict[WatchStream, None] = {}
+        self.count = 0
+        """The watches of all streams."""
+        self.is_closed = False
+        self._by_caller: Counter[str] = Counter()
 
-    @property
-    def waiting(self) -> int:
-        """The number of calls that wait for a change."""
-        return len(self._waiting)
+    def open(self, caller: str) -> "WatchStream":
+        """A stream without watches, which must be closed. Streams of the same `caller` share a limit."""
+        stream = WatchStream(self, caller)
+        self.streams[stream] = None
+        return stream
 
     def close(self) -> None:
-        """Answer all calls without waiting, because the node is stopping."""
-        self._is_closed = True
-        for page in self._waiting:
-            page.has_news.set()
+        """End all streams, because the node is stopping."""
+        self.is_closed = True
+        for stream in self.streams:
+            stream.has_work.set()
 
-    async def get_changes(self, request: kv_pb2.GetChangesRequest, deadline: float) -> kv_pb2.GetChangesResponse:
-        """Raises Compacted, Incomplete, InvalidRequest."""
-        selection, topology = selection_of(request, self._limits), self._topology()
-        checksum = selection.checksum(topology.cluster_id)
-        groups = (
-            [group_of_partition(partition_of(request.key, topology.partitions))] if request.key else groups_of(topology)
-        )
-        if request.token:
-            page = ChangePage(
-                request=request, selection=selection, positions=positions_in(request.token, checksum, groups)
-            )
-            wait_ms, now = request.wait_ms if request.HasField("wait_ms") else WAIT_MS_DEFAULT, self._clock.now()
-            await self._fill(page, groups, now + min(wait_ms / 1000, (deadline - now) / 2), deadline)
-        else:
-            present = await self._feed.read(groups, {}, deadline)
-            positions = {group: present[group].revision for group in groups}
-            page = ChangePage(request=request, selection=selection, positions=positions)
-        revisions = {partition_of_group(group): revision for group, revision in page.positions.items()}
-        page.response.token = WatchToken(checksum, revisions).encode()
-        return page.response
+    def admit(self, caller: str, watcher: Watcher) -> None:
+        """A caller may have as many watches as are still free, which leaves room for others. Raises Overloaded."""
+        if self._by_caller[caller] >= self.limits.watches_max - self.count:
+            message = f"this node has {self.count} watches, {self._by_caller[caller]} of them for this client"
+            raise Overloaded("OVERLOADED", message, {"retry_after_ms": "1000"})
+        self._by_caller[caller] += weight_of(watcher)
+        self.count += weight_of(watcher)
 
-    async def _fill(self, page: ChangePage, groups: Sequence[int], wait_until: float, deadline: float) -> None:
-        while True:
-            tails = await self._feed.tails(groups, deadline)
-            oldest = self._clock.now() - UNANSWERED_S_MAX
-            if silent := [group for group, tail in tails.items() if tail.answered_at < oldest]:
-                raise incomplete_error(silent)
-            behind = [group for group, tail in tails.items() if page.positions[group] < tail.revision]
-            self._rng.shuffle(behind)  # the first ones may fill the page
-            cached = {group: tails[group].changes_after(page.positions[group]) for group in behind}
-            if uncached := [group for group, changes in cached.items() if changes is None]:
-                cached |= await self._read_from_leaders(uncached, page.positions, deadline)
-            for group, changes in cached.items():
-                page.add(group, changes or ())
-            wait_s = wait_until - self._clock.now()
-            if page.response.changes or page.is_full or uncached or wait_s <= 0 or self._is_closed:
-                return
-            await self._wait(page, tails, wait_s)
+    def release(self, caller: str, watcher: Watcher) -> None:
+        self.count -= weight_of(watcher)
+        self._by_caller[caller] -= weight_of(watcher)
+        if not self._by_caller[caller]:
+            del self._by_caller[caller]
 
-    async def _read_from_leaders(
-        self, groups: Sequence[int], positions: Mapping[int, int], deadline: float
-    ) -> dict[int, Sequence[StoredChange]]:
-        answers = await self._feed.read(groups, positions, deadline)
-        for group, answer in answers.items():
-            if answer.compacted > positions[group]:
-                partition, oldest = partition_of_group(group), answer.compacted + 1
-                raise Compacted(
-                    "COMPACTED",
-                    f"the watch needs version {positions[group] + 1} of partition {partition}, whose history begins at "
-                    f"{oldest}: start a new watch, then read the records again",
-                    {"partition": str(partition), "oldest_version": str(oldest)},
-                )
-        return {group: answer.changes for group, answer in answers.items()}
 
-    async def _wait(self, page: ChangePage, tails: Mapping[int, Tail], seconds: float) -> None:
-        page.has_news.clear()
-        listener = page.notice
-        self._waiting[page] = None
-        for tail in tails.values():
-            tail.listeners[listener] = None
-        timer = asyncio.get_running_loop().call_later(max(seconds, 0.001), page.has_news.set)
+class WatchStream:
+    """Any number of watches with one reader. It has no task of its own, and one timer while its reader waits."""
+
+    def __init__(self, watches: Watches, caller: str) -> None:
+        self.watchers: dict[int, Watcher] = {}
+        self.has_work = asyncio.Event()
+        self._watches = watches
+        self._feed = watches.feed
+        self._clock = watches.clock
+        self._caller = caller
+        self._starting: dict[Watcher, float] = {}
+        """Watchers that wait for an answer of their leaders, and since when."""
+        self._ready: dict[Watcher, None] = {}
+        self._turn: deque[Watcher] = deque()
+        """Those that were ready when this turn began. Each gets one response, then new watchers start."""
+        self._groups: Counter[int] = Counter()
+        self._report_at = self._clock.now() + PROGRESS_INTERVAL_S
+
+    def add(self, request: kv_pb2.WatchRequest) -> None:
+        """Begin a watch, in place of one with the same id. Raises InvalidRequest and Overloaded."""
+        self.remove(request.watch_id)
+        selection, topology = selection_of(request, self._watches.limits), self._watches.topology()
+        groups = range(group_of_partition(0), group_of_partition(topology.partitions))
+        if request.key:
+            groups = groups[partition_of(request.key, topology.partitions) :][:1]
+        positions = positions_in(request.token, selection, groups, topology) if request.token else {}
+        watcher = Watcher(request.watch_id, selection, request.with_previous, groups, positions, self._enqueue)
+        self._watches.admit(self._caller, watcher)
+        self.watchers[request.watch_id] = watcher
+        self._starting[watcher] = self._clock.now()
+        self.has_work.set()
+
+    def remove(self, watch_id: int) -> None:
+        """End a watch, if there is one with this id."""
+        watcher = self.watchers.pop(watch_id, None)
+        if watcher is None:
+            return
+        self._watches.release(self._caller, watcher)
+        self._ready.pop(watcher, None)
+        if self._starting.pop(watcher, None) is None:
+            self._feed.remove(watcher)
+            self._groups.subtract(watcher.groups)
+
+    def refuse(self, watch_id: int, error: RingholdError) -> kv_pb2.WatchResponse:
+        """End a watch, and return the response that says so. Raises the error for the id 0, which ends the stream."""
+        self.remove(watch_id)
+        if not watch_id:
+            raise error
+        return kv_pb2.WatchResponse(watch_id=watch_id, error=to_operation_error(error))
+
+    def close(self) -> None:
+        for watch_id in list(self.watchers):
+            self.remove(watch_id)
+        del self._watches.streams[self]
+
+    async def next_response(self) -> kv_pb2.WatchResponse:
+        """Wait for changes, or until progress must be reported. The first response of a watch says that it has begun.
+
+        Raises Incomplete if a watched partition has no leader, Unavailable if the node is stopping, and as `refuse`.
+        """
+        while not self._watches.is_closed:
+            response = None
+            if self._clock.now() >= self._report_at:
+                response = self._report_progress()
+            elif self._turn:
+                await next_slice()
+                response = await self._serve(self._turn.popleft())
+            elif self._starting or self._ready:
+                await self._start_watchers()
+                self._turn, self._ready = deque(self._ready), {}
+            else:
+                await self._wait()
+            if response is not None:
+                return response
+        raise Unavailable("DRAINING", "this node is stopping; continue at another one from the last token")
+
+    def _enqueue(self, watcher: Watcher) -> None:
+        self._ready[watcher] = None
+        self.has_work.set()
+
+    async def _wait(self) -> None:
+        self.has_work.clear()
+        timer = asyncio.get_running_loop().call_later(self._report_at - self._clock.now() + 0.001, self.has_work.set)
         try:
-            await page.has_news.wait()
+            await self.has_work.wait()
         finally:
             timer.cancel()
-            del self._waiting[page]
-            for tail in tails.values():
-                del tail.listeners[listener]
+
+    def _report_progress(self) -> kv_pb2.WatchResponse | None:
+        """One token for all watchers at the end of their tails. Others get their own, and so does a single watcher."""
+        self._report_at = self._clock.now() + PROGRESS_INTERVAL_S
+        groups = [group for group, watchers in self._groups.items() if watchers]
+        if silent := [group for group in groups if not self._feed.is_current(group)]:
+            raise incomplete_error(sorted(silent))
+        is_single = len(self.watchers) == 1
+        excluded = [each for each in self.watchers.values() if each.positions or each.is_report_due or is_single]
+        for watcher in excluded:
+            if watcher not in self._starting:
+                watcher.is_report_due = True
+                self._ready[watcher] = None
+        if is_single:
+            return None
+        progress = kv_pb2.WatchProgress(
+            token=self._token(ANY_SELECTION, groups, {}), excluded_watch_ids=[each.watch_id for each in excluded]
+        )
+        return kv_pb2.WatchResponse(progress=progress)
+
+    async def _start_watchers(self) -> None:
+        """A watch without a token begins at revisions that the leaders have named after its request had arrived."""
+        watchers = list(islice(self._starting, STARTS_PER_TURN))
+        if not watchers:
+            return
+        await next_slice()
+        revisions = await self._feed.follow(self._unknown_groups(watchers))
+        watchers = [each for each in watchers if each in self._starting]
+        for watcher in watchers:
+            watcher.positions = {
+                **{group: revisions[group] for group in watcher.groups if group in revisions},
+                **watcher.positions,
+            }
+        unknown = set(self._unknown_groups(watchers))
+        for watcher in watchers:
+            added_at = self._starting[watcher]
+            if unknown.isdisjoint(watcher.groups):
+                del self._starting[watcher]
+                self._feed.add(watcher)
+                self._groups.update(watcher.groups)
+                self._ready[watcher] = None
+            elif self._clock.now() - added_at > UNANSWERED_S_MAX:
+                raise incomplete_error(sorted(unknown))
+            else:
+                self._starting[watcher] = self._starting.pop(watcher)  # after the others
+
+    def _unknown_groups(self, watchers: Sequence[Watcher]) -> list[int]:
+        """The groups in which one of the watchers has no position, or that the feed does not follow."""
+        groups = {group for watcher in watchers for group in watcher.groups}
+        unplaced = {group for watcher in watchers for group in watcher.groups if group not in watcher.positions}
+        return sorted(group for group in groups if group in unplaced or not self._feed.is_current(group))
+
+    async def _serve(self, watcher: Watcher) -> kv_pb2.WatchResponse | None:
+        """Read the next page of a watcher. None if it has nothing to report."""
+        if not self._is_running(watcher):
+            return None
+        tails, positions = self._feed.tails, watcher.positions
+        uncached = [group for group, position in positions.items() if position < tails[group].start]
+        self._watches.rng.shuffle(uncached)  # the first ones may fill the reply
+        answers = await self._feed.read(uncached, positions)
+        if not self._is_running(watcher):
+            return None
+        if error := compacted_error(answers, positions):
+            return self.refuse(watcher.watch_id, error)
+        response, room = kv_pb2.WatchResponse(watch_id=watcher.watch_id), PAGE_BYTES_MAX
+        for group in list(positions):
+            position, tail, passed = positions[group], tails[group], 0
+            if room > 0:
+                changes = answers[group].changes if group in answers else tail.changes_after(position)
+                passed, room = add_changes(response, watcher, group, changes, room)
+                del positions[group]  # if it stays behind, the other groups come first in the next page
+            if position + passed != tail.revision:
+                positions[group] = position + passed
+        if room < PAGE_BYTES_MAX and any(position < tails[group].revision for group, position in positions.items()):
+            self._ready[watcher] = None
+        if not response.changes and not watcher.is_report_due:
+            return None
+        watcher.is_report_due = False
+        response.token = self._token(watcher.selection, watcher.groups, positions)
+        return response
+
+    def _is_running(self, watcher: Watcher) -> bool:
+        return self.watchers.get(watcher.watch_id) is watcher
+
+    def _token(self, selection: Selection, groups: Iterable[int], positions: Mapping[int, int]) -> bytes:
+        tails = self._feed.tails
+        revisions = {partition_of_group(group): positions.get(group, tails[group].revision) for group in groups}
+        return WatchToken(selection.checksum(self._watches.topology().cluster_id), revisions).encode()
 
 
-def selection_of(request: kv_pb2.GetChangesRequest, limits: Limits) -> Selection:
-    """Raises InvalidRequest."""
-    match request.WhichOneof("match"):
-        case "key":
-            limits.check_key(request.key)
-            return Selection(Bounds(request.key, request.key + b"\x00"))
-        case "prefix":
-            if request.prefix:
-                limits.check_key(request.prefix)
-            return Selection(keys_with_prefix(request.prefix))
-        case "index":
-            entry = request.index.name, request.index.value
-            limits.check_indexes([entry])
-            return Selection(keys_with_prefix(b""), entry)
-    raise InvalidRequest("QUERY_INVALID", "the watch has no key, prefix or index entry")
+def weight_of(watcher: Watcher) -> int:
+    return ceil(len(watcher.groups) / PARTITIONS_PER_WATCH)
 
 
-def positions_in(token: bytes, checksum: bytes, groups: Sequence[int]) -> dict[int, int]:
-    """The revisions of a token, by group. Raises InvalidRequest."""
-    if len(token) <= token_bytes(len(groups)):
-        selection, revisions = decode_watch_token(token)
-        positions = {group_of_partition(partition): revision for partition, revision in revisions.items()}
-        if selection == checksum and positions.keys() == set(groups):
-            return positions
+def add_changes(
+    response: kv_pb2.WatchResponse, watcher: Watcher, group: int, changes: Sequence[StoredChange], room: int
+) -> tuple[int, int]:
+    """Pass the changes after the watcher's position until `room` bytes are used. Returns their number and the rest."""
+    partition, passed = partition_of_group(group), 0
+    for version, change in enumerate(changes, watcher.positions[group] + 1):
+        if room <= 0:
+            break
+        passed, room = passed + 1, room - change.size
+        if watcher.selection.includes(change):
+            kind = cast("kv_pb2.ChangeKind", change.kind)
+            added = response.changes.add(kind=kind, key=change.key, partition=partition, version=version)
+            if change.record:
+                fill_record(added.record, change.key, change.record)
+            if change.previous and watcher.with_previous:
+                fill_record(added.previous, change.key, change.previous)
+    return passed, room
+
+
+def compacted_error(answers: Mapping[int, GroupChanges], positions: Mapping[int, int]) -> Compacted | None:
+    """The error if a leader no longer has the change after a position."""
+    for group, answer in answers.items():
+        if answer.compacted > positions[group]:
+            partition, oldest = partition_of_group(group), answer.compacted + 1
+            return Compacted(
+                "COMPACTED",
+                f"the watch needs version {positions[group] + 1} of partition {partition}, whose history begins at "
+                f"{oldest}: start a new watch, then read the records again",
+                {"partition": str(partition), "oldest_version": str(oldest)},
+            )
+    return None
+
+
+def positions_in(token: bytes, selection: Selection, groups: Sequence[int], topology: Topology) -> dict[int, int]:
+    """The revisions of a token for the groups of a watch. Raises InvalidRequest."""
+    if len(token) <= token_bytes(topology.partitions):
+        checksum, revisions = decode_watch_token(token)
+        is_valid = any(checksum == each.checksum(topology.cluster_id) for each in (selection, ANY_SELECTION))
+        if is_valid and all(partition_of_group(group) in revisions for group in groups):
+            return {group: revisions[partition_of_group(group)] for group in groups}
     raise InvalidRequest("BAD_WATCH_TOKEN", "the token belongs to another key, prefix, index entry or cluster")

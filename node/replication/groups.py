@@ -572,6 +572,11 @@ class Groups:
         ):
             await self._clock.sleep(TICK_INTERVAL_S / 2)
 
+    async def next_applied(self) -> None:
+        """Return when further entries of any group are applied."""
+        self._write_loop.has_applied.clear()
+        await self._write_loop.has_applied.wait()
+
     async def drain(self) -> None:
         """Refuse new commands, and return when all pending ones are answered or the write loop has ended."""
         self._is_closed = True

@@ -95,6 +95,8 @@ class WriteLoop:
         self._applier = applier
         self._admission = admission
         self._transport = transport
+        self.has_applied = asyncio.Event()
+        """Set after each cycle that has applied entries. A task clears it before it waits."""
         self._wake = asyncio.Event()
         self._to_write: dict[int, None] = {}
         """Groups that have something to store, in this order."""
@@ -208,6 +210,8 @@ class WriteLoop:
         if batch:
             self._engine.write(batch)
         self._complete(applied)
+        if applied:
+            self.has_applied.set()
         for group, failure, pending in failed:
             self._fail_group(group, failure, pending)
         if self._sync_task is None and (stored or self._next_sync_callbacks):

@@ -10,7 +10,7 @@ from ...api.addresses import is_loopback
 from ...api.errors import AccessDenied, RingholdError, Unavailable, error_for
 from ...api.proto.ringhold.v1 import auth_pb2, kv_pb2
 from ...gossip.cluster_secrets import ClusterSecrets
-from ...ring.access import AccessRules, Permissions, Right
+from ...ring.access import AccessRules, Permissions
 from ..peers.refused_callers import host_of
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
@@ -18,7 +18,7 @@ from ..runtime.log_limit import LogRateLimit
 from ..tls.subject import Subject
 from .authentication import Authentication
 from .client_certificates import certificate_user, user_of_certificate
-from .rights import AUDITED, CHECKS, Check, anybody, keep_allowed, restricted_methods
+from .rights import AUDITED, CHECKS, Check, anybody, restricted_methods
 
 FIRST_USER_METHOD: Final = "ringhold.v1.Auth/ChangeAccess"
 """While there are no users, anybody could become the administrator with this method. So it is allowed only from the
@@ -79,15 +79,6 @@ class AccessControl:
     def authenticate(self, method: str, context: Any) -> Permissions | None:
         """Return the user of a request that has not been read yet, whatever its rights are. Raises as `authorize`."""
         return self._check_call(method, anybody, None, context)
-
-    def restrict_changes(self, method: str, request: Message, response: Any, context: Any) -> None:
-        """Remove the changes of keys that the user may not watch. Raises as `authorize`.
-
-        The rights are checked again, because they may have been revoked while the request waited.
-        """
-        permissions = self.authorize(method, request, context)
-        if permissions is not None:
-            keep_allowed(permissions, Right.WATCH, response.changes)
 
     def authorize_http(self, path: str, headers: Iterable[tuple[str, str]], peer: str, owner: Subject | None) -> None:
         """Raises AccessDenied, or Unavailable (NOT_LOCAL), if an HTTP request is not allowed.

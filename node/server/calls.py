@@ -4,12 +4,11 @@ Requests arrive as bytes, so that a request that is too large or malformed gets 
 bare status of the library. The REST API calls the same handlers. See docs/protocols/errors.md.
 """
 
-import asyncio
-from collections import deque
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import aclosing, closing
 from dataclasses import dataclass, field
-from typing import Any, NoReturn, TypeAlias, TypeVar
+from functools import partial
+from typing import Any, NoReturn, TypeVar
 
 import grpc
 from google.protobuf.message import DecodeError, Message
@@ -20,25 +19,19 @@ from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_grpc_status
 from ...ring.access import Permissions
 from ..gateway.mutations import MutationRequest
+from ..gateway.watches import Watches
 from ..runtime.clock import Clock
-from ..runtime.event_loop import next_slice
 from ..runtime.supervisor import Supervisor
 from .access_control import AccessControl
 from .fair_share import FairShare, overloaded
 from .unread_answers import CALL_BYTES, SMALL_ANSWER_BYTES_MAX, UnreadAnswers
+from .watch_call import WatchCall
 
 RESPONSE_MARGIN_S = 0.1
 RESPONSE_MARGIN_RATIO = 0.1
 """The response must be ready this share of the timeout before the deadline, but at most RESPONSE_MARGIN_S."""
 
-WATCH_UNREAD_S_MAX = 30.0
-"""A stream ends if its client accepts no message for this long. The client continues from its last token."""
-
-WATCH_WAIT_MS_MIN = 100
-"""The shortest interval between the progress reports of a stream."""
-
 RequestMessage = TypeVar("RequestMessage", bound=Message)
-GetChanges: TypeAlias = Callable[[kv_pb2.GetChangesRequest, float], Awaitable[kv_pb2.GetChangesResponse]]
 
 
 @dataclass(slots=True)
@@ -83,12 +76,12 @@ class GrpcCalls:
         service: str,
         methods: Mapping[str, tuple[type[Message], Callable[[Any, float], Awaitable[Message]]]],
         streams: Mapping[str, tuple[type[Message], Callable[[Any], AsyncGenerator[Message, None]]]] | None = None,
-        watch: GetChanges | None = None,
+        watches: Watches | None = None,
     ) -> grpc.GenericRpcHandler:
         """Build a gRPC service from each method's request type and the function that responds within a deadline.
 
-        A method in `streams` responds without a deadline. Its stream ends when the client disconnects. `watch` adds
-        the method Watch, which repeats this function.
+        A method in `streams` responds without a deadline. Its stream ends when the client disconnects. `watches` adds
+        the method Watch.
         """
         handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {
             name: grpc.unary_unary_rpc_method_handler(self._unary(f"{service}/{name}", request_type, handler))
@@ -98,41 +91,36 @@ class GrpcCalls:
             handlers[name] = grpc.unary_stream_rpc_method_handler(
                 self._streaming(f"{service}/{name}", request_type, stream), response_serializer=serialize
             )
-        if watch is not None:
-            handlers["Watch"] = grpc.unary_stream_rpc_method_handler(self._watch(f"{service}/Watch", watch))
+        if watches is not None:
+            handlers["Watch"] = grpc.stream_stream_rpc_method_handler(self._watch(f"{service}/Watch", watches))
         return grpc.method_handlers_generic_handler(service, handlers)
 
-    def _watch(self, method: str, handler: GetChanges) -> Callable[[bytes, Any], Awaitable[None]]:
+    def _watch(self, method: str, watches: Watches) -> Callable[[AsyncIterator[bytes], Any], Awaitable[None]]:
         counters, access, unread = self.counters, self._access, self.counters.unread_answers
 
-        async def call(encoded: bytes, context: Any) -> None:
+        async def call(requests: AsyncIterator[bytes], context: Any) -> None:
+            def authorize(request: kv_pb2.WatchRequest | None) -> Permissions | None:
+                if access is None:
+                    return None
+                if request is None:
+                    return access.authenticate(method, context)
+                return access.authorize(method, request, context)
+
             counters.in_flight += 1
             counted = ""
-            unsent: deque[Callable[[], None]] = deque()
             try:
-                self._admit(encoded, context)
-                request = self._parse(kv_pb2.WatchRequest, encoded).request
-                caller = caller_of(None if access is None else access.authorize(method, request, context), context)
+                caller = self.identify(method, context)
                 self._share.admit(caller, counters.in_flight)
                 counted = caller
-                context.add_done_callback(lambda _: [unsent.pop()() for _ in range(len(unsent))])
-                if request.HasField("wait_ms"):
-                    request.wait_ms = max(request.wait_ms, WATCH_WAIT_MS_MIN)
-                await context.send_initial_metadata(())  # grpc.aio can't send a status while they wait with a message
-                while True:
-                    response = await handler(request, self._deadline(context))
-                    if access is not None:
-                        access.restrict_changes(method, request, response, context)
-                    unread.check(lambda: caller)
-                    request.token, answer = response.token, kv_pb2.WatchResponse(response=response).SerializeToString()
-                    unsent.append(unread.add(caller, len(answer)))
-                    await write_in_time(context, answer)
-                    if len(unsent) > 1:  # a write returns when the message before it has left
-                        unsent.popleft()()
-                    await next_slice()
-                    self._check_ready()
+                with closing(watches.open(caller)) as stream:
+                    served = WatchCall(
+                        stream=stream, authorize=authorize, context=context, unread=unread, caller=caller
+                    )
+                    await served.run(requests, partial(self._parse, kv_pb2.WatchRequest))
+                counters.count(method, "OK")
             except Exception as error:
-                await self._abort(context, method, error)
+                if not context.done():  # else the client has gone during a read or a write
+                    await self._abort(context, method, error)
             finally:
                 counters.in_flight -= 1
                 if counted:
@@ -174,7 +162,6 @@ class GrpcCalls:
     ) -> Callable[[bytes, "grpc.aio.ServicerContext[bytes, bytes]"], Awaitable[bytes]]:
         counters, access = self.counters, self._access
         restricted = None if access is None else access.restricted.get(method)
-        restrict_changes = access.restrict_changes if access and request_type is kv_pb2.GetChangesRequest else None
         unread, share, counted_from = counters.unread_answers, self._share, self._share.counted_from
 
         async def call(encoded: bytes, context: "grpc.aio.ServicerContext[bytes, bytes]") -> bytes:
@@ -195,8 +182,6 @@ class GrpcCalls:
                     response = await handler(request, deadline)
                 else:
                     response = await restricted(permissions, request, lambda allowed: handler(allowed, deadline))
-                if restrict_changes is not None:
-                    restrict_changes(method, request, response, context)
                 answer = response.SerializeToString()
                 if len(answer) > SMALL_ANSWER_BYTES_MAX:
                     self.check_room(request, caller_of(permissions, context))
@@ -293,16 +278,6 @@ class GrpcCalls:
 async def abort(context: "grpc.aio.ServicerContext[Any, Any]", error: RingholdError) -> NoReturn:
     """End the request with the status of the error."""
     await context.abort_with_status(to_grpc_status(error))
-
-
-async def write_in_time(context: Any, message: bytes) -> None:
-    """Raises Overloaded if the client does not read its stream."""
-    try:
-        async with asyncio.timeout(WATCH_UNREAD_S_MAX):
-            await context.write(message)
-    except TimeoutError as error:
-        text = "the stream was not read in time; continue from the last token"
-        raise Overloaded("OVERLOADED", text, {"retry_after_ms": "0"}) from error
 
 
 def caller_of(permissions: Permissions | None, context: Any) -> str:

@@ -51,7 +51,11 @@ class NodeCollector(Collector):
             finished.add_metric([method, reason], count)
         yield finished
         yield gauge("ringhold_requests_in_flight", "Client requests being processed.", self._calls.in_flight)
-        yield gauge("ringhold_watchers", "Requests that wait for a change.", self._node.gateway.watches.waiting)
+        watches = self._node.gateway.watches
+        yield gauge("ringhold_watchers", "Watches of all streams.", watches.count)
+        yield gauge("ringhold_watch_streams", "Streams that carry watches.", len(watches.streams))
+        invalid = "Replies of other nodes with changes that could not be read."
+        yield counter("ringhold_watch_replies_invalid", invalid, watches.feed.invalid_replies)
         unread = "Answers that clients have not read yet."
         yield gauge("ringhold_unread_answer_bytes", unread, self._calls.unread_answers.bytes)
         pending = self._node.peering.requests.pending_requests

@@ -86,7 +86,7 @@ def check_query(permissions: Permissions, request: kv_pb2.GetByIndexRequest) -> 
         needs_for_range(Right.READ)(permissions, kv_pb2.ScanRequest(prefix=b""))
 
 
-def check_watch(permissions: Permissions, request: kv_pb2.GetChangesRequest) -> None:
+def check_watch(permissions: Permissions, request: kv_pb2.WatchRequest) -> None:
     """The changes of an index entry are filtered by key afterwards."""
     if request.HasField("index") and permissions.prefixes[Right.WATCH]:
         require(permissions, Right.QUERY, request.index.name.encode())
@@ -126,7 +126,6 @@ CHECKS: Final[Mapping[str, Check]] = {
     "ringhold.v1.KV/Scan": needs_for_range(Right.READ),
     "ringhold.v1.KV/DeleteRange": needs_for_range(Right.READ, Right.WRITE),  # its tokens contain keys
     "ringhold.v1.KV/ListIndexes": needs(Right.CLUSTER_VIEW),
-    "ringhold.v1.KV/GetChanges": check_watch,
     "ringhold.v1.KV/Watch": check_watch,
     "ringhold.v1.KV/Batch": anybody,  # see `run_batch`
     "ringhold.v1.KV/Resolve": needs_for_key(Right.WRITE),

@@ -54,9 +54,8 @@ def handlers(
                 "Resolve": (kv_pb2.ResolveRequest, gateway.resolve),
                 "DeleteRange": (kv_pb2.DeleteRangeRequest, gateway.delete_range),
                 "ListIndexes": (kv_pb2.ListIndexesRequest, gateway.list_indexes),
-                "GetChanges": (kv_pb2.GetChangesRequest, gateway.watches.get_changes),
             },
-            watch=gateway.watches.get_changes,
+            watches=gateway.watches,
         ),
         calls.service(
             CLUSTER,

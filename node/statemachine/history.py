@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ..storage.checksums import Damaged, add_checksum, verify_checksum
+from ..storage.checksums import HEADER_BYTES, Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader
 from ..storage.keyspace import history_key
 from .encoding import StoredRecord, decode_row, with_expiry
@@ -119,14 +119,18 @@ class History:
     def evict(self, changes_before: int, staged: StagedBatch) -> None:
         """Delete the oldest changes after an entry, before which there were `changes_before`. Raises Damaged.
 
-        An unwanted history is recorded until it is empty, so it never has a gap.
+        An unwanted history is recorded until it is empty, so it never has a gap. Only the size of a change is needed,
+        so its checksum is not verified: damage to what is being deleted must not stop the only replica of a group.
         """
         state = self._state
         is_wanted = state.log_time_ms < state.history_until_ms
         changes_max = state.history_changes if is_wanted else max(0, changes_before - UNWANTED_EVICTIONS_PER_ENTRY)
         while state.history_bytes > HISTORY_BYTES_MAX or state.history_changes > changes_max:
             key = history_key(self._group, self.compacted + 1)
-            size = size_of(payload_of(staged.get(key)))
+            stored = staged.get(key)
+            if stored is None:
+                raise Damaged("a change is missing in the history")
+            size = max(CHANGE_BYTES_MIN, len(stored) - HEADER_BYTES)
             if size > state.history_bytes or not state.history_changes:
                 raise Damaged("the history is larger than the state of the group says")
             staged.changes[key] = None

@@ -15,7 +15,6 @@ from support.nodes import NodeProcess, metrics_of, run_ringhold, wait_until
 from ringhold import (
     AsyncClient,
     Client,
-    ClientConfig,
     Compare,
     Conflict,
     Get,
@@ -118,25 +117,28 @@ async def test_concurrent_swaps_return_each_value_once(shared_three: Sequence[No
         assert sorted(int(each.previous.value) for each in swaps if each.previous) == list(range(1, 30))
 
 
-async def test_watches_leave_room_for_other_calls(shared_three: Sequence[NodeProcess]) -> None:
-    """There are more of them than a connection has streams. Cancelling them frees the node."""
+async def test_the_watches_of_a_client_share_a_stream(shared_three: Sequence[NodeProcess]) -> None:
+    """There are more of them than a connection has streams. Closing or dropping them frees the node."""
 
-    def waiting() -> int:
-        return sum(
-            int(re.findall(r"^ringhold_watchers (\d+)", metrics_of(each), re.MULTILINE)[0]) for each in shared_three
-        )
+    def counts() -> list[int]:
+        pages = "".join(map(metrics_of, shared_three))
+        names = ("watchers", "watch_streams")
+        return [sum(map(int, re.findall(rf"^ringhold_{name} (\d+)", pages, re.MULTILINE))) for name in names]
 
-    async with AsyncClient(shared_three[0].grpc, config=ClientConfig(watch_interval_s=30)) as client:
-        token = (await client.watch("crowd")).token
-        watches = [await client.watch("crowd", token=token) for _ in range(300)]
-        readers = asyncio.gather(*map(anext, watches))
-        await asyncio.to_thread(wait_until, lambda: waiting() == 300, "all watches wait")
-        readers.cancel()
-        with pytest.raises(asyncio.CancelledError):
-            await readers
-        await asyncio.to_thread(wait_until, lambda: waiting() == 0, "all watches have ended", 20)
+    async with AsyncClient(shared_three[0].grpc) as client:
+        watches = await asyncio.gather(*(client.watch("crowd") for _ in range(300)))
+        await asyncio.to_thread(wait_until, lambda: counts() == [300, 1], "all watches are on one stream")
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0):
+                await anext(watches[0])
         version = await client.set("crowd", "v")
         assert {each.version for each in await asyncio.gather(*map(anext, watches))} == {version}
+        watches[0].close()
+        del watches[1:]
+        await asyncio.to_thread(wait_until, lambda: counts() == [0, 0], "all watches have ended")
+        reader = asyncio.ensure_future(anext(await client.watch("crowd")))
+    with pytest.raises(ValueError, match="closed"):
+        await reader
 
 
 async def test_tasks_take_turns_with_a_lock(shared_three: Sequence[NodeProcess]) -> None:

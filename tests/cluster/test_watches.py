@@ -1,14 +1,17 @@
 """Watches on real nodes: the stream for other languages, and the client's iterator through failures."""
 
+import asyncio
+import signal
 from collections.abc import Sequence
 from itertools import islice
 from pathlib import Path
+from typing import Any
 
 import grpc
 import pytest
-from support.nodes import NodeProcess, node_processes, running_nodes
+from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_until
 
-from ringhold import Client, Grant, Right, Role, Set, Unavailable
+from ringhold import AccessDenied, AsyncClient, Client, Grant, Right, Role, Set, Unavailable
 from ringhold.api.channels import open_channel
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 from ringhold.api.status import from_rpc_error
@@ -16,27 +19,60 @@ from ringhold.api.status import from_rpc_error
 
 @pytest.mark.parametrize("server", ["completion-queue", pytest.param("aio", marks=pytest.mark.long)])
 def test_a_stream_ends_with_its_right_or_its_node(server: str, tmp_path: Path) -> None:
-    """Until then it reports changes and progress."""
+    """Until then it reports changes and progress. Of the watches of a client, only those end that have lost a right."""
     with running_nodes(node_processes(tmp_path, 1, ["--grpc-server", server])) as (node,):
         with Client(node.grpc) as first:
             root = first.create_user("root", roles=["admin"])
         with Client(node.grpc, token=root) as admin, open_channel(node.grpc) as channel:
-            admin.change_access(Role("r", (Grant(Right.WATCH, b"a"),)))
-            stub, request = kv_pb2_grpc.KVStub(channel), kv_pb2.WatchRequest(request={"prefix": b"a", "wait_ms": 0})
+            kept = Grant(Right.WATCH, b"b"), Grant(Right.QUERY, b"i")
+            admin.change_access(Role("r", (Grant(Right.WATCH, b"a"), *kept)))
+            stub, request = kv_pb2_grpc.KVStub(channel), kv_pb2.WatchRequest(prefix=b"a")
             tokens = admin.create_user("u", roles=["r"]), root
-            streams = [stub.Watch(request, metadata=(("authorization", f"Bearer {each}"),)) for each in tokens]
-            assert all(each.response.token for stream in streams for each in islice(stream, 2))
+            streams = [stub.Watch(iter([request]), metadata=(("authorization", f"Bearer {each}"),)) for each in tokens]
+            assert all(each.token for stream in streams for each in islice(stream, 2))
             admin.set("a1", "v")
-            assert next(change for each in streams[0] for change in each.response.changes).key == b"a1"
-            admin.change_access(Role("r", ()))
-            admin.set("a2", "v")
+            assert next(change for each in streams[0] for change in each.changes).key == b"a1"
+            with Client(node.grpc, token=tokens[0]) as user:
+                revoked, filtered = user.watch(prefix="a"), user.watch(index=("i", "x"))
+                with pytest.raises(AccessDenied):
+                    user.watch("c")
+                admin.change_access(Role("r", kept))
+                for key in ("a2", "b"):
+                    admin.set(f"{key}{{tag}}", "v", {"i": "x"})
+                with pytest.raises(AccessDenied):
+                    next(revoked)
+                assert next(filtered).key == b"b{tag}"
             with pytest.raises(grpc.RpcError) as denied:
-                next(each for each in streams[0] if each.response.changes)
+                next(each for each in streams[0] if each.changes)
             assert node.terminate() == 0
             with pytest.raises(grpc.RpcError) as stopped:
                 list(streams[1])
         assert [from_rpc_error(each.value).reason for each in (denied, stopped)] == ["PERMISSION_DENIED", "DRAINING"]
         assert "Traceback" not in node.output
+
+
+@pytest.mark.long
+async def test_watches_leave_a_node_that_hangs(three: Sequence[NodeProcess]) -> None:
+    """Those of both clients."""
+
+    def gateways() -> list[NodeProcess]:
+        return [node for node in three if "\nringhold_watch_streams 0" not in metrics_of(node)]
+
+    endpoints = [node.grpc for node in three]
+    with Client(endpoints, timeout=60) as client:
+        async with AsyncClient(endpoints, timeout=60) as other:
+            for is_async in (False, True):
+                await asyncio.to_thread(wait_until, lambda: not gateways(), "no stream is open")
+                watch: Any = await (other.watch("k") if is_async else asyncio.to_thread(client.watch, "k"))
+                (gateway,) = gateways()
+                gateway.signal(signal.SIGSTOP)
+                try:
+                    version = await other.set("k", "v")
+                    change = await (anext(watch) if is_async else asyncio.to_thread(next, watch))
+                finally:
+                    gateway.signal(signal.SIGCONT)
+                assert change.version == version
+                watch.close()
 
 
 @pytest.mark.long

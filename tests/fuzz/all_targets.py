@@ -23,6 +23,7 @@ from fuzz.targets import (
     stored_records,
     topologies,
     transaction_texts,
+    watch_streams,
     watches_and_ranges,
 )
 
@@ -49,5 +50,6 @@ TARGETS: Mapping[str, Check] = {
     "stored_records": stored_records.check,
     "topologies": topologies.check,
     "transaction_texts": transaction_texts.check,
+    "watch_streams": watch_streams.check,
     "watches_and_ranges": watches_and_ranges.check,
 }

@@ -15,6 +15,7 @@ from ringhold.api.limits import Limits
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.admin.access_commands import AccessCommands
 from ringhold.node.admin.explanation import KeyExplainer
+from ringhold.node.gateway.watches import Watches
 from ringhold.node.rebalance.admin_commands import AdminCommands
 from ringhold.node.rebalance.topology_changes import run_inline
 from ringhold.node.runtime.supervisor import Supervisor
@@ -42,6 +43,7 @@ class CallContext:
     """The context of a call with a token. The client reads each answer at once."""
 
     token: str
+    written: list[bytes] = field(default_factory=list)
     done_callbacks: list[Callable[[Any], object]] = field(default_factory=list)
 
     def invocation_metadata(self) -> Iterable[tuple[str, str]]:
@@ -58,6 +60,15 @@ class CallContext:
 
     def add_done_callback(self, callback: Callable[[Any], object]) -> None:
         self.done_callbacks.append(callback)
+
+    def done(self) -> bool:
+        return False
+
+    async def send_initial_metadata(self, _metadata: object) -> None:
+        pass
+
+    async def write(self, message: bytes) -> None:
+        self.written.append(message)
 
     async def abort_with_status(self, status: grpc.Status) -> None:
         raise CallAborted(status.details)
@@ -88,25 +99,34 @@ class ServedNode:
     """`errors` are those that no handler expects."""
 
     services: tuple[Any, ...]
+    watches: Watches
     errors: list[BaseException] = field(default_factory=list)
 
     async def call(self, method: str, encoded: bytes, token: str) -> None:
         """Call a method as a client with this token does."""
-        details = SimpleNamespace(method=f"/{method}", invocation_metadata=())
-        found = next(handler for service in self.services if (handler := service.service(details)) is not None)
         context = CallContext(token)
         with suppress(CallAborted):
             async with asyncio.timeout(5):
-                await found.unary_unary(encoded, context)
+                await self._handler(method).unary_unary(encoded, context)
         for callback in context.done_callbacks:
             callback(context)
+
+    async def stream(self, method: str, requests: AsyncIterator[bytes], token: str, responses: list[bytes]) -> None:
+        """Call a method with a stream in each direction, and leave after three seconds."""
+        with suppress(CallAborted, TimeoutError):
+            async with asyncio.timeout(3):
+                await self._handler(method).stream_stream(requests, CallContext(token, responses))
+
+    def _handler(self, method: str) -> Any:
+        details = SimpleNamespace(method=f"/{method}", invocation_metadata=())
+        return next(handler for service in self.services if (handler := service.service(details)) is not None)
 
 
 @asynccontextmanager
 async def served_node(rules: AccessRules) -> AsyncIterator[ServedNode]:
     """Node "a" of a cluster, which leads all partitions."""
     async with small_cluster("a") as cluster:
-        node = ServedNode(())
+        node = ServedNode((), cluster.nodes["a"].gateway.watches)
         node.services = tuple(services_of(cluster, rules, node.errors))
         yield node
 

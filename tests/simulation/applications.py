@@ -6,6 +6,7 @@ They run next to the ordinary workload and its faults. Jepsen's bank, counter an
 import asyncio
 import random
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
@@ -14,7 +15,6 @@ from typing import Any
 from ringhold import (
     Change,
     ChangeKind,
-    Compacted,
     Compare,
     ConditionNotMet,
     Get,
@@ -27,18 +27,14 @@ from ringhold import (
     Set,
     WithPrevious,
 )
-from ringhold.api.client.calls import Call
+from ringhold.api.client.calls import AttemptFailed, Call, ResponseReceived, SendRequest
 from ringhold.api.client.core import Pages
 from ringhold.api.client.operations import Conditional
 from ringhold.api.client.results import Record, TransactionResult
+from ringhold.api.client.watch_stream import WatchMultiplexer
 from ringhold.api.client.wire import branch_of, comparison_of, set_request
 from ringhold.api.errors import TRANSIENT_ERRORS
-from ringhold.api.proto.ringhold.v1.kv_pb2 import (
-    DeleteRangeRequest,
-    GetChangesRequest,
-    GetChangesResponse,
-    TransactRequest,
-)
+from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest, TransactRequest, WatchRequest
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.history import CHANGE_BYTES_MIN
 from ringhold.ring.topology import partition_of_group
@@ -98,6 +94,7 @@ class ApplicationClient(WorkloadClient):
         first, network = simulator.clients[0], ClientNetwork(simulator._client_network)
         super().__init__(name, first.endpoints, network, first._call_clock, rng, simulator.history, simulator.trace)
         self._seen = seen
+        self._watches = WatchMultiplexer()
         self._kinds = {
             self._transfer: 3,
             self.audit: 2,
@@ -265,20 +262,31 @@ class ApplicationClient(WorkloadClient):
         )
         self._present = set()
 
-    async def watch(self, watcher: Watcher, has_ended: Callable[[], bool]) -> None:
-        """Until the writers have ended, and a call after that has found nothing new."""
-        while True:
-            is_last, token, invoked = has_ended(), watcher.request.token, self._now
-            outcome: GetChangesResponse | RingholdError
-            try:
-                outcome = await self._run_call(self._core.changes(watcher.request, TIMEOUT_S))
-            except (*TRANSIENT_ERRORS, Compacted) as error:
-                outcome, is_last = error, False
-                self._trace.count(f"watch: {error.reason}")
-            watcher.accept(outcome, invoked)
-            if is_last and watcher.request.token == token:
-                return
-            await asyncio.sleep(0.01 if has_ended() else self._rng.uniform(0, watcher.pause_s))
+    async def watch(self, watchers: Sequence[Watcher], has_ended: Callable[[], bool]) -> None:
+        """Until the watchers have ended."""
+
+        async def keep_stream() -> None:
+            while self._watches.is_needed():
+                with suppress(*TRANSIENT_ERRORS):
+                    await self._run_call(self._core.watch_stream(self._watches))
+
+        async with asyncio.TaskGroup() as tasks:
+
+            def start_stream() -> None:
+                tasks.create_task(keep_stream())
+
+            for watcher in watchers:
+                tasks.create_task(watcher.run(self._watches, start_stream, has_ended, self._rng))
+
+    async def _send(self, send: SendRequest) -> ResponseReceived | AttemptFailed:
+        if not isinstance(send.request, WatchRequest):
+            return await super()._send(send)
+        try:
+            await self._network.stream(send.address, self._rng.getrandbits(63), self._watches)
+        except RingholdError as error:
+            self._trace.count(f"watch: {error.reason}")
+            return AttemptFailed(error)
+        return ResponseReceived(None)
 
     def check_changes(self, model: Watcher) -> None:
         """Locks end only by expiry, and the register has changed as its writers were told."""
@@ -308,10 +316,12 @@ def new_watchers() -> list[Watcher]:
     def is_in_paris(change: Change) -> bool:
         return any(each and b"Paris" in each.indexes.get("city", ()) for each in (change.record, change.previous))
 
-    request = partial(GetChangesRequest, with_previous=True, wait_ms=1_000)
+    request = partial(WatchRequest, with_previous=True)
     return [
         Watcher(request(prefix=b""), lambda _: True, 0.2),
         Watcher(request(key=BUSY_LOCK), lambda change: change.key == BUSY_LOCK, 0.01),
+        Watcher(request(key=IDLE_LOCK), lambda change: change.key == IDLE_LOCK, 0.01),
+        Watcher(request(prefix=b"{a}acc"), lambda change: change.key in ACCOUNTS, 0.5),
         Watcher(request(index={"name": "city", "value": b"Paris"}), is_in_paris, 1),
         Watcher(request(prefix=b"key-"), lambda change: change.key.startswith(b"key-"), 30),
     ]
@@ -322,6 +332,7 @@ def run_applications(seed: int, *, stops_at_violation: bool = False) -> RunResul
     with (
         patched(seams.HISTORY_BYTES_MAX, lambda _: HISTORY_CHANGES * CHANGE_BYTES_MIN),
         patched(seams.CHANGE_FEED_CACHED_BYTES_MAX, lambda _: 4 * PARTITIONS * CHANGE_BYTES_MIN),
+        patched(seams.WATCH_STREAM_UNREAD_BYTES_MAX, lambda _: 16 * CHANGE_BYTES_MIN),
         patched(seams.RECORDS_RANGE_KEYS_MAX, lambda _: 2),
     ):
         return run_scenario(run_with_applications, seed, stops_at_violation=stops_at_violation)
@@ -337,7 +348,7 @@ async def run_with_applications(simulator: Simulator) -> None:
     settings = WorkloadSettings(0.08, TIMEOUT_S, may_fail=True)
     watchers, ended = new_watchers(), asyncio.Event()
     reader = ApplicationClient("watchers", simulator, simulator._derived_rng(), seen)
-    watching = asyncio.gather(*(reader.watch(each, ended.is_set) for each in watchers))
+    watching = asyncio.ensure_future(reader.watch(watchers, ended.is_set))
     await asyncio.gather(simulator.run(), *(each.run(settings, lambda: loop.time() > FAULTS_S - 8) for each in clients))
     clients[0]._settings = WorkloadSettings(0.08, TIMEOUT_S, may_fail=False)
     clients[0]._core = simulator.clients[0]._core  # it knows the present nodes

@@ -7,19 +7,24 @@ real transports would report: a refused connection, a lost connection, or no res
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
+from itertools import count
 from typing import Any
 
+import msgspec
 from google.protobuf.message import Message
 from google.rpc.status_pb2 import Status
 from xxhash import xxh3_64_hexdigest
 
 from ringhold.api.client.channels import METHODS
+from ringhold.api.client.config import ClientConfig
+from ringhold.api.client.watch_stream import WatchMultiplexer
 from ringhold.api.errors import RingholdError, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.api.status import from_status, to_status
 from ringhold.gossip.config import BODY_BYTES_MAX
 from ringhold.gossip.core.wire import WireError
 from ringhold.gossip.ports import GossipRequestFailed
+from ringhold.node.gateway.watches import WatchStream
 from ringhold.node.node import RunningNode
 
 from .loop import Process
@@ -28,6 +33,7 @@ from .network import Channel, Network
 CONNECTION_LOST_S_MAX = 0.05
 """The longest time until a caller notices that the server's process has exited."""
 
+STREAM_IDLE_S_MAX = 5.0
 ANSWER_MARGIN_S = 0.05
 ANSWER_MARGIN_SHARE = 0.1
 
@@ -173,6 +179,8 @@ class ClientService:
     def __init__(self, node: RunningNode, now: Callable[[], float]) -> None:
         self._node = node
         self._now = now
+        self._loop = asyncio.get_running_loop()
+        self._streams: dict[int, tuple[WatchStream, asyncio.TimerHandle]] = {}
         gateway, overview = node.gateway, node.cluster_status
         self._methods: dict[str, tuple[type[Message], Callable[[Any, float], Awaitable[Message]]]] = {
             "Get": (kv_pb2.GetRequest, gateway.get),
@@ -184,7 +192,6 @@ class ClientService:
             "Transact": (kv_pb2.TransactRequest, gateway.transact),
             "Scan": (kv_pb2.ScanRequest, gateway.scan),
             "DeleteRange": (kv_pb2.DeleteRangeRequest, gateway.delete_range),
-            "GetChanges": (kv_pb2.GetChangesRequest, gateway.watches.get_changes),
             "Batch": (kv_pb2.BatchRequest, gateway.batch),
             "Resolve": (kv_pb2.ResolveRequest, gateway.resolve),
             "Topology": (cluster_pb2.TopologyRequest, lambda _, deadline: overview.topology(deadline)),
@@ -193,16 +200,43 @@ class ClientService:
     async def handle(self, route: str, body: bytes) -> bytes:
         """0x00 and the response, or 0x01 and a google.rpc.Status. `route` is the method and the timeout in seconds."""
         method, _, timeout = route.partition(" ")
-        kind, answer = self._methods[method]
         allowed_s = float(timeout) - min(ANSWER_MARGIN_S, ANSWER_MARGIN_SHARE * float(timeout))
         try:
             # GeneratorExit closes the handlers of a process that has exited.
             with self._node.supervisor.report_unexpected(method, RingholdError, GeneratorExit):
                 self._node.check_ready()
-                response = await answer(kind.FromString(body), self._now() + allowed_s)
+                if method == "Watch":
+                    response: Message = await self._next_watch_response(*msgspec.msgpack.decode(body))
+                else:
+                    kind, answer = self._methods[method]
+                    response = await answer(kind.FromString(body), self._now() + allowed_s)
         except RingholdError as error:
             return b"".join((b"\x01", to_status(error).SerializeToString()))
         return b"".join((b"\x00", response.SerializeToString()))
+
+    async def _next_watch_response(self, stream_id: int, is_new: bool, requests: list[bytes]) -> kv_pb2.WatchResponse:
+        """See `ClientNetwork.stream`. A stream is closed if its next call does not arrive."""
+        if is_new:
+            stream = self._node.gateway.watches.open("")
+        elif stream_id in self._streams:
+            stream, closing = self._streams.pop(stream_id)
+            closing.cancel()
+        else:
+            raise error_for("CONNECTION_LOST", "the stream has ended")
+        try:
+            for request in map(kv_pb2.WatchRequest.FromString, requests):
+                if request.cancel:
+                    stream.remove(request.watch_id)
+                else:
+                    stream.add(request)
+            return await stream.next_response()
+        finally:
+            if not self._loop.is_closed():
+                closing = self._loop.call_later(STREAM_IDLE_S_MAX, self._close_stream, stream_id)
+                self._streams[stream_id] = stream, closing
+
+    def _close_stream(self, stream_id: int) -> None:
+        self._streams.pop(stream_id)[0].close()
 
 
 class ClientNetwork:
@@ -216,12 +250,25 @@ class ClientNetwork:
     async def call(self, address: str, request: Any, timeout_s: float) -> Any:
         """The response to a request. Raises the same errors as api/status.py makes of a gRPC error."""
         method = METHODS[type(request)]
-        route = f"{method.path.rpartition('/')[2]} {timeout_s!r}"
+        response = await self._exchange(address, method.path.rpartition("/")[2], request.SerializeToString(), timeout_s)
+        return method.response.FromString(response)
+
+    async def stream(self, address: str, stream_id: int, watches: WatchMultiplexer) -> None:
+        """Carry a stream of watches, as one call for each response. It fails with the first call that fails."""
+        unsent: list[kv_pb2.WatchRequest] = []
+        watches.connect(unsent.append)
+        for number in count():
+            body = msgspec.msgpack.encode([stream_id, not number, [each.SerializeToString() for each in unsent]])
+            unsent.clear()
+            response = await self._exchange(address, "Watch", body, ClientConfig().watch_silence_s_max)
+            if not watches.accept(kv_pb2.WatchResponse.FromString(response)):
+                return
+
+    async def _exchange(self, address: str, method: str, request: bytes, timeout_s: float) -> bytes:
+        route = f"{method} {timeout_s!r}"
         loss = self._questions.network.conditions.call_loss
         try:
-            body = await self._questions.call(
-                self.MACHINE, address, route, request.SerializeToString(), timeout_s, loss=loss
-            )
+            body = await self._questions.call(self.MACHINE, address, route, request, timeout_s, loss=loss)
         except ConnectionRefused as error:
             raise error_for("NO_ENDPOINT", "there is no connection to the node") from error
         except ConnectionLost as error:
@@ -229,7 +276,7 @@ class ClientNetwork:
         except TimeoutError as error:
             raise error_for("NO_ANSWER", "no answer came in time") from error
         if body[:1] == b"\x00":
-            return method.response.FromString(body[1:])
+            return body[1:]
         refusal = from_status(Status.FromString(body[1:]))
         assert refusal is not None, "the node answered with an unknown status"
         raise refusal

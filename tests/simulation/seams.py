@@ -11,6 +11,7 @@ from sys import modules
 from types import ModuleType
 from typing import Any
 
+from ringhold.api.client import watch_stream
 from ringhold.node.datadir import verification
 from ringhold.node.gateway import change_feed, index_query, page_token, peer_service, router
 from ringhold.node.gateway.change_feed import ChangeFeed
@@ -20,6 +21,8 @@ from ringhold.node.gateway.leader_cache import LeaderCache
 from ringhold.node.gateway.local_query import LocalQueries
 from ringhold.node.gateway.retries import Attempts
 from ringhold.node.gateway.router import Router, propose_locally
+from ringhold.node.gateway.watchers import Watcher
+from ringhold.node.gateway.watches import WatchStream
 from ringhold.node.local.topology_store import TopologyStore
 from ringhold.node.peers.incarnations import Incarnations
 from ringhold.node.raft import log
@@ -214,6 +217,9 @@ TOPOLOGY_CHANGES_PROPOSE = method(TopologyChanges._propose)
 TOPOLOGY_STORE_ADVANCE = method(TopologyStore._adopt_newer)
 TOPOLOGY_STORE_INIT = method(TopologyStore.__init__)
 VERIFICATION_LOSS_AGAINST = used_by(verification, verification._find_missing_batches)
+WATCHER_FALL_BEHIND = method(Watcher.fall_behind)
+WATCH_STREAM_REPORT_PROGRESS = method(WatchStream._report_progress)
+WATCH_STREAM_UNREAD_BYTES_MAX = constant(watch_stream, "UNREAD_BYTES_MAX")
 WRITE_LOOP_ANSWER_READS = method(WriteLoop._answer_reads)
 WRITE_LOOP_CARRY_OUT = method(WriteLoop.carry_out)
 WRITE_LOOP_FAIL_COMMANDS = method(WriteLoop._fail_commands)

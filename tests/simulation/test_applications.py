@@ -51,6 +51,23 @@ def skip_after_failover(original: Any) -> Any:
     return accept
 
 
+def exclude_no_watch(original: Any) -> Any:
+    def report_progress(self: Any) -> Any:
+        if response := original(self):
+            response.progress.ClearField("excluded_watch_ids")
+        return response
+
+    return report_progress
+
+
+def forget_position(original: Any) -> Any:
+    def fall_behind(self: Any, group: int, revision: int) -> None:
+        self.positions.pop(group, None)
+        original(self, group, revision)
+
+    return fall_behind
+
+
 def forget_refusals(original: Any) -> Any:
     def record(self: Any, key: bytes, outcome: bytes, staged: Any) -> None:
         if not any(result.refusal for result in decode_outcome(outcome).results):
@@ -120,6 +137,8 @@ BUGS: Mapping[str, tuple[seams.Seam, Replace]] = {
     "expired_records_kept": (seams.RECORD_EXPIRY_TICK, lambda _: lambda *_: None),
     "expiry_keeps_index_entries": (seams.RECORD_STATE_MACHINE_REMOVE_EXPIRED, keep_index_entries),
     "watch_skips_at_failover": (seams.CHANGE_FEED_ACCEPT, skip_after_failover),
+    "progress_passes_unsent_changes": (seams.WATCH_STREAM_REPORT_PROGRESS, exclude_no_watch),
+    "new_change_replaces_position": (seams.WATCHER_FALL_BEHIND, forget_position),
     "expiry_reported_as_delete": (seams.HISTORY_RECORD, forget_expiries),
     "snapshot_without_history": (seams.CHUNKS_SNAPSHOT_KINDS, lambda kinds: kinds[:-1]),
     "token_of_another_range_accepted": (seams.PAGE_TOKEN_QUERY_CHECKSUM, lambda _: lambda *_, **__: bytes(8)),

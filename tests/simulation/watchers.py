@@ -1,16 +1,20 @@
-"""Watchers that run through all faults. What they have received is checked at the end.
+"""Watchers that share a stream and run through all faults. What they have received is checked at the end.
 
 One watches everything. Its changes must be those of the history, and are the model for the others.
 """
 
 import asyncio
+import random
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias
+from math import inf
+from typing import TypeAlias
 
-from ringhold import Change, Compacted, RingholdError
+from ringhold import Change, Compacted
+from ringhold.api.client.async_connections import AsyncSignal
+from ringhold.api.client.watch_stream import WatchMultiplexer, WatchState
 from ringhold.api.client.wire import change_of
-from ringhold.api.proto.ringhold.v1.kv_pb2 import GetChangesRequest
+from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest
 from ringhold.api.watch_token import WatchToken, decode_watch_token
 from ringhold.ring.hashing import partition_of
 
@@ -20,6 +24,8 @@ from .machines import PARTITIONS
 HISTORY_CHANGES = 100
 """What a group keeps in the simulation, so that a slow watcher loses changes."""
 
+RESTART_PROBABILITY = 0.03
+
 Position: TypeAlias = tuple[int, int]
 """(partition, version)."""
 
@@ -28,7 +34,7 @@ Position: TypeAlias = tuple[int, int]
 class Watcher:
     """`lost` are the changes that the cluster has reported as compacted. The watcher continues after them."""
 
-    request: GetChangesRequest
+    request: WatchRequest
     selects: Callable[[Change], bool]
     pause_s: float
     changes: list[Change] = field(default_factory=list)
@@ -36,19 +42,57 @@ class Watcher:
     start: Mapping[int, int] = field(default_factory=dict)
     started: tuple[float, float] = (0, 0)
 
-    def accept(self, outcome: Any, invoked: float) -> None:
-        """Take the response or the error of a call."""
-        if isinstance(outcome, Compacted):
-            selection, revisions = decode_watch_token(self.request.token)
-            partition, oldest = int(outcome.details["partition"]), int(outcome.details["oldest_version"])
-            self.lost |= {(partition, version) for version in range(revisions[partition] + 1, oldest)}
-            self.request.token = WatchToken(selection, {**revisions, partition: oldest - 1}).encode()
-        elif not isinstance(outcome, RingholdError):
-            if not self.request.token:
-                self.start = decode_watch_token(outcome.token).revisions
-                self.started = invoked, asyncio.get_running_loop().time()
-            self.request.token = outcome.token
-            self.changes += map(change_of, outcome.changes)
+    async def run(
+        self,
+        watches: WatchMultiplexer,
+        keep_stream: Callable[[], None],
+        has_ended: Callable[[], bool],
+        rng: random.Random,
+    ) -> None:
+        """Read as the clients do, until the writers have ended and the token has not changed for two seconds.
+
+        Now and then it begins again from its token, as after a restart of the program.
+        """
+        loop, signal = asyncio.get_running_loop(), AsyncSignal()
+        state, invoked = WatchState(self.request, signal.set, b"", b""), loop.time()
+        token, changed_at = b"", loop.time()
+        while True:
+            signal.clear()
+            try:
+                wait_s = watches.wait_s(state, loop.time() + 1 if token else -inf, inf, loop.time())
+            except Compacted as error:
+                state = self._resume(state, self._skip(watches.token_of(state), error))
+                continue
+            if watches.claim_stream():
+                keep_stream()
+            if wait_s:
+                await signal.wait(wait_s)
+            if not state.token:
+                continue
+            if not token:
+                self.start, self.started = decode_watch_token(watches.token_of(state)).revisions, (invoked, loop.time())
+            is_restart = not has_ended() and rng.random() < RESTART_PROBABILITY
+            count = rng.randint(0, len(state.unread)) if is_restart else len(state.unread)
+            self.changes += [change_of(state.unread.popleft()) for _ in range(count)]
+            is_settled = has_ended() and state.watch_id and state.unanswered_since is None
+            if token != (token := watches.token_of(state)) or not is_settled:
+                changed_at = loop.time()
+            elif loop.time() > changed_at + 2:
+                state.is_closed = True
+                return
+            if is_restart:
+                state = self._resume(state, token)
+            await asyncio.sleep(0.01 if has_ended() else rng.uniform(0, self.pause_s))
+
+    def _resume(self, state: WatchState, token: bytes) -> WatchState:
+        state.is_closed = True
+        return WatchState(self.request, state.wake, token, token)
+
+    def _skip(self, token: bytes, error: Compacted) -> bytes:
+        selection, revisions = decode_watch_token(token)
+        partition, oldest = int(error.details["partition"]), int(error.details["oldest_version"])
+        self.lost |= {(partition, version) for version in range(revisions[partition] + 1, oldest)}
+        return WatchToken(selection, {**revisions, partition: oldest - 1}).encode()
 
     def covers(self, partition: int, version: int) -> bool:
         return version > self.start.get(partition, version) and (partition, version) not in self.lost

@@ -14,7 +14,7 @@ from ringhold.node.config import GrpcImplementation
 from ringhold.node.process import make_grpc_server
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.server.calls import GetChanges, GrpcCalls
+from ringhold.node.server.calls import GrpcCalls
 
 SERVICE = "test.KV"
 CLUSTER_ID = "0123456789abcdef"
@@ -54,7 +54,7 @@ async def call_server(
     limits: Limits | None = None,
     check_ready: Callable[[], None] = always_ready,
     implementation: GrpcImplementation = "completion-queue",
-    watch: GetChanges | None = None,
+    watches: Any = None,
 ) -> AsyncIterator[CallServer]:
     """Run `answer` behind everything that the server does for each call."""
     failures: list[tuple[str, BaseException]] = []
@@ -72,7 +72,7 @@ async def call_server(
         access=None,
     )
     server = make_grpc_server(limits, implementation)
-    server.add_generic_rpc_handlers((calls.service(SERVICE, {"Get": (kv_pb2.GetRequest, answer)}, watch=watch),))
+    server.add_generic_rpc_handlers((calls.service(SERVICE, {"Get": (kv_pb2.GetRequest, answer)}, watches=watches),))
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     address = f"127.0.0.1:{port}"

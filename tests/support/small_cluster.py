@@ -173,7 +173,13 @@ class SmallCluster:
         )
         history = LocalHistory(groups=groups, local_queries=local_queries, engine=engine, clock=self.clock)
         feed = ChangeFeed(
-            node_id=node_id, router=router, local_history=history, supervisor=self.supervisor, clock=self.clock, rng=rng
+            node_id=node_id,
+            router=router,
+            local_history=history,
+            retry_policy=retry_policy,
+            supervisor=self.supervisor,
+            clock=self.clock,
+            rng=rng,
         )
         watches = Watches(feed=feed, topology=lambda: self.topology, limits=limits, clock=self.clock, rng=rng)
         gateway = Gateway(

@@ -57,7 +57,7 @@ def serve(route: Route, services: Sequence[Any]) -> ServedRoute:
         return ServedRoute(route, ParameterParser(route), NO_METHOD, None)
     method = f"{KV}/{route.rpc}"
     (found,) = filter(None, (service.service(MethodLookup(f"/{method}")) for service in services))
-    return ServedRoute(route, ParameterParser(route), method, found.unary_unary or found.unary_stream)
+    return ServedRoute(route, ParameterParser(route), method, found.unary_unary or found.stream_stream)
 
 
 def is_rest(path: str) -> bool:

@@ -1,6 +1,6 @@
 """An HTTP request as the context of gRPC calls, so that the handlers of server/calls.py serve it like any other."""
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, NoReturn, TypeAlias, TypeVar, cast
 
 import grpc
@@ -13,8 +13,8 @@ from ....api.status import from_status
 from ...tls.credentials import uris_in
 
 Response = TypeVar("Response", bound=Message)
-MethodHandler: TypeAlias = Callable[[bytes, "RestCall"], Awaitable[Any]]
-"""The handler of a gRPC method. It takes an encoded request, and returns an encoded response or writes some."""
+MethodHandler: TypeAlias = Callable[[bytes | AsyncIterator[bytes], "RestCall"], Awaitable[Any]]
+"""The handler of a gRPC method. It returns the encoded response to an encoded request, or reads and writes several."""
 
 
 class RestCall:
@@ -43,8 +43,12 @@ class RestCall:
 
     async def run_stream(self, request: Message, write: Callable[[bytes], Awaitable[None]]) -> None:
         """Call the method of the route, and pass each encoded response to `write`. Raises RingholdError."""
+
+        async def requests() -> AsyncIterator[bytes]:
+            yield request.SerializeToString()
+
         self.write = write
-        await self.handler(request.SerializeToString(), self)
+        await self.handler(requests(), self)
 
     def release(self) -> None:
         """Give back the room that the request and its responses have had so far."""
@@ -70,6 +74,10 @@ class RestCall:
 
     def add_done_callback(self, callback: Callable[[Any], object]) -> None:
         self._done_callbacks.append(callback)
+
+    def done(self) -> bool:
+        """An HTTP request can always be answered with an error."""
+        return False
 
     async def send_initial_metadata(self, _metadata: object) -> None:
         """The headers wait for the first response, so that an early error has its own HTTP status."""

@@ -282,7 +282,7 @@ def query_of(parameters: MatchParameters) -> kv_pb2.GetByIndexRequest:
     )
 
 
-def changes_request(parameters: WatchParameters) -> kv_pb2.GetChangesRequest:
+def watch_request(parameters: WatchParameters) -> kv_pb2.WatchRequest:
     """Without a key, a prefix and an index it selects all keys."""
     entry = None
     if parameters.index is not None and parameters.eq is not None:
@@ -292,7 +292,7 @@ def changes_request(parameters: WatchParameters) -> kv_pb2.GetChangesRequest:
         raise InvalidRequest("QUERY_INVALID", "to select an index entry, give both index and eq")
     key, prefix = (None if text is None else raw_bytes(text) for text in (parameters.key, parameters.prefix))
     match = only_one({"key": key, "prefix": prefix, "index": entry}, "QUERY_INVALID", "key, prefix and index")
-    return kv_pb2.GetChangesRequest(
+    return kv_pb2.WatchRequest(
         token=token_bytes(parameters.last_event_id or parameters.after, "BAD_WATCH_TOKEN"),
         with_previous=parameters.with_previous,
         **(match or {"prefix": b""}),

@@ -277,12 +277,12 @@ async def watch(call: RestCall, given: parameters.WatchParameters) -> web.Stream
     The data of an event is an array of changes, and its id the position after them. The stream ends with an event of
     the type `problem`.
     """
-    request = kv_pb2.WatchRequest(request=requests.changes_request(given))
+    request = requests.watch_request(given)
     stream, last_token = web.StreamResponse(headers=[*call.headers, ("Content-Type", EVENTS_TYPE)]), b""
 
     async def write(encoded: bytes) -> None:
         nonlocal last_token
-        page = kv_pb2.WatchResponse.FromString(encoded).response
+        page = kv_pb2.WatchResponse.FromString(encoded)
         event = b":\n" if page.token == last_token else b"id: %s\n" % answers.token_text(page.token).encode()
         if page.changes:
             changes = await answers.in_slices(answers.change_json, page.changes)

@@ -1,5 +1,6 @@
 """Tokens of watches and range deletes with a right checksum, and the changes that another node sends."""
 
+import asyncio
 from contextlib import suppress
 from struct import pack
 
@@ -48,22 +49,21 @@ async def check(data: bytes) -> None:
     """Each request has a response or an error of api/errors.py, and no token deletes a key outside of its range."""
     choices = Choices(data)
     async with small_cluster("a", "b") as cluster:
-        gateway, key, watch = (
-            cluster.nodes["a"].gateway,
-            cluster.key_at("a"),
-            kv_pb2.GetChangesRequest(prefix=b"", wait_ms=60),
-        )
-        watch.token = (await gateway.watches.get_changes(watch, cluster.deadline)).token
-        selection, start = decode_watch_token(watch.token)
+        gateway, key, watch = cluster.nodes["a"].gateway, cluster.key_at("a"), kv_pb2.WatchRequest(prefix=b"")
+        stream = gateway.watches.open("caller")
+        stream.add(watch)
+        selection, start = decode_watch_token((await stream.next_response()).token)
         await gateway.set(kv_pb2.SetRequest(key=key), cluster.deadline)
         for _ in range(choices.byte() % 8):
             deadline = cluster.clock.now() + 0.2
-            with suppress(RingholdError):
+            with suppress(RingholdError, TimeoutError):
                 match choices.byte() % 4:
                     case 0:
-                        watch.token = (await gateway.watches.get_changes(watch, deadline)).token
+                        async with asyncio.timeout(0.2):
+                            await stream.next_response()
                     case 1:
                         watch.token = WatchToken(selection, {**start, choices.byte() % 9: choices.number(64)}).encode()
+                        stream.add(watch)
                     case 2:
                         cluster.nodes["b"].service = FaultyLeader(choices)  # type: ignore[assignment]
                     case _:

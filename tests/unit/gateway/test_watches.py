@@ -1,53 +1,82 @@
-"""GetChanges: which changes a watcher gets, and how long groups keep them."""
+"""Streams of watches: which changes a watcher gets, and how long groups keep them."""
 
 import asyncio
+from contextlib import suppress
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from simulation.stored_state import check_group, rows_of_kind
 from support.damage import flip_bit
-from support.small_cluster import REQUEST_LOST, SmallCluster, small_cluster
+from support.small_cluster import PARTITIONS, REQUEST_LOST, SmallCluster, small_cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api.errors import Compacted, ConditionNotMet, Incomplete, InvalidRequest
-from ringhold.api.limits import KIB, MIB
+from ringhold.api.errors import Compacted, ConditionNotMet, Incomplete, InvalidRequest, Overloaded
+from ringhold.api.limits import KIB, MIB, Limits
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.kv_pb2 import CHANGE_KIND_DELETE, CHANGE_KIND_EXPIRE, CHANGE_KIND_SET, SetRequest
+from ringhold.api.watch_token import decode_watch_token
 from ringhold.node.gateway import local_history
+from ringhold.node.gateway.watches import WatchStream
 from ringhold.node.statemachine import history
 from ringhold.node.storage.keyspace import Kind, history_key
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import group_of_partition
+
+LONG = b"long" * 20
 
 
 class Watcher:
-    """Calls one gateway, each time with the last token."""
+    """One watch on a stream of its own. `request` has its last token."""
 
     def __init__(self, cluster: SmallCluster, **request: Any) -> None:
-        self.request = kv_pb2.GetChangesRequest(**request)
-        self.node = "a"
+        self.request = kv_pb2.WatchRequest(**request)
         self._cluster = cluster
+        self.connect("a")
+
+    def connect(self, node: str) -> None:
+        self.stream = self._cluster.nodes[node].gateway.watches.open("caller")
+        self.stream.add(self.request)
 
     async def page(self) -> list[kv_pb2.Change]:
-        response = await self._cluster.nodes[self.node].gateway.watches.get_changes(
-            self.request, self._cluster.deadline
-        )
+        response = await self.stream.next_response()
         assert response.ByteSize() < 3 * MIB
         self.request.token = response.token
         return list(response.changes)
 
     async def read(self) -> list[kv_pb2.Change]:
-        """All changes, until a call has waited in vain."""
+        """All changes, until there was none for a second."""
         changes: list[kv_pb2.Change] = []
-        while True:
-            before = self.request.token
-            changes += await self.page()
-            if self.request.token == before:
-                return changes
+        until = self._cluster.clock.now() + 1
+        while self._cluster.clock.now() < until:
+            if page := await self.page():
+                changes, until = changes + page, self._cluster.clock.now() + 1
+        return changes
 
 
 async def watch(cluster: SmallCluster, **request: Any) -> Watcher:
     watcher = Watcher(cluster, **request)
     assert await watcher.page() == []
     return watcher
+
+
+async def stream_of(cluster: SmallCluster, *requests: dict[str, Any]) -> WatchStream:
+    """A stream on which the watches have begun. Their ids are counted from 1."""
+    stream = cluster.nodes["a"].gateway.watches.open("caller")
+    for watch_id, request in enumerate(requests, 1):
+        stream.add(kv_pb2.WatchRequest(watch_id=watch_id, **request))
+    assert {(await stream.next_response()).watch_id for _ in requests} == stream.watchers.keys()
+    return stream
+
+
+async def responses_in(stream: WatchStream, seconds: float) -> list[kv_pb2.WatchResponse]:
+    responses = []
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            while True:
+                responses.append(await stream.next_response())
+    return responses
 
 
 @pytest.mark.parametrize("owner", ["a", "b"])
@@ -81,21 +110,24 @@ async def test_each_kind_of_change(owner: str) -> None:
     [
         ({"key": b"a"}, [b"a"]),
         ({"prefix": b"a"}, [b"a", b"a1"]),
-        ({"prefix": b""}, [b"a", b"a1", b"b", b"b", b"b"]),
+        ({"prefix": LONG + b"1"}, []),
+        ({"prefix": LONG + b"2"}, [LONG + b"2"]),
+        ({"prefix": b""}, [b"a", b"a1", b"b", b"b", b"b", LONG + b"2"]),
         ({"index": {"name": "i", "value": b"x"}}, [b"b", b"b"]),
     ],
 )
 @virtual_time
-async def test_a_waiting_call_gets_what_it_selects(selection: dict[str, Any], keys: list[bytes]) -> None:
+async def test_a_waiting_watch_gets_what_it_selects(selection: dict[str, Any], keys: list[bytes]) -> None:
     """At once. A watcher of an index entry also learns that a record has lost it."""
     async with small_cluster() as cluster:
-        watcher = await watch(cluster, wait_ms=4_000, **selection)
+        watcher = await watch(cluster, **selection)
         waiting = asyncio.create_task(watcher.page())
-        await pass_time(1)
+        await pass_time(0.2)
         indexed = SetRequest(key=b"b", indexes=[{"name": "i", "value": b"x"}])
-        await cluster.store(indexed, *(SetRequest(key=key) for key in (b"a", b"a1", b"b", b"b")))
+        await cluster.store(indexed, *(SetRequest(key=key) for key in (b"a", b"a1", b"b", b"b", LONG + b"2")))
         await pass_time(0.1)
-        changes = waiting.result() + await watcher.read()
+        assert waiting.done() == bool(keys)
+        changes = await waiting + await watcher.read()
         assert sorted(each.key for each in changes) == keys
         assert not any(each.HasField("previous") for each in changes)
 
@@ -110,7 +142,8 @@ async def test_a_watch_continues_elsewhere_after_a_failover(count: int, size: in
             await cluster.store(*(SetRequest(key=b"%d" % number, value=bytes(size)) for number in range(count)))
         changes = await watcher.page()
         cluster.hang("a", REQUEST_LOST)
-        watcher.node = "b"
+        await pass_time(3)
+        watcher.connect("b")
         changes += await watcher.read()
         assert len(changes) == 3 * count
         for partition in {each.partition for each in changes}:
@@ -123,10 +156,12 @@ async def test_watchers_share_the_requests_to_leaders() -> None:
     """These end some time after the last watcher."""
     async with small_cluster() as cluster:
         first = await watch(cluster, prefix=b"")
-        await first.page()
         cluster.requests.clear()
-        await asyncio.gather(*(Watcher(cluster, prefix=b"", token=first.request.token).page() for _ in range(100)))
+        others = [await watch(cluster, prefix=b"", token=first.request.token) for _ in range(100)]
+        await asyncio.gather(*(each.page() for each in others))
         assert len(cluster.requests_to("b", "history")) <= 3
+        for each in (first, *others):
+            each.stream.close()
         await pass_time(7)
         cluster.requests.clear()
         await pass_time(2)
@@ -135,13 +170,19 @@ async def test_watchers_share_the_requests_to_leaders() -> None:
 
 @virtual_time
 async def test_a_partition_without_a_leader_is_an_error() -> None:
-    """Silence would mean that nothing has changed."""
+    """Silence would mean that nothing has changed. On the next stream, the other watches go on in the meantime."""
     async with small_cluster() as cluster:
-        watcher = await watch(cluster, key=cluster.key_at("b"), wait_ms=4_000)
+        watcher = await watch(cluster, key=cluster.key_at("b"))
         await watcher.page()
         cluster.cut_off.add("b")
         with pytest.raises(Incomplete):
-            await watcher.page()
+            await responses_in(watcher.stream, 5)
+        stream = await stream_of(cluster, {"key": cluster.key_at("a")})
+        stream.add(watcher.request)
+        await cluster.store(SetRequest(key=cluster.key_at("a")))
+        assert [each.watch_id for each in await responses_in(stream, 2) if not each.HasField("progress")] == [1]
+        with pytest.raises(Incomplete):
+            await responses_in(stream, 5)
 
 
 @pytest.mark.parametrize("is_followed", [False, True])
@@ -151,9 +192,9 @@ async def test_a_watcher_that_is_too_far_behind_is_told(is_followed: bool, monke
     monkeypatch.setattr(history, "HISTORY_BYTES_MAX", 5 * KIB)
     async with small_cluster() as cluster:
         watcher = await watch(cluster, key=cluster.key_in(3))
-        if is_followed:
-            await watcher.page()
         await cluster.store(*[SetRequest(key=cluster.key_in(3))] * 6)
+        if not is_followed:
+            watcher.connect("b")
         with pytest.raises(Compacted) as refused:
             await watcher.page()
         assert refused.value.details == {"partition": "3", "oldest_version": "2"}
@@ -173,10 +214,12 @@ async def test_changes_are_recorded_only_for_watchers(monkeypatch: pytest.Monkey
         for _ in range(6):
             await cluster.store(*[write] * 50)
             assert len(await watcher.read()) == 50
+        watcher.stream.close()
         await pass_time(10)
         for left in (172, 44, 0, 0):
             await cluster.store(write)
             assert (len(rows_of_kind(engine, Kind.HISTORY, 1)), check_group(engine, 1)) == (left, [])
+        watcher.connect("a")
         with pytest.raises(Compacted):
             await watcher.page()
 
@@ -186,12 +229,97 @@ async def test_a_damaged_change_is_read_from_another_replica() -> None:
     """The leader gives up its rows."""
     async with small_cluster(replication_factor=3) as cluster:
         watcher = await watch(cluster, key=cluster.key_in(0))
+        watcher.stream.close()
+        await pass_time(7)
         await cluster.store(SetRequest(key=cluster.key_in(0), value=b"v"))
         await eventually(cluster.is_in_sync)
         leader = cluster.nodes[cluster.topology.targets[0][0]]
         flip_bit(leader.engine, history_key(1, 1))
-        assert [each.record.value for each in await watcher.page()] == [b"v"]
+        watcher.connect("a")
+        assert [each.record.value for each in await watcher.read()] == [b"v"]
         assert leader.groups.is_replica_lost(1)
+
+
+@virtual_time
+async def test_a_damaged_change_can_be_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The only replica of a partition goes on."""
+    monkeypatch.setattr(history, "HISTORY_BYTES_MAX", 2 * KIB)
+    async with small_cluster("a") as cluster:
+        engine, write = cluster.nodes["a"].engine, SetRequest(key=cluster.key_in(0))
+        await watch(cluster, key=write.key)
+        await cluster.store(write)
+        flip_bit(engine, history_key(1, 1))
+        for version in (2, 3, 4):
+            assert (await cluster.nodes["a"].gateway.set(write, cluster.deadline)).version == version
+        assert check_group(engine, 1) == []
+
+
+@virtual_time
+async def test_an_unreadable_reply_is_counted() -> None:
+    """It is no answer."""
+    async with small_cluster("a", "b") as cluster:
+        key = cluster.key_at("b")
+        watcher, group = await watch(cluster, key=key), group_of_partition(partition_of(key, PARTITIONS))
+        reply = Reply(history={"groups": [{"group": group, "revision": 1, "changes": [b"?"]}]})
+        cluster.nodes["b"].service = SimpleNamespace(serve=lambda _, respond: respond(reply))  # type: ignore[assignment]
+        with pytest.raises(Incomplete):
+            await responses_in(watcher.stream, 5)
+        assert cluster.nodes["a"].gateway.watches.feed.invalid_replies
+
+
+@virtual_time
+async def test_idle_watches_share_one_report_of_progress() -> None:
+    """In each second. Its token passes the changes that they do not select, and continues any of them."""
+    async with small_cluster() as cluster:
+        stream = await stream_of(cluster, *({"key": b"idle/%d" % number} for number in range(300)))
+        await responses_in(stream, 1)
+        await cluster.store(SetRequest(key=b"idle/7"), *(SetRequest(key=b"%d" % number) for number in range(50)))
+        changed, *reports = await responses_in(stream, 3)
+        assert (changed.watch_id, len(changed.changes)) == (8, 1)
+        assert len(reports) in {3, 4}
+        assert all(each.progress.token and not each.progress.excluded_watch_ids for each in reports)
+        assert sum(decode_watch_token(reports[-1].progress.token).revisions.values()) == 51
+        await cluster.store(SetRequest(key=b"idle/7", value=b"later"))
+        resumed = Watcher(cluster, key=b"idle/7", token=reports[-1].progress.token)
+        assert [each.record.value for each in await resumed.read()] == [b"later"]
+
+
+@virtual_time
+async def test_progress_excludes_a_watch_that_is_behind() -> None:
+    """Its changes follow, although the stream was not read when they happened."""
+    async with small_cluster() as cluster:
+        stream = await stream_of(cluster, {"key": b"a"}, {"key": b"b"}, {"key": b"b"})
+        await cluster.store(SetRequest(key=b"b"))
+        await pass_time(1)
+        stream.remove(3)
+        report, changed = await responses_in(stream, 0.1)
+        assert (*report.progress.excluded_watch_ids, changed.watch_id, len(changed.changes)) == (2, 2, 1)
+
+
+@virtual_time
+async def test_an_error_ends_only_its_watch(monkeypatch: pytest.MonkeyPatch) -> None:
+    """If that has an id."""
+    monkeypatch.setattr(history, "HISTORY_BYTES_MAX", KIB)
+    async with small_cluster() as cluster:
+        stream = await stream_of(cluster, {"key": cluster.key_in(1)}, {"key": cluster.key_in(2)})
+        await cluster.store(*[SetRequest(key=cluster.key_in(1))] * 2, SetRequest(key=cluster.key_in(2)))
+        ends = {each.watch_id: (each.error.reason, len(each.changes)) for each in await responses_in(stream, 0.5)}
+        assert (ends, list(stream.watchers)) == ({1: ("COMPACTED", 0), 2: ("", 1)}, [2])
+
+
+@virtual_time
+async def test_one_caller_gets_half_of_the_watches() -> None:
+    """On all of its streams together. Closing a stream frees them."""
+    async with small_cluster("a") as cluster:
+        watches = cluster.nodes["a"].gateway.watches
+        watches.limits = Limits(watches_max=4)
+        first, request = await stream_of(cluster, {"key": b"a"}, {"prefix": b""}), kv_pb2.WatchRequest(key=b"a")
+        with pytest.raises(Overloaded):
+            watches.open("caller").add(request)
+        watches.open("another").add(request)
+        first.close()
+        watches.open("caller").add(request)
+        assert watches.count == 2
 
 
 @virtual_time

@@ -126,11 +126,11 @@ def access_control(
         ("ringhold.v1.KV/DeleteRange", kv_pb2.DeleteRangeRequest(prefix=b"log/"), False),
         ("ringhold.v1.KV/DeleteRange", kv_pb2.DeleteRangeRequest(range={"start": b"orders/new/"}), False),
         ("ringhold.v1.KV/ListIndexes", kv_pb2.ListIndexesRequest(), False),
-        ("ringhold.v1.KV/GetChanges", kv_pb2.GetChangesRequest(key=b"orders/new/1"), True),
-        ("ringhold.v1.KV/GetChanges", kv_pb2.GetChangesRequest(prefix=b"orders/"), False),
-        ("ringhold.v1.KV/GetChanges", kv_pb2.GetChangesRequest(index={"name": "city"}), True),
-        ("ringhold.v1.KV/GetChanges", kv_pb2.GetChangesRequest(index={"name": "age"}), False),
-        ("ringhold.v1.KV/Watch", kv_pb2.GetChangesRequest(prefix=b""), False),
+        ("ringhold.v1.KV/Watch", kv_pb2.WatchRequest(key=b"orders/new/1"), True),
+        ("ringhold.v1.KV/Watch", kv_pb2.WatchRequest(prefix=b"orders/"), False),
+        ("ringhold.v1.KV/Watch", kv_pb2.WatchRequest(index={"name": "city"}), True),
+        ("ringhold.v1.KV/Watch", kv_pb2.WatchRequest(index={"name": "age"}), False),
+        ("ringhold.v1.KV/Watch", kv_pb2.WatchRequest(prefix=b""), False),
         ("ringhold.v1.Cluster/Topology", cluster_pb2.TopologyRequest(), True),
         ("ringhold.v1.Cluster/Status", cluster_pb2.StatusRequest(), False),
         ("ringhold.v1.Cluster/Change", cluster_pb2.ChangeRequest(), False),
@@ -171,17 +171,6 @@ def test_users_get_no_stale_reads_while_their_rights_are_unknown() -> None:
     assert access.authorize("ringhold.v1.KV/Get", plain, Caller(SECRETS["shop"])) == SHOP
     status = cluster_pb2.StatusRequest()
     assert access.authorize("ringhold.v1.Cluster/Status", status, Caller(SECRETS["root"])) is not None
-
-
-def test_changes_are_restricted_by_the_rights_after_the_wait() -> None:
-    """A watch of an index entry shows only keys that the user may watch, and nothing after a revocation."""
-    request = kv_pb2.GetChangesRequest(index={"name": "city"})
-    response = kv_pb2.GetChangesResponse(changes=[{"key": b"orders/1"}, {"key": b"orders/new/1"}])
-    call = "ringhold.v1.KV/GetChanges", request, response, Caller(SECRETS["shop"])
-    access_control(RULES).restrict_changes(*call)
-    assert [change.key for change in response.changes] == [b"orders/new/1"]
-    with pytest.raises(AccessDenied):
-        access_control(RULES.changed([User("shop", ())])).restrict_changes(*call)
 
 
 def test_a_certificate_names_the_user() -> None:

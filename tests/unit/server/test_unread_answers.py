@@ -1,6 +1,7 @@
 """Clients that ask for large answers and do not read them (P12)."""
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -12,7 +13,8 @@ from ringhold.api.errors import InDoubt, Overloaded
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.config import GrpcImplementation
-from ringhold.node.server import calls, queue_call
+from ringhold.node.gateway.watchers import Selection
+from ringhold.node.server import queue_call, watch_call
 
 REQUEST = kv_pb2.GetRequest(key=b"k").SerializeToString()
 LIMITS = Limits(unread_answer_bytes_max=4 * MIB)
@@ -139,17 +141,34 @@ async def test_a_batch_without_room_for_its_answer(kind: str, error: type[Except
         assert (counters.in_flight, counters.unread_answers.bytes) == (0, 0)
 
 
+class EndlessWatch:
+    """Replaces `Watches` and its stream. There is always a large response."""
+
+    def __init__(self) -> None:
+        self.watchers = {0: SimpleNamespace(selection=Selection("prefix", b""))}
+        self.responses = 0
+
+    def open(self, _caller: str) -> "EndlessWatch":
+        return self
+
+    def add(self, _request: kv_pb2.WatchRequest) -> None:
+        pass
+
+    def close(self) -> None:
+        self.watchers.clear()
+
+    async def next_response(self) -> kv_pb2.WatchResponse:
+        self.responses += 1
+        return kv_pb2.WatchResponse(token=bytes(100 * KIB))
+
+
 @pytest.mark.parametrize("implementation", ["aio", "completion-queue"])
 async def test_a_watch_that_is_not_read_is_ended(
     implementation: GrpcImplementation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nothing more is fetched for it, and its messages count until they are gone."""
-    monkeypatch.setattr(calls, "WATCH_UNREAD_S_MAX", 0.1)
-    tokens: list[int] = []
-
-    async def get_changes(request: kv_pb2.GetChangesRequest, deadline: float) -> kv_pb2.GetChangesResponse:
-        tokens.append(len(request.token))
-        return kv_pb2.GetChangesResponse(token=bytes(100 * KIB))
+    monkeypatch.setattr(watch_call, "WATCH_UNREAD_S_MAX", 0.1)
+    stream = EndlessWatch()
 
     async def is_ended() -> bool:
         return (f"{SERVICE}/Watch", "OVERLOADED") in served.calls.counters.finished
@@ -157,10 +176,11 @@ async def test_a_watch_that_is_not_read_is_ended(
     async def is_freed() -> bool:
         return served.calls.counters.in_flight == served.calls.counters.unread_answers.bytes == 0
 
-    async with call_server(LargeAnswers().answer, implementation=implementation, watch=get_changes) as served:
+    async with call_server(LargeAnswers().answer, implementation=implementation, watches=stream) as served:
         with UnreadingClient(served.address, window_bytes=0) as client:
             client.ask(f"/{SERVICE}/Watch", b"", 1)
             await poll_until(is_ended)
-            assert tokens in ([0], [0, 100 * KIB])
+            assert stream.responses in {1, 2}
+            assert not stream.watchers
             assert served.calls.counters.unread_answers.bytes > 100 * KIB
         await poll_until(is_freed)

@@ -388,21 +388,23 @@ class ListIndexesResponse(_message.Message):
     next_page_token: bytes
     def __init__(self, indexes: _Optional[_Iterable[_Union[IndexSize, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ...) -> None: ...
 
-class GetChangesRequest(_message.Message):
-    __slots__ = ("key", "prefix", "index", "token", "with_previous", "wait_ms")
+class WatchRequest(_message.Message):
+    __slots__ = ("key", "prefix", "index", "token", "with_previous", "watch_id", "cancel")
     KEY_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     WITH_PREVIOUS_FIELD_NUMBER: _ClassVar[int]
-    WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    WATCH_ID_FIELD_NUMBER: _ClassVar[int]
+    CANCEL_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     prefix: bytes
     index: IndexEntry
     token: bytes
     with_previous: bool
-    wait_ms: int
-    def __init__(self, key: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., index: _Optional[_Union[IndexEntry, _Mapping]] = ..., token: _Optional[bytes] = ..., with_previous: bool = ..., wait_ms: _Optional[int] = ...) -> None: ...
+    watch_id: int
+    cancel: bool
+    def __init__(self, key: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., index: _Optional[_Union[IndexEntry, _Mapping]] = ..., token: _Optional[bytes] = ..., with_previous: bool = ..., watch_id: _Optional[int] = ..., cancel: bool = ...) -> None: ...
 
 class Change(_message.Message):
     __slots__ = ("kind", "key", "partition", "version", "record", "previous")
@@ -420,25 +422,27 @@ class Change(_message.Message):
     previous: Record
     def __init__(self, kind: _Optional[_Union[ChangeKind, str]] = ..., key: _Optional[bytes] = ..., partition: _Optional[int] = ..., version: _Optional[int] = ..., record: _Optional[_Union[Record, _Mapping]] = ..., previous: _Optional[_Union[Record, _Mapping]] = ...) -> None: ...
 
-class GetChangesResponse(_message.Message):
-    __slots__ = ("changes", "token")
+class WatchResponse(_message.Message):
+    __slots__ = ("watch_id", "changes", "token", "error", "progress")
+    WATCH_ID_FIELD_NUMBER: _ClassVar[int]
     CHANGES_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    watch_id: int
     changes: _containers.RepeatedCompositeFieldContainer[Change]
     token: bytes
-    def __init__(self, changes: _Optional[_Iterable[_Union[Change, _Mapping]]] = ..., token: _Optional[bytes] = ...) -> None: ...
+    error: OperationError
+    progress: WatchProgress
+    def __init__(self, watch_id: _Optional[int] = ..., changes: _Optional[_Iterable[_Union[Change, _Mapping]]] = ..., token: _Optional[bytes] = ..., error: _Optional[_Union[OperationError, _Mapping]] = ..., progress: _Optional[_Union[WatchProgress, _Mapping]] = ...) -> None: ...
 
-class WatchRequest(_message.Message):
-    __slots__ = ("request",)
-    REQUEST_FIELD_NUMBER: _ClassVar[int]
-    request: GetChangesRequest
-    def __init__(self, request: _Optional[_Union[GetChangesRequest, _Mapping]] = ...) -> None: ...
-
-class WatchResponse(_message.Message):
-    __slots__ = ("response",)
-    RESPONSE_FIELD_NUMBER: _ClassVar[int]
-    response: GetChangesResponse
-    def __init__(self, response: _Optional[_Union[GetChangesResponse, _Mapping]] = ...) -> None: ...
+class WatchProgress(_message.Message):
+    __slots__ = ("token", "excluded_watch_ids")
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    EXCLUDED_WATCH_IDS_FIELD_NUMBER: _ClassVar[int]
+    token: bytes
+    excluded_watch_ids: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, token: _Optional[bytes] = ..., excluded_watch_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Operation(_message.Message):
     __slots__ = ("get", "set", "delete", "increment", "touch")

@@ -90,12 +90,7 @@ class KVStub(object):
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.ListIndexesRequest.SerializeToString,
                 response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.ListIndexesResponse.FromString,
                 _registered_method=True)
-        self.GetChanges = channel.unary_unary(
-                '/ringhold.v1.KV/GetChanges',
-                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.GetChangesRequest.SerializeToString,
-                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.GetChangesResponse.FromString,
-                _registered_method=True)
-        self.Watch = channel.unary_stream(
+        self.Watch = channel.stream_stream(
                 '/ringhold.v1.KV/Watch',
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.WatchRequest.SerializeToString,
                 response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.WatchResponse.FromString,
@@ -193,16 +188,10 @@ class KVServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def GetChanges(self, request, context):
-        """GetChanges returns the changes of selected records after a token, and waits if there are none. It fails with
-        COMPACTED if they are no longer kept.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
-    def Watch(self, request, context):
-        """Watch repeats GetChanges, each time with the last token. If the stream fails, any node continues from that token.
+    def Watch(self, request_iterator, context):
+        """Watch reports the changes of selected records. Each request begins or cancels one watch, and a stream can have any
+        number of them. For a single watch, send one request without a `watch_id`; the sending side may then be closed. If
+        the stream fails, any node continues each watch from its last token.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -274,12 +263,7 @@ def add_KVServicer_to_server(servicer, server):
                     request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.ListIndexesRequest.FromString,
                     response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.ListIndexesResponse.SerializeToString,
             ),
-            'GetChanges': grpc.unary_unary_rpc_method_handler(
-                    servicer.GetChanges,
-                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.GetChangesRequest.FromString,
-                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.GetChangesResponse.SerializeToString,
-            ),
-            'Watch': grpc.unary_stream_rpc_method_handler(
+            'Watch': grpc.stream_stream_rpc_method_handler(
                     servicer.Watch,
                     request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.WatchRequest.FromString,
                     response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.WatchResponse.SerializeToString,
@@ -599,7 +583,7 @@ class KV(object):
             _registered_method=True)
 
     @staticmethod
-    def GetChanges(request,
+    def Watch(request_iterator,
             target,
             options=(),
             channel_credentials=None,
@@ -609,35 +593,8 @@ class KV(object):
             wait_for_ready=None,
             timeout=None,
             metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
-            target,
-            '/ringhold.v1.KV/GetChanges',
-            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.GetChangesRequest.SerializeToString,
-            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.GetChangesResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def Watch(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_stream(
-            request,
+        return grpc.experimental.stream_stream(
+            request_iterator,
             target,
             '/ringhold.v1.KV/Watch',
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.WatchRequest.SerializeToString,

@@ -30,7 +30,7 @@ ROOT, ANN, NOBODY = ([f"Authorization: Bearer {user}"] for user in ("root", "ann
 def test_the_routes_cover_the_data_api() -> None:
     """Each method has a route, each route the rule of its method, and each reason a status."""
     methods = {method.name for method in kv_pb2.DESCRIPTOR.services_by_name["KV"].methods}
-    assert {route.rpc for route in ROUTES if route.rpc} == methods - {"GetChanges"}  # Watch repeats it
+    assert {route.rpc for route in ROUTES if route.rpc} == methods
     assert {f"ringhold.v1.KV/{method}" for method in methods} <= CHECKS.keys()
     assert [route.path for route in ROUTES if not route.rpc] == ["/v1/openapi.json", "/"]
     assert STATUS_BY_REASON.keys() <= CLASS_BY_REASON.keys()

@@ -1,0 +1,106 @@
+"""Serves one call of Watch: reads its requests, checks rights before each response, and ends it if it is not read."""
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator, Callable
+from typing import Any, TypeAlias
+
+from ...api.errors import AccessDenied, InvalidRequest, Overloaded
+from ...api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
+from ...ring.access import Permissions, Right
+from ..gateway.watches import WatchStream
+from ..runtime.event_loop import next_slice
+from .rights import keep_allowed
+from .unread_answers import UnreadAnswers
+
+WATCH_UNREAD_S_MAX = 30.0
+"""A stream ends if its client accepts no message for this long. The client continues from its last tokens."""
+
+CHECKS_PER_SLICE = 128
+
+Authorize: TypeAlias = Callable[[WatchRequest | None], Permissions | None]
+"""Returns the present rights of the caller; None if there are no users. Raises if a given watch is not allowed."""
+
+
+class WatchCall:
+    """`context` is that of gRPC. `caller` shares the limit of `unread`."""
+
+    def __init__(
+        self, *, stream: WatchStream, authorize: Authorize, context: Any, unread: UnreadAnswers, caller: str
+    ) -> None:
+        self._stream = stream
+        self._authorize = authorize
+        self._context = context
+        self._unread = unread
+        self._caller = caller
+        self._admitted_with: list[Permissions | None] = []
+        """The rights with which the running watches were checked, unless they have changed: then there are several."""
+        self._writing = asyncio.Lock()
+        self._unsent: deque[Callable[[], None]] = deque()
+
+    async def run(self, requests: AsyncIterator[bytes], parse: Callable[[bytes], WatchRequest]) -> None:
+        """Returns when the client has sent its last request and no watch is left. Raises RingholdError."""
+        self._context.add_done_callback(self._forget_unsent)
+        await self._context.send_initial_metadata(())  # grpc.aio can't send a status while they wait with a message
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                receiving = tasks.create_task(self._receive(requests, parse))
+                while self._stream.watchers or not receiving.done():
+                    await self._send(await self._stream.next_response())
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+
+    async def _receive(self, requests: AsyncIterator[bytes], parse: Callable[[bytes], WatchRequest]) -> None:
+        """No request is read while a refusal waits to be sent, so refusals need no queue."""
+        async for encoded in requests:
+            request = parse(encoded)
+            try:
+                if request.cancel:
+                    self._stream.remove(request.watch_id)
+                    continue
+                permissions = self._authorize(request)
+                self._stream.add(request)
+            except (AccessDenied, InvalidRequest, Overloaded) as error:
+                await self._write(self._stream.refuse(request.watch_id, error))
+            else:
+                if permissions not in self._admitted_with:
+                    self._admitted_with.append(permissions)
+
+    async def _send(self, response: WatchResponse) -> None:
+        """Send what the caller may see now. A watch whose right was revoked ends without this response."""
+        was_running = response.watch_id in self._stream.watchers and not response.HasField("progress")
+        while self._admitted_with != [permissions := self._authorize(None)]:
+            self._admitted_with = [permissions]
+            await self._check_all_watches()
+        if permissions is not None:
+            keep_allowed(permissions, Right.WATCH, response.changes)
+        if not was_running or response.watch_id in self._stream.watchers:
+            await self._write(response)
+
+    async def _check_all_watches(self) -> None:
+        for number, watcher in enumerate(list(self._stream.watchers.values()), 1):
+            try:
+                self._authorize(watcher.selection.as_request())
+            except AccessDenied as error:
+                await self._write(self._stream.refuse(watcher.watch_id, error))
+            if number % CHECKS_PER_SLICE == 0:
+                await next_slice()
+
+    async def _write(self, response: WatchResponse) -> None:
+        """Raises Overloaded if the client does not read."""
+        message = response.SerializeToString()
+        async with self._writing:
+            self._unread.check(lambda: self._caller)
+            self._unsent.append(self._unread.add(self._caller, len(message)))
+            try:
+                async with asyncio.timeout(WATCH_UNREAD_S_MAX):
+                    await self._context.write(message)
+            except TimeoutError as error:
+                text = "the stream was not read in time; continue from the last token"
+                raise Overloaded("OVERLOADED", text, {"retry_after_ms": "0"}) from error
+            if len(self._unsent) > 1:  # a write returns when the message before it has left
+                self._unsent.popleft()()
+
+    def _forget_unsent(self, _context: object) -> None:
+        while self._unsent:
+            self._unsent.pop()()
