@@ -27,10 +27,10 @@ from ..statemachine.encoding import (
     OperationResult,
     Outcome,
     Verdict,
-    changed_keys,
     decode_row,
     encode_operation,
     encode_transaction,
+    key_of,
     kind_of,
 )
 from .counts import Counts
@@ -417,7 +417,7 @@ def change_same_key(batch_commands: Sequence[BatchCommand]) -> bool:
         return False
     seen: set[bytes] = set()
     for batch_command in batch_commands:
-        keys = {key for operation in batch_command.operations for key in changed_keys(operation)}
+        keys = set(map(key_of, batch_command.operations))
         if seen & keys:
             return True
         seen |= keys
@@ -507,7 +507,7 @@ def fill_results(
         outcome = applied_outcome(applied, len(batch_command.operations))
     except InDoubt as error:
         for position, operation in zip(batch_command.positions, batch_command.operations, strict=True):
-            batch.fail((position,), error.with_key(changed_keys(operation)[0]))
+            batch.fail((position,), error.with_key(key_of(operation)))
         return
     except RingholdError as error:
         batch.fail(batch_command.positions, error)

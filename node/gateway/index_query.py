@@ -440,7 +440,9 @@ def fill_record(record: kv_pb2.Record, key: bytes, row: StoredRecord) -> None:
     if row.expiry_ms:
         record.ttl_ms = row.expiry_ms
     for name, value in row.indexes:
-        record.indexes.add(name=name, value=value)
+        entry = record.indexes.add()  # faster than with keywords
+        entry.name = name
+        entry.value = value
 
 
 def merge_answers(answers: Sequence[NodeMatches], spec: QuerySpec, groups: Sequence[int]) -> Page:

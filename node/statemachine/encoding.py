@@ -94,6 +94,9 @@ IndexEntry: TypeAlias = tuple[str, bytes]
 _COMMAND_HEAD = Struct(">BQI")
 _OPERATION_HEAD = Struct(">BII")
 _CONDITION = Struct(">BQ")
+_read_size = Struct(">I").unpack_from
+_ROW_HEAD = Struct(">cQQI")
+"""With the size of the index entries."""
 _OUTCOME_HEAD = Struct(">BQ8sQ")
 BRANCH_SIZES = Struct(">HH")
 """The numbers of comparisons and of operations for THEN, which follow a TRANSACT. The rest is for OTHERWISE."""
@@ -314,6 +317,12 @@ def kind_of(operation: bytes) -> int:
     return operation[0] & ~CONDITIONAL
 
 
+def key_of(operation: bytes) -> bytes:
+    """The key of an encoded operation."""
+    _, size, _ = _OPERATION_HEAD.unpack_from(operation)
+    return operation[_OPERATION_HEAD.size : _OPERATION_HEAD.size + size]
+
+
 def encode_content(value: bytes, indexes: Iterable[IndexEntry] = ()) -> bytes:
     encoded = b""
     for name, entry_value in indexes:
@@ -333,14 +342,17 @@ def split_indexes(content: bytes) -> list[bytes]:
     Raises ValueError if they can't be read.
     """
     start, entries = SIZE_BYTES, []
-    end = start + int.from_bytes(content[:SIZE_BYTES], "big")
-    while start < end:
-        entry_start = start + SIZE_BYTES
-        start = entry_start + int.from_bytes(content[start:entry_start], "big")
-        entry = content[entry_start:start]
-        if entry.count(END) != 2 or not entry.endswith(END):
-            raise ValueError("an index entry is not a name and a value")
-        entries.append(entry)
+    try:
+        end = start + _read_size(content)[0]
+        while start < end:
+            entry_start = start + SIZE_BYTES
+            start = entry_start + _read_size(content, start)[0]
+            entry = content[entry_start:start]
+            if entry.count(END) != 2 or entry[-2:] != END:
+                raise ValueError("an index entry is not a name and a value")
+            entries.append(entry)
+    except error as problem:
+        raise ValueError("the index entries are incomplete") from problem
     if start != end or end > len(content):
         raise ValueError("the index entries are incomplete")
     return entries
@@ -379,27 +391,28 @@ def split_expiry(row: bytes) -> tuple[bytes, int]:
 
 def decode_row(row: bytes) -> StoredRecord:
     """The record in the payload of a row. Raises ValueError if it can't be read."""
-    content_start, expiry_ms = ROW_HEAD_BYTES + SIZE_BYTES, 0
+    expiry_ms = 0
     if row[:1] == EXPIRING_ROW:
         row, expiry_ms = split_expiry(row)
-    if row[:1] != ROW or len(row) < content_start:
+    try:
+        kind, version, create_version, size = _ROW_HEAD.unpack_from(row)
+    except error as problem:
+        raise ValueError("it is not a row") from problem
+    if kind != ROW:
         raise ValueError("it is not a row")
-    size = int.from_bytes(row[ROW_HEAD_BYTES:content_start], "big")
-    return StoredRecord(
-        row[content_start + size :],
-        int.from_bytes(row[1:9], "big"),
-        int.from_bytes(row[9:17], "big"),
-        decode_indexes(row[ROW_HEAD_BYTES:]) if size else (),
-        expiry_ms,
-    )
+    value_start = ROW_HEAD_BYTES + SIZE_BYTES + size
+    indexes = decode_indexes(row[ROW_HEAD_BYTES:value_start]) if size else ()
+    return StoredRecord(row[value_start:], version, create_version, indexes, expiry_ms)
 
 
 def decode_indexes(content: bytes) -> list[IndexEntry]:
     """The index entries of a content, in the order in which the client sent them. Raises ValueError."""
     entries: list[IndexEntry] = []
     for entry in split_indexes(content):
-        name, rest = split_component(entry)
-        entries.append((name.decode(), split_component(rest)[0]))
+        name, value, _ = entry.split(END)
+        if b"\x00\xff" in entry:
+            name, value = split_component(name + END)[0], split_component(value + END)[0]
+        entries.append((name.decode(), value))
     return entries
 
 

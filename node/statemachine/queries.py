@@ -33,11 +33,17 @@ from .merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 CHUNK_SPARE = 3
 """Rows read from each group beyond its share of the page. Fewer cause more additional scans, more are often unused."""
 
+LARGE_SHARE = 24
+"""Groups exceed a share of this size by little, so their second scan is shorter than the first, not longer."""
+
 SCANS_PER_SLICE = 64
 ROWS_PER_SLICE = 32
 PAIRS_PER_SLICE = 512
 BYTES_PER_SLICE = 64 * 1024
-"""A scan of a single group pauses after this many bytes, as `response_bytes` counts them."""
+"""Scans that read adjacent rows pause after this many bytes."""
+
+ROWS_PER_SEEK_MIN = 4
+"""If a page of a scan has fewer rows for each group, they are read one by one."""
 
 EXPIRED_PER_PAGE_MAX = 2_000
 """A page ends early, and may be empty, when a node has passed this many expired records."""
@@ -138,11 +144,17 @@ def query_in_slices(
     wanted = found[: spec.limit]
     matches: list[Match] = []
     size = 0
-    per_slice = ROWS_PER_SLICE if spec.with_records else PAIRS_PER_SLICE
+    is_dense = spec.with_records and not spec.index and len(wanted) >= ROWS_PER_SEEK_MIN * len(groups)
+    rows = (yield from _read_ahead(view, wanted, spec)) if is_dense else {}
+    per_slice = ROWS_PER_SLICE if spec.with_records and not rows else PAIRS_PER_SLICE
     for start in range(0, len(wanted), per_slice):
         if start:
             yield
-        some = _matches(view, wanted[start : start + per_slice], spec, times)
+        pairs = wanted[start : start + per_slice]
+        if rows:
+            some = [(key, _row_of(key, group, rows[key], times)) for key, group in pairs]
+        else:
+            some = _matches(view, pairs, spec, times)
         matches += some
         size += response_bytes(some)
         if size > spec.bytes_max:
@@ -150,6 +162,35 @@ def query_in_slices(
             break
     has_more = len(matches) < len(found)
     return NodeMatches(matches, has_more, examined, b"" if has_more else read_until)
+
+
+def _read_ahead(
+    view: EngineView, wanted: Sequence[GroupPair], spec: QuerySpec
+) -> Generator[None, None, dict[bytes, bytes]]:
+    """The stored rows of the matches of a scan, by key. Those of a group are adjacent, so they need few seeks.
+
+    Returns nothing if they exceed the size of a page, or if expired rows are between them.
+    """
+    by_group: dict[int, list[bytes]] = {}
+    for key, group in wanted:
+        by_group.setdefault(group, []).append(key)
+    rows: dict[bytes, bytes] = {}
+    size, pause_at = 0, BYTES_PER_SLICE
+    for group, keys in by_group.items():
+        keys.sort()
+        for first in range(0, len(keys), ROWS_PER_SLICE):
+            some = keys[first : first + ROWS_PER_SLICE]
+            last = row_key(group, some[-1])
+            read = view.scan(row_key(group, some[0]), last + b"\x00", limit=len(some))
+            stored = [row for _, row in read]
+            size += sum(map(len, stored))
+            if size > spec.bytes_max or len(read) < len(some) or read[-1][0] != last:
+                return {}
+            rows.update(zip(some, stored, strict=True))
+            if size >= pause_at:
+                pause_at = size + BYTES_PER_SLICE
+                yield
+    return rows
 
 
 def _first_records(
@@ -245,7 +286,7 @@ def _first_pairs(
 
     A group is read further only while its next pair may be among them.
     """
-    chunk = min(spec.limit + 1, -(-spec.limit // max(1, len(groups))) + CHUNK_SPARE)
+    chunk = share = min(spec.limit + 1, -(-spec.limit // max(1, len(groups))) + CHUNK_SPARE)
     left = dict(zip(groups, spec.stored_ranges(groups), strict=True))
     skip = spec.pair_offset()
     found: list[GroupPair] = []
@@ -276,7 +317,9 @@ def _first_pairs(
         if left and expired >= EXPIRED_PER_PAGE_MAX:
             until = (max if spec.descending else min)(last_keys[group][skip:] for group in left)
             return [each for each in found if not _precedes(until, each[0], spec)], examined, until
-        chunk = min(chunk * 2, 2 * ROWS_PER_SLICE if spec.where or expired else spec.limit + 1)
+        is_first_large = chunk == share >= LARGE_SHARE and not spec.where and not expired
+        chunk_max = 2 * ROWS_PER_SLICE if spec.where or expired else spec.limit + 1
+        chunk, share = chunk // 3 if is_first_large else min(chunk * 2, chunk_max), 0
     return found, examined, b""
 
 

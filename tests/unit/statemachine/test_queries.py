@@ -177,3 +177,16 @@ def test_a_scan_of_one_group_reads_few_rows_that_it_does_not_return() -> None:
     rows.rows[keyspace.row_key(1, b"001")] += b"?"
     with pytest.raises(RowsDamaged):
         query(rows, [1], spec)
+
+
+@pytest.mark.parametrize("descending", [False, True])
+@pytest.mark.parametrize(("bytes_max", "count"), [(1_000_000, 400), (1_000, 13)])
+def test_a_large_page_of_a_scan_reads_adjacent_rows(descending: bool, bytes_max: int, count: int) -> None:
+    """Each key has its own row, also if the page is limited by its size. Few keys are read in vain."""
+    rows = rows_of(4, 900)
+    for key in range(4, 900, 8):
+        del rows.rows[keyspace.row_key(1, b"%03d" % key)]
+    keys = sorted((key for key in range(900) if key % 8 != 4), reverse=descending)[:count]
+    answer = query(rows, [1, 2, 3, 4], QuerySpec("", Bounds(b"", b""), descending, 400, bytes_max, True))
+    assert answer.matches == [(b"%03d" % key, rows.record(key % 4 + 1, b"%03d" % key)) for key in keys]
+    assert answer.examined < 1.3 * 400
