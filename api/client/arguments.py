@@ -94,7 +94,8 @@ def check_str(name: str, value: str) -> str:
 
 def check_index_name(value: str) -> str:
     """Checks that the name of an index is a str that UTF-8 can encode."""
-    to_bytes("the name of an index", check_str("the name of an index", value))
+    if not isinstance(value, str) or not value.isascii():
+        to_bytes("the name of an index", check_str("the name of an index", value))
     return value
 
 

@@ -142,17 +142,19 @@ class Call(ABC, Generic[Result]):
 
     def handle(self, event: Event, now: float) -> Effect[Result]:
         """Returns the next effect, given the event that followed the previous one."""
+        if isinstance(event, SleepEnded):
+            return self._next_step(now)
+        on_response, on_error = self._on_response, self._on_error
+        del self._on_response, self._on_error  # a reference cycle would keep the request until a garbage collection
         match event:
             case ResponseReceived():
                 self._context.routing.mark_reachable(self._address)
-                return self._on_response(event.response, now)
+                return on_response(event.response, now)
             case AttemptFailed(error=ClusterMismatch() as error):
                 return self._leave_other_cluster(error, now)
             case AttemptFailed():
                 self._record_failure(event.error, now)
-                return self._on_error(event.error, now)
-            case SleepEnded():
-                return self._next_step(now)
+                return on_error(event.error, now)
 
     @abstractmethod
     def _attempt(self, now: float) -> Effect[Result]:

@@ -113,10 +113,10 @@ def fill_set(request: kv_pb2.SetRequest, key: Text, value: Text, indexes: Indexe
         request.ttl_ms = to_ttl_ms(ttl)
     if indexes is None:
         return
-    if not isinstance(indexes, Mapping):
+    if type(indexes) is not dict and not isinstance(indexes, Mapping):  # the second test is slow
         raise wrong_type("indexes", 'a mapping like {"city": "Paris"}', indexes)
     for name, values in indexes.items():
-        for each in index_values(name, values):
+        for each in values if type(values) is list else index_values(name, values):
             entry = request.indexes.add()
             entry.name = check_index_name(name)
             if isinstance(each, bytes):  # the most frequent types first

@@ -1,6 +1,7 @@
 """Client and AsyncClient against real gRPC servers with faults. Both behave alike."""
 
 import asyncio
+import gc
 import pickle
 import re
 from collections.abc import AsyncIterator, Awaitable, Iterator
@@ -39,6 +40,7 @@ from ringhold import (
     Unavailable,
     Unsupported,
 )
+from ringhold.api.client.calls import Call
 from ringhold.api.errors import error_for
 from ringhold.ring.hashing import partition_of
 
@@ -595,6 +597,20 @@ async def test_segments_are_scanned_at_their_leaders(client: Any, cluster: FakeC
     for segment in ((1, 1), (-1, 2), (0, 2**32)):
         with pytest.raises(InvalidRequest, match="there is no segment"):
             client.scan(segment=segment)
+
+
+def test_a_finished_call_is_freed_without_the_garbage_collector(cluster: FakeCluster) -> None:
+    """It holds its request, which may have megabytes."""
+    gc.collect()
+    gc.disable()
+    try:
+        with Client(cluster.endpoints) as client:
+            before = sum(Call in type(each).__mro__ for each in gc.get_objects())
+            client.batch([Set("k", "v")])
+            assert list(client.scan(keys_only=True)) == [b"k"]
+            assert sum(Call in type(each).__mro__ for each in gc.get_objects()) == before
+    finally:
+        gc.enable()
 
 
 def test_results_are_read_in_pages(cluster: FakeCluster) -> None:
