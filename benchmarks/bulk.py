@@ -1,50 +1,176 @@
-"""`python -m benchmarks bulk`: records per second of `ringhold import`, from the start of the command to its end."""
+"""`python -m benchmarks bulk`: records per second of `ringhold import` and `ringhold export`, from start to exit.
+
+etcd and Redis load the same rows in the same rounds, without an index. etcdctl has no command for that, so its load is
+what a script would send: transactions of 128 puts. Redis gets prepared commands from one `redis-cli --pipe` per master.
+"""
 
 import json
+import resource
 import subprocess
 import sys
 import time
+from binascii import crc_hqx
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from functools import partial
+from itertools import islice
 from pathlib import Path
-from statistics import median
 
-from ringhold.node.config import NodeConfig
+import grpc
 
+from ringhold.api.channels import open_channel
+from ringhold.node.config import PARTITIONS_DEFAULT
+
+from . import etcd, redis_cluster
 from .errors import BenchmarkFailed
-from .figures import Figure
+from .etcd import EtcdServers, field
+from .figures import Figure, Row, Run, percentiles, rate
 from .plan import Plan, Progress
+from .redis_cluster import RedisServers, redis_cli_at
 from .report import Report
-from .servers import Cluster
+from .servers import NODES, Cluster, Servers
+from .systems import ETCD, REDIS, check_installed, name_of, running_etcd
 
-RECORDS_PER_S_MIN = 10_000
+IMPORTED_PER_S_MIN = 25_000
+EXPORTED_PER_S_MIN = 100_000
+EXPORT_FORMATS = ("jsonl", "csv", "parquet")
 CITIES = 1_000
+TRANSACTIONS_IN_FLIGHT = 8
+REDIS_SLOTS = 16_384
+IMPORT_OPTIONS = ("--key", "id", "--index", "city")
 
 
 def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> None:
-    """Each round adds new records to a cluster with the default settings. Raises BenchmarkFailed."""
-    count = plan.matches
-    files = [folder / f"rows-{number}.jsonl" for number in range(plan.pace.rounds)]
-    for number, file in enumerate(files):
-        file.write_text("".join(map(line_of, range(number * count, (number + 1) * count))))
-    options = ("--partitions", str(NodeConfig.model_fields["partitions"].default))
-    for engine in plan.engines:
-        progress(f"{len(files)} imports of {count:,} records, {engine}")
-        with Cluster(folder / engine, engine, options=options) as cluster:
-            cluster.wait_until_ready()
-            rate = count / median(import_s(cluster, file) for file in files)
-        title = f"Import of {count:,} records with one index entry, {engine}"
-        report.figures.append(Figure(f"import_{engine}", title, rate, "records/s", RECORDS_PER_S_MIN, is_at_least=True))
+    """Each round adds new records. Then all of them are exported, once in each format. Raises BenchmarkFailed."""
+    count, total = plan.matches, plan.matches * plan.pace.rounds
+    with ExitStack() as stack:
+        clusters = {name_of(each): running_cluster(stack, folder / each, each) for each in plan.engines}
+        loads: dict[str, Callable[[Path, int], Run]] = {
+            name: partial(import_run, each) for name, each in clusters.items()
+        }
+        if not plan.ringhold_only and check_installed(etcd.is_installed(), ETCD, progress):
+            loads[ETCD] = partial(etcd_run, running_etcd(stack, folder))
+        if not plan.ringhold_only and check_installed(redis_cluster.is_installed(), REDIS, progress):
+            redis = stack.enter_context(RedisServers(folder / "redis"))
+            redis.wait_until_ready()
+            redis.form()
+            loads[REDIS] = partial(redis_run, redis)
+        runs: dict[str, list[Run]] = {name: [] for name in loads}
+        for first in range(0, total, count):
+            progress(f"import of rows {first:,} to {first + count:,}")
+            write_rows(folder / "rows.jsonl", range(first, first + count))
+            for name, load in loads.items():
+                runs[name].append(load(folder / "rows.jsonl", count))
+        report.rows.append(Row("import", f"Import of {count:,} records with one index entry", runs))
+        for form in EXPORT_FORMATS:
+            progress(f"export as {form}")
+            file = folder / f"export.{form}"
+            exports = {name: [export_run(each, file, total)] for name, each in clusters.items()}
+            report.rows.append(Row(f"export_{form}", f"Export of {total:,} records as {form}", exports))
+    for row in report.rows:
+        target = IMPORTED_PER_S_MIN if row.name == "import" else EXPORTED_PER_S_MIN
+        for engine in plan.engines:
+            name, title, found = f"{row.name}_{engine}", f"{row.title}, {engine}", row.median(name_of(engine), rate)
+            report.figures.append(Figure(name, title, found, "records/s", target, is_at_least=True))
+
+
+def running_cluster(stack: ExitStack, folder: Path, engine: str, nodes: int = NODES) -> Cluster:
+    """A cluster with the default settings."""
+    options = ("--partitions", str(PARTITIONS_DEFAULT))
+    cluster = stack.enter_context(Cluster(folder, engine, nodes=nodes, options=options))
+    cluster.wait_until_ready()
+    return cluster
+
+
+def key_text(number: int) -> str:
+    return f"user-{number:011}"
 
 
 def line_of(number: int) -> str:
     """A row of about 100 bytes."""
-    return json.dumps({"id": f"user-{number:011}", "city": f"city-{number % CITIES}", "name": "x" * 40}) + "\n"
+    return f'{{"id": "{key_text(number)}", "city": "city-{number % CITIES}", "name": "{"x" * 40}"}}\n'
 
 
-def import_s(cluster: Cluster, file: Path) -> float:
-    """The duration of one import. Raises BenchmarkFailed unless all records were stored."""
-    command = [sys.executable, "-P", "-m", "ringhold", "import", str(file), "--key", "id", "--index", "city"]
-    began = time.perf_counter()
-    ended = subprocess.run([*command, "--endpoints", ",".join(cluster.addresses)], capture_output=True, check=False)
-    if ended.returncode:
-        raise BenchmarkFailed(f"the import failed: {ended.stderr.decode()}")
-    return time.perf_counter() - began
+def write_rows(file: Path, numbers: Iterable[int]) -> None:
+    with file.open("w") as rows:
+        rows.writelines(map(line_of, numbers))
+
+
+def keys_and_rows(file: Path) -> Iterator[tuple[bytes, bytes]]:
+    with file.open("rb") as rows:
+        for row in rows:
+            yield json.loads(row)["id"].encode(), row.rstrip()
+
+
+def measured(servers: Servers, count: int, work: Callable[[], None]) -> Run:
+    """The latency is the duration of the work. The client is this process, and the commands that it has waited for."""
+
+    def client_cpu_s() -> float:
+        children = resource.getrusage(resource.RUSAGE_CHILDREN)
+        return time.process_time() + children.ru_utime + children.ru_stime
+
+    server_s, client_s, began = servers.cpu_s(), client_cpu_s(), time.perf_counter()
+    work()
+    seconds = time.perf_counter() - began
+    return Run(count, seconds, servers.cpu_s() - server_s, percentiles([seconds * 1e6]), client_cpu_s() - client_s)
+
+
+def command_of(cluster: Cluster, *arguments: str) -> list[str]:
+    """The command prints only its number of records."""
+    options = ("--endpoints", ",".join(cluster.addresses), "--timeout", "60", "--output", "plain")
+    return [sys.executable, "-P", "-m", "ringhold", *arguments, *options]
+
+
+def run_command(cluster: Cluster, count: int, *arguments: str) -> None:
+    """Raises BenchmarkFailed unless the command reports `count` records."""
+    ended = subprocess.run(command_of(cluster, *arguments), capture_output=True, text=True, check=False)
+    if ended.returncode or ended.stdout != f"{count}\n":
+        raise BenchmarkFailed(f"the {arguments[0]} of {count} records failed: {ended.stdout}{ended.stderr}")
+
+
+def import_run(cluster: Cluster, file: Path, count: int) -> Run:
+    return measured(cluster, count, lambda: run_command(cluster, count, "import", str(file), *IMPORT_OPTIONS))
+
+
+def export_run(cluster: Cluster, file: Path, count: int) -> Run:
+    return measured(cluster, count, lambda: run_command(cluster, count, "export", str(file)))
+
+
+def etcd_run(servers: EtcdServers, file: Path, count: int) -> Run:
+    """Raises grpc.RpcError."""
+    puts = (field(2, field(2, field(1, key) + field(2, row))) for key, row in keys_and_rows(file))
+    transactions = iter(lambda: b"".join(islice(puts, etcd.TRANSACTION_KEYS_MAX)), b"")
+    with open_channel(servers.leader()) as channel, ThreadPoolExecutor(TRANSACTIONS_IN_FLIGHT) as threads:
+        call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(f"/{etcd.SERVICE}/Txn")
+
+        def load() -> None:
+            list(threads.map(partial(call, timeout=etcd.IMPORT_TIMEOUT_S), transactions))
+
+        return measured(servers, count, load)
+
+
+def redis_run(servers: RedisServers, file: Path, count: int) -> Run:
+    """`--pipe` follows no redirection, so each master gets the keys of its slots. Raises BenchmarkFailed."""
+    masters = [""] * REDIS_SLOTS
+    for line in redis_cli_at(servers.addresses[0], "CLUSTER", "NODES").splitlines():
+        words = line.split()
+        first, last = map(int, words[-1].split("-"))
+        masters[first : last + 1] = [words[1].partition("@")[0]] * (last + 1 - first)
+    commands: dict[str, list[bytes]] = {address: [] for address in servers.addresses}
+    for key, row in keys_and_rows(file):
+        command = b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n" % (len(key), key, len(row), row)
+        commands[masters[crc_hqx(key, 0) % REDIS_SLOTS]].append(command)
+
+    def pipe(address: str) -> None:
+        host, _, port = address.rpartition(":")
+        words = ["redis-cli", "-h", host, "-p", port, "--pipe"]
+        ended = subprocess.run(words, input=b"".join(commands[address]), capture_output=True, check=False)
+        if f"errors: 0, replies: {len(commands[address])}" not in ended.stdout.decode():
+            raise BenchmarkFailed(f"redis-cli --pipe failed: {(ended.stdout + ended.stderr)[-500:]!r}")
+
+    def load() -> None:
+        with ThreadPoolExecutor(len(commands)) as threads:
+            list(threads.map(pipe, commands))
+
+    return measured(servers, count, load)

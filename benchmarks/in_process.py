@@ -234,6 +234,7 @@ class NodeServer:
                 "Transact": (kv_pb2.TransactRequest, gateway.transact),
                 "Batch": (kv_pb2.BatchRequest, gateway.batch),
                 "GetByIndex": (kv_pb2.GetByIndexRequest, gateway.get_by_index),
+                "Scan": (kv_pb2.ScanRequest, gateway.scan),
             },
         )
 

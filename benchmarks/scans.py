@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from statistics import median
 
@@ -15,6 +16,7 @@ from .systems import running_ringhold
 
 KEYS_PER_S_MIN = 100_000
 PAGE_SIZE = 1_000
+SEGMENTS_AT_ONCE = 6
 
 
 def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> None:
@@ -24,6 +26,7 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
         ringhold.gateway.import_records(plan.matches, batch_request)
         scans: dict[str, Callable[[], int]] = {
             "records": lambda: sum(1 for _ in client.scan(page_size=PAGE_SIZE)),
+            "records in segments": lambda: scan_segments(client),
             "keys": lambda: sum(1 for _ in client.scan(keys_only=True, page_size=PAGE_SIZE)),
             "count": client.count,
         }
@@ -33,6 +36,14 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
                 Figure(name, f"Scan, {name}, {engine}", rate, "keys/s", KEYS_PER_S_MIN, is_at_least=True)
             )
         progress(f"delete_range: {keys_per_s(lambda: client.delete_range(prefix='')):,.0f} keys/s")
+
+
+def scan_segments(client: Client) -> int:
+    """Read each partition on its own, several at a time. Returns the number of records."""
+    total = len(client.topology().partitions)
+    scans = [client.scan(segment=(number, total), page_size=PAGE_SIZE) for number in range(total)]
+    with ThreadPoolExecutor(SEGMENTS_AT_ONCE) as threads:
+        return sum(threads.map(lambda scan: sum(1 for _ in scan), scans))
 
 
 def keys_per_s(work: Callable[[], int]) -> float:
