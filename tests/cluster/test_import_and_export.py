@@ -24,7 +24,10 @@ OPERATIONS = [
 
 @pytest.fixture(scope="module")
 def endpoint(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with running_nodes(node_processes(tmp_path_factory.mktemp("one"), 1, ["--partitions", "2"])) as (node,):
+    """A node with smaller pages than an export asks for."""
+    (node,) = node_processes(tmp_path_factory.mktemp("one"), 1, ["--partitions", "2"])
+    node.environment = {"RINGHOLD_LIMITS__PAGE_ITEMS_MAX": "500"}
+    with running_nodes([node]):
         yield node.grpc
 
 

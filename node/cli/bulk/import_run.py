@@ -11,14 +11,12 @@ from pathlib import Path
 from types import FrameType
 from typing import BinaryIO, Self
 
-import typer
-
 from ....api.client import Client
 from ..errors import CommandFailed, ExitCode, exit_code_of, print_note
 from ..progress import file_progress
 from .checkpoints import CheckpointFile, ImportPosition
 from .formats import STANDARD_STREAM
-from .loading import Loader, line_ranges
+from .loading import WINDOW_RECORDS_MIN, Loader, line_ranges
 from .reading import FileLayout, records_of
 from .rows import BadRow, NewRecord, RowError, quoted_names
 
@@ -85,7 +83,7 @@ class ImportInterrupt:
             if record is None:
                 return
             yield record
-        typer.echo("storing the lines read so far; press Ctrl-C again to stop immediately", err=True)
+        print_note("storing the lines read so far; press Ctrl-C again to stop immediately")
 
     def _handle(self, _signal: int, _frame: FrameType | None) -> None:
         self.count += 1
@@ -113,14 +111,15 @@ class ImportRun:
                 "the size or the time of the file": f"{status.st_size} {status.st_mtime_ns}",
                 "one of the options": repr(layout),
             }
-            self._checkpoint = CheckpointFile(path=Path(file + CHECKPOINT_SUFFIX), task=task, kind=ImportPosition)
+            path = Path(os.path.realpath(file) + CHECKPOINT_SUFFIX)
+            self._checkpoint = CheckpointFile(path=path, task=task, kind=ImportPosition)
 
     def resume(self) -> None:
         """Let `run` begin after the checkpoint, if there is one. Raises CommandFailed."""
         if self._checkpoint is None:
             raise CommandFailed("--resume needs a regular file", ExitCode.USAGE)
         saved = self._checkpoint.load()
-        typer.echo(f"resuming after line {saved.line}" if saved else "nothing to resume", err=True)
+        print_note(f"resuming after line {saved.line}" if saved else "nothing to resume")
         self._start = self._saved = saved or ImportPosition()
 
     def run(self) -> ImportPosition:
@@ -150,7 +149,7 @@ class ImportRun:
         return ImportPosition(line, self._start.stored + stored, self._start.bad_lines + bad_lines)
 
     def _save(self, line: int, stored: int) -> None:
-        if stored:
+        if self._start.stored + stored >= WINDOW_RECORDS_MIN:  # fewer are repeated in no time
             self._saved = self._position(line, stored)
             self._change_checkpoint(lambda checkpoint: checkpoint.save(self._saved))
 
@@ -161,7 +160,7 @@ class ImportRun:
         try:
             change(self._checkpoint)
         except OSError as error:
-            typer.echo(f"can't write {self._checkpoint.path}, so --resume will not work: {error.strerror}", err=True)
+            print_note(f"can't write {self._checkpoint.path}, so --resume will not work: {error.strerror}")
             self._checkpoint = None
 
     def _raise_if_incomplete(self, loader: Loader, line: int, interrupt: ImportInterrupt) -> None:

@@ -5,7 +5,6 @@ Bytes and index values with a type have the same JSON forms as in `--output json
 
 import csv
 import io
-import re
 from base64 import b64decode, b64encode
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -17,7 +16,8 @@ from ....api.client.index_values import TYPED_START, encode_index_value
 from ....api.errors import InvalidRequest
 from ....api.json_forms import TypeName, json_bytes, parse_index_value, typed_text
 from ....api.limits import TTL_MS_MAX
-from .rows import BadRow, NewRecord, Row, RowError, scalar_bytes
+from ..escaping import UNSAFE, escaped_json
+from .rows import BYTE_ORDER_MARK, BadRow, NewRecord, Row, RowError, scalar_bytes
 
 REQUIRED_FIELDS = ("key", "value")
 KNOWN_FIELDS = frozenset({*REQUIRED_FIELDS, "indexes", "ttl_s", "version", "create_version", "stale", "behind_ms"})
@@ -26,9 +26,6 @@ KNOWN_FIELDS = frozenset({*REQUIRED_FIELDS, "indexes", "ttl_s", "version", "crea
 BASE64 = "base64"
 CSV_HEADER = b"key,value,indexes,ttl_s,base64\r\n"
 NOT_AN_EXPORT = "to import other rows than those of an export, add --key FIELD"
-
-UNSAFE_CHARACTERS = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069\ufeff]")
-"""Terminals act on them, and readers of CSV drop or change some of them."""
 
 ENCODER = msgspec.json.Encoder()
 
@@ -52,11 +49,7 @@ def json_lines(records: Sequence[Record]) -> bytes:
 
 def json_lines_for_terminal(records: Sequence[Record]) -> bytes:
     """The same JSON, with more characters escaped."""
-    return escaped_json(json_lines(records).decode()).encode()
-
-
-def escaped_json(text: str) -> str:
-    return text if text.isprintable() else UNSAFE_CHARACTERS.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+    return "\n".join(map(escaped_json, json_lines(records).decode().split("\n"))).encode()
 
 
 def indexes_field(indexes: Mapping[str, Sequence[bytes]]) -> dict[str, list[str | dict[str, str]]]:
@@ -84,7 +77,9 @@ def csv_lines(records: Sequence[Record], delimiter: str = ",") -> bytes:
         if value is None:
             value = b64encode(record.value).decode()
             encoded.append("value")
-        indexes = escaped_json(ENCODER.encode(indexes_field(record.indexes)).decode()) if record.indexes else ""
+        indexes = ENCODER.encode(indexes_field(record.indexes)).decode() if record.indexes else ""
+        if not indexes.isprintable():
+            indexes = escaped_json(indexes)
         rows.append((key, value, indexes, record.ttl_s, " ".join(encoded)))
     text = io.StringIO()
     csv.writer(text, delimiter=delimiter).writerows(rows)
@@ -92,12 +87,14 @@ def csv_lines(records: Sequence[Record], delimiter: str = ",") -> bytes:
 
 
 def plain_text(content: bytes) -> str | None:
-    """The text for a CSV cell. None if the bytes need Base64."""
+    """The text for a CSV cell. None if the bytes need Base64, because terminals or readers would not keep them."""
     try:
         text = content.decode()
     except UnicodeDecodeError:
         return None
-    return text if text.isprintable() or not UNSAFE_CHARACTERS.search(text) else None
+    if text.isprintable():
+        return text
+    return None if BYTE_ORDER_MARK in text or UNSAFE.search(text.replace("\t", "").replace("\n", "")) else text
 
 
 def exported_record(line: int, fields: Mapping[str, Any]) -> NewRecord | BadRow:

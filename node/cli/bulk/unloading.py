@@ -1,10 +1,11 @@
-"""Reads the records of an export and writes them. See docs/guide/import-and-export.md.
+"""Reads the records of an export and writes them. See docs/decisions/0052-exports-scan-segments.md.
 
 Each partition is scanned on its own, at its leader, so that no node merges pages or passes them on.
 """
 
 import fcntl
 import os
+import shutil
 import tempfile
 from collections.abc import Callable, Generator, Iterable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
@@ -13,7 +14,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from ....api.client import Client, Record, Results
-from ....api.errors import RingholdError
+from ....api.errors import InvalidRequest, RingholdError, number_in
 from ....api.limits import MIB
 from ...storage.durable_files import sync_folder
 from ..errors import CommandFailed
@@ -54,6 +55,17 @@ def encoding_of(form: Format, file: str) -> ExportEncoding:
             return ExportEncoding(b"", arrow_batch, write_parquet)
 
 
+def page_size_of(client: Client, key: bytes, segments: int) -> int:
+    """PAGE_RECORDS, or the limit of the nodes if it is lower. Scans no keys, from `key` on. Raises RingholdError."""
+    try:
+        client.scan(start=key, end=key, segment=(0, segments), page_size=PAGE_RECORDS).next_page()
+    except InvalidRequest as error:
+        if error.reason != "PAGE_LIMIT_TOO_LARGE":
+            raise
+        return number_in(error.details, "limit") or 1
+    return PAGE_RECORDS
+
+
 def segment_pages(
     client: Client, start: bytes, end: bytes | None, position: ExportPosition
 ) -> Generator[list[Record], None, None]:
@@ -61,12 +73,13 @@ def segment_pages(
 
     `position` is updated before each page, and includes it then.
     """
+    page_size = page_size_of(client, start, position.segments)
     threads = ThreadPoolExecutor(PAGES_IN_FLIGHT_MAX, "export")
     in_flight: dict[Future[list[Record] | None], tuple[int, Results[Record]]] = {}
 
     def begin(number: int) -> None:
         first = position.last_keys.setdefault(number, b"") or start
-        scan = client.scan(start=first, end=end, segment=(number, position.segments), page_size=PAGE_RECORDS)
+        scan = client.scan(start=first, end=end, segment=(number, position.segments), page_size=page_size)
         in_flight[threads.submit(scan.next_page)] = number, scan
 
     try:
@@ -96,10 +109,13 @@ def segment_pages(
 def write_stream(pages: Iterable[list[Record]], encoding: ExportEncoding, stream: BinaryIO) -> None:
     """Write an export that can't be resumed. Raises OSError, and the errors of `pages`."""
     if encoding.convert is not None:
-        with tempfile.TemporaryFile() as partial:
+        # A conversion that is interrupted still writes the end of a valid file, so the stream gets only a copy.
+        with tempfile.TemporaryFile() as partial, tempfile.TemporaryFile() as converted:
             partial.writelines(map(encoding.encode, pages))
             partial.seek(0)
-            encoding.convert(partial, stream)
+            encoding.convert(partial, converted)
+            converted.seek(0)
+            shutil.copyfileobj(converted, stream)
         return
     encode = json_lines_for_terminal if encoding.encode is json_lines and stream.isatty() else encoding.encode
     try:

@@ -10,8 +10,9 @@ import typer
 from ....api.errors import RingholdError
 from ....api.keys import prefix_end
 from ..bulk.formats import STANDARD_STREAM, Format, format_of
-from ..errors import CommandFailed, ExitCode, error_message, exit_code_of
-from ..options import ClientOptions, as_bytes, examples, with_client_options
+from ..bulk.garbage import rare_collections
+from ..errors import CommandFailed, ExitCode, error_message, exit_code_of, print_note
+from ..options import ClientOptions, as_bytes, examples, optional_bytes, with_client_options
 from ..output import OutputView, count_text, size_text, styled
 
 CHECKPOINT_SUFFIX = ".export-state"
@@ -66,7 +67,7 @@ def export_file(
     """
     if prefix is not None and (start is not None or end is not None):
         raise CommandFailed("give either --prefix, or --from and --to", ExitCode.USAGE)
-    first, last = as_bytes(prefix or start or ""), None if end is None else as_bytes(end)
+    first, last = as_bytes(prefix or start or ""), optional_bytes(end)
     task = ExportTask(file, format_of(file, form), first, (prefix_end(first) or None) if prefix else last)
     try:
         if not task.is_stream:
@@ -81,6 +82,7 @@ def export_file(
         raise CommandFailed(f"can't write {file}: {error.strerror or error}") from error
 
 
+@rare_collections()
 def export_to_stream(options: ClientOptions, task: ExportTask) -> None:
     from ..bulk.checkpoints import ExportPosition
     from ..bulk.unloading import encoding_of, segment_pages, write_stream
@@ -98,6 +100,7 @@ def export_to_stream(options: ClientOptions, task: ExportTask) -> None:
         stream.flush()
 
 
+@rare_collections()
 def export_to_file(options: ClientOptions, task: ExportTask, *, resume: bool) -> None:
     from ..bulk.checkpoints import CheckpointFile, ExportPosition
     from ..bulk.unloading import ExportFile, encoding_of, segment_pages
@@ -114,7 +117,7 @@ def export_to_file(options: ClientOptions, task: ExportTask, *, resume: bool) ->
         with closing(ExportFile(path=path, encoding=encoding_of(task.form, task.file), checkpoint=checkpoint)) as file:
             saved = checkpoint.load() if resume else None
             if resume:
-                typer.echo(f"resuming after {saved.records} records" if saved else "nothing to resume", err=True)
+                print_note(f"resuming after {saved.records} records" if saved else "nothing to resume")
             position = saved or ExportPosition(len(topology.partitions))
             pages = segment_pages(client, task.start, task.end, position)
             try:

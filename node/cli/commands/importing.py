@@ -6,6 +6,7 @@ from typing import Annotated
 import typer
 
 from ..bulk.formats import Format, format_of
+from ..bulk.garbage import rare_collections
 from ..errors import CommandFailed, ExitCode
 from ..options import ClientOptions, examples, open_input, with_client_options
 from ..output import OutputView, styled
@@ -60,7 +61,7 @@ def import_file(
         raise CommandFailed("--index needs --key: an export has its own index entries", ExitCode.USAGE)
     check_encoding(encoding)
     layout = FileLayout(format_of(file, form), key, list(dict.fromkeys(index or [])), encoding)
-    with open_input(file) as source, options.connect() as client:
+    with rare_collections(), open_input(file) as source, options.connect() as client:
         run = ImportRun(client=client, file=file, source=source, layout=layout, bad_lines_max=bad_lines_max)
         if resume:
             run.resume()

@@ -64,6 +64,12 @@ def test_a_terminal_gets_no_control_characters() -> None:
     assert line.decode() == '{"key":"\\u001b\\u009b\\u202eé","value":""}\n'
 
 
+def test_csv_has_no_control_characters() -> None:
+    """Except for tabs and line feeds."""
+    content = exported([Record(b"\x1b", b"a\tb\nc", 1, 1, {"n": ["\x9b".encode()]})], Format.CSV)
+    assert content.partition(b"\r\n")[2] == b'Gw==,"a\tb\nc","{""n"":[""\\u009b""]}",,key\r\n'
+
+
 def test_the_output_of_get_can_be_imported() -> None:
     """Versions are ignored, and an index may have a single value instead of a list."""
     line = b'{"key": "k", "value": "v", "version": 3, "create_version": 1, "indexes": {"n": "a"}}'

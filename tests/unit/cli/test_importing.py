@@ -356,15 +356,15 @@ def test_an_interrupted_and_resumed_import_gives_exactly_the_rows(
 def test_a_changed_file_is_not_resumed(ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path) -> None:
     """Its lines may have other numbers. Nor is a damaged checkpoint used. Without one, the import starts at line 1."""
     file = tmp_path / "rows.jsonl"
-    file.write_text(rows(3) + "bad\n" + rows(5))
+    file.write_text(rows(500) + "bad\n" + rows(5))
     command = ("import", str(file), "--key", "id", "--bad-lines-max", "1")
-    assert ringhold(*command).err.endswith("none after line 4; add --resume to continue after line 4\n")
+    assert ringhold(*command).err.endswith("none after line 501; add --resume to continue after line 501\n")
     file.write_text(rows(5))
     ended = ringhold(*command, "--resume")
     assert (ended.code, "the size or the time of the file is not the same" in ended.err) == (2, True)
     (tmp_path / "rows.jsonl.import-state").write_text("{")
     assert "is damaged" in ringhold(*command, "--resume").err
-    assert len(cluster.store.rows) == 3
+    assert len(cluster.store.rows) == 500
     assert ringhold(*command).code == 0
     assert ringhold(*command, "--resume") == CommandResult(
         0, b"imported 5 records, 0 bad lines\n", "nothing to resume\n"
