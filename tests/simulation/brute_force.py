@@ -1,9 +1,13 @@
-"""A reference checker that tries every order of the operations on one register. It shares no code with the real one."""
+"""Reference checkers that try every order of the operations on one key.
+
+That of the register shares no code with the real one. That of `record_model.py` shares only the steps.
+"""
 
 from collections.abc import Iterable, Sequence
 from math import inf
 from typing import NamedTuple
 
+from . import record_model
 from .history import Completion, Mutation, Read
 
 
@@ -65,3 +69,20 @@ def apply_step(cell: Cell, step: Step) -> Cell | None:
     assert step.version is not None
     fits = step.version == cell.version or (not cell.exact and step.version > cell.version)
     return Cell(cell.value, step.version) if fits else None
+
+
+def any_order_of_steps_explains(
+    left: Sequence[record_model.KeyOperation], cell: record_model.Cell | None = None, now: float = -inf
+) -> bool:
+    """The same for all operations of the data API. Each one, and each expiry, happens as early as it can."""
+    cell = cell or record_model.Cell()
+    if not any(each.certain for each in left):
+        return True
+    if cell.expires_at < inf and any_order_of_steps_explains(left, cell.expired(), max(now, cell.expires_at)):
+        return True
+    return any(
+        any_order_of_steps_explains([*left[:at], *left[at + 1 :]], after, max(now, each.invoked))
+        for at, each in enumerate(left)
+        if now <= each.returned
+        for after in each.results(cell)
+    )

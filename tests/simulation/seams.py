@@ -52,6 +52,7 @@ from ringhold.node.snapshots.installer import SnapshotInstaller
 from ringhold.node.snapshots.source import SnapshotSource
 from ringhold.node.statemachine import history, merge, queries, records
 from ringhold.node.statemachine.dedupe import DedupeTable
+from ringhold.node.statemachine.dependent import to_plain_operation
 from ringhold.node.statemachine.encoding import Condition
 from ringhold.node.statemachine.expiry import ExpiryIndex
 from ringhold.node.statemachine.history import History
@@ -151,10 +152,14 @@ REBALANCER_COMPLETE_MOVES = used_by(rebalancer, complete_moves)
 REBALANCER_RUN_ROUND = method(Rebalancer._run_round)
 RECORDS_RANGE_KEYS_MAX = constant(records, "RANGE_KEYS_MAX")
 RECORDS_REFUSED = constant(records, "REFUSED")
+RECORDS_TO_PLAIN_OPERATION = used_by(records, to_plain_operation)
 RECORD_EXPIRY_READ_TIMES = method(RecordExpiry.read_times)
 RECORD_EXPIRY_TICK = method(RecordExpiry.tick)
 RECORD_STATE_MACHINE_REMOVE_EXPIRED = method(RecordStateMachine._remove_expired)
 RECORD_STATE_MACHINE_APPLY = method(RecordStateMachine.apply)
+RECORD_STATE_MACHINE_DELETE_RANGE = method(RecordStateMachine._delete_range)
+RECORD_STATE_MACHINE_EVALUATE = method(RecordStateMachine._evaluate)
+RECORD_STATE_MACHINE_READ = method(RecordStateMachine._read)
 RECORD_STATE_MACHINE_RUN = method(RecordStateMachine._run)
 RECORD_STATE_MACHINE_TRANSACT = method(RecordStateMachine._transact)
 REPLICAS_DELETE_RANGES = used_by(replicas, delete_ranges)

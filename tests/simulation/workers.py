@@ -6,7 +6,6 @@ import warnings
 from collections import deque
 from collections.abc import Callable, Generator, Iterable
 from concurrent.futures import Future, ProcessPoolExecutor
-from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 from itertools import islice
@@ -14,6 +13,7 @@ from types import TracebackType
 from typing import Self, TypeVar
 
 from .applications import APPLICATION_SEEDS, run_applications
+from .mixed_workload import MIXED_SEEDS, run_mixed
 from .planted_bugs import ALL_BUGS
 from .simulator import RunResult, run_seed
 
@@ -30,9 +30,13 @@ SEEDS_FOR_ANOTHER_PROCESS_MIN = 3
 
 def run_with_bug(seed: int, bug: str | None = None, keep_trace: bool = False) -> RunResult:
     """Run a seed. If a bug is planted, the run ends at the first violation. The trace is dropped unless it is kept."""
-    run = run_applications if bug is None and seed in APPLICATION_SEEDS else run_seed
-    with nullcontext() if bug is None else ALL_BUGS[bug]():
-        result = run(seed, stops_at_violation=bug is not None)
+    if bug is not None:
+        with ALL_BUGS[bug]():
+            result = run_seed(seed, stops_at_violation=True)
+    elif seed in APPLICATION_SEEDS:
+        result = run_applications(seed)
+    else:
+        result = run_mixed(seed) if seed in MIXED_SEEDS else run_seed(seed)
     return result if keep_trace else replace(result, trace=[])
 
 
