@@ -23,6 +23,9 @@ FEATURE_LEVEL = 1
 
 SYSTEM_VOTER_COUNTS = (1, 3, 5)
 EPOCH_MAX = 2**63 - 1
+EPOCH_JUMP_MAX = 2**32
+"""How many changes a node can have missed. Without a limit, one wrong topology could use up all epochs."""
+
 FEATURE_LEVEL_MAX = 2**31 - 1
 NODES_MAX = 4_096
 REPLICATION_FACTOR_MAX = 9
@@ -150,6 +153,18 @@ class Topology:
         """Combines several changes into one epoch, given their result. Returns this topology if nothing changed."""
         is_changed = replace(after, epoch=self.epoch) != self
         return replace(after, epoch=self.epoch + 1) if is_changed else self
+
+    def check_successor(self, later: "Topology") -> None:
+        """Raises InvalidTopology if no sequence of changes leads from this topology to one with a higher epoch."""
+        for name in ("cluster_name", "cluster_id", "partitions"):
+            if getattr(later, name) != getattr(self, name):
+                raise InvalidTopology(f"{name} has changed to {getattr(later, name)}")
+        _check_range("the epoch", later.epoch, self.epoch + 1, self.epoch + EPOCH_JUMP_MAX)
+        _check_range("the feature level", later.feature_level, self.feature_level, FEATURE_LEVEL_MAX)
+        for node in self.nodes:
+            known = later.node(node.id)
+            if known is None or (node.state is NodeState.REMOVED and known != node):
+                raise InvalidTopology(f"the node {node.name} is missing, or has changed after its removal")
 
     def to_json(self) -> bytes:
         """Encodes the topology as canonical JSON: equal topologies have equal encodings.

@@ -15,6 +15,7 @@ from ...ring.topology import TOPOLOGY_BYTES_MAX, InvalidTopology, NodeState, Top
 from ..local.topology_store import TopologyStore
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
+from ..runtime.log_limit import LogRateLimit
 from .formation import (
     CreateCluster,
     Decision,
@@ -64,6 +65,7 @@ class Bootstrap:
         self._clock = clock
         self._rng = rng
         self._log = log
+        self._log_limit = LogRateLimit()
         self.waiting_for = ""
         """Why this node does not serve yet, as a sentence; empty if it is a member of a formed cluster."""
         self.is_removed = False
@@ -178,6 +180,21 @@ class Bootstrap:
             return Topology.from_json(answer)
         except (GossipRequestFailed, InvalidTopology):
             return None
+
+    async def adopt_newer_topology(self, address: str) -> bool:
+        """Adopt the topology of the member at `address`, if it is newer and can follow this node's. False if not."""
+        topology = await self.fetch_topology(address)
+        current = self._store.topology
+        if topology is None or topology.epoch <= current.epoch:
+            return False
+        try:
+            current.check_successor(topology)
+        except InvalidTopology as error:
+            now = self._clock.now()
+            self._log_limit.log(self._log, "topology_refused", address, now, address=address, reason=str(error))
+            return False
+        await self._store.adopt(topology)
+        return True
 
     def handle_topology_request(self, body: bytes) -> bytes:
         """The answer to a request on TOPOLOGY_ROUTE: a topology as JSON, or `{}` if this node has none."""

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from ...gossip.core.member import Member
-from ...ring.topology import Topology
 from ..local.topology_store import TopologyStore
 from ..runtime.clock import Clock
 from .bootstrap import Bootstrap
@@ -37,14 +36,12 @@ class TopologyFollower:
                 continue
             ahead = [each for each in self._members() if each.is_reachable and each.topology_epoch > current.epoch]
             if ahead:
-                await self._catch_up(current, ahead)
+                await self._catch_up(ahead)
                 self._has_changed.set()
 
-    async def _catch_up(self, current: Topology, ahead: Sequence[Member]) -> None:
+    async def _catch_up(self, ahead: Sequence[Member]) -> None:
         """Adopt a newer topology from the first of these members that returns one. Pause if none does."""
         for member in ahead:
-            topology = await self._bootstrap.fetch_topology(member.node.http_address)
-            if topology is not None and topology.cluster_id == current.cluster_id and topology.epoch > current.epoch:
-                await self._store.adopt(topology)
+            if await self._bootstrap.adopt_newer_topology(member.node.http_address):
                 return
         await self._clock.sleep(RETRY_S)

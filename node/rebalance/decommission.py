@@ -100,8 +100,6 @@ class Decommission:
         """Ask all reachable members for their topology, and adopt the newest."""
         for member in self._members():
             if member.is_reachable and member.node.id != self._node_id:
-                topology = await self._bootstrap.fetch_topology(member.node.http_address)
-                if topology is not None and topology.cluster_id == self._store.cluster_id:
-                    await self._store.adopt(topology)
-                    if self._state is NodeState.REMOVED:
-                        return
+                await self._bootstrap.adopt_newer_topology(member.node.http_address)
+                if self._state is NodeState.REMOVED:
+                    return

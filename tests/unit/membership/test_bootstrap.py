@@ -493,3 +493,19 @@ async def test_a_topology_of_a_large_cluster_can_be_fetched() -> None:
     finally:
         await transport.close()
         await runner.cleanup()
+
+
+@virtual_time
+async def test_a_topology_that_cannot_follow_the_present_one_is_not_adopted() -> None:
+    """A member with a bug supplies it. A correct one is adopted afterwards."""
+    network = BootstrapNetwork()
+    a, b = (BootstrappingNode(network, name, expect=2, seeds=("a:2", "b:2")) for name in "ab")
+    await asyncio.gather(a.start(), b.start())
+    first = a.store.topology
+    await b.store.adopt(replace(first, epoch=2, partitions=1, targets=first.targets[:1]))
+    assert not await a.bootstrap.adopt_newer_topology("b:2")
+    assert a.store.topology == first
+    await b.store.adopt(replace(first, epoch=3))
+    assert await a.bootstrap.adopt_newer_topology("b:2")
+    assert a.store.topology.epoch == 3
+    await network.stop(a, b)

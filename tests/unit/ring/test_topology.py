@@ -164,3 +164,23 @@ def sorted_names(value: Any) -> bool:
 def test_the_keys_of_the_encoding_are_sorted() -> None:
     """At every level, so that equal topologies have equal encodings."""
     assert sorted_names(json.loads(FOUNDED.to_json()))
+
+
+def test_only_changes_lead_to_a_successor() -> None:
+    """The cluster, its partitions and its nodes stay, a removal is final, and the epoch leaves room for later ones."""
+    removed = replace(node_record("x"), state=NodeState.REMOVED)
+    current = replace(FOUNDED, nodes=(*FOUNDED.nodes, removed), feature_level=2)
+    later = replace(current, epoch=9)
+    current.check_successor(later)
+    for wrong in (
+        current,
+        replace(later, epoch=EPOCH_MAX),
+        replace(later, cluster_name="other"),
+        replace(later, cluster_id="c2"),
+        replace(later, feature_level=1),
+        replace(later, partitions=2, targets=later.targets[:2]),
+        replace(later, nodes=FOUNDED.nodes),
+        replace(later, nodes=(*FOUNDED.nodes, replace(removed, state=NodeState.NORMAL))),
+    ):
+        with pytest.raises(InvalidTopology):
+            current.check_successor(wrong)
