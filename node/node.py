@@ -48,7 +48,7 @@ from .membership.topology_contact import TopologyContact
 from .membership.topology_follower import TopologyFollower
 from .peers.dial_log import DialLog
 from .peers.exchange import Exchange, request_failed
-from .peers.incarnations import Incarnations, OldDiskReported, ProcessIncarnation
+from .peers.incarnations import NONCE_BITS, Incarnations, OldDiskReported, ProcessIncarnation, nonce_with_checksum
 from .peers.raft_exchange import RaftExchange
 from .peers.sessions import PeerSessions
 from .peers.transport import PeerAddress, Transport
@@ -140,7 +140,8 @@ class RunningNode:
         self._installer_tasks: list[asyncio.Task[None]] = []
         self._report_ready = parts.report_ready
         self._security = parts.security
-        self._incarnation = ProcessIncarnation(settings.generation, parts.rng.getrandbits(53), parts.progress.opened)
+        nonce = nonce_with_checksum(settings.node.id, settings.generation, parts.rng.getrandbits(NONCE_BITS))
+        self._incarnation = ProcessIncarnation(settings.generation, nonce, parts.progress.opened)
         self.supervisor = Supervisor(parts.on_failure, parts.on_request_error)
         self.topology_store = TopologyStore(
             node_id=settings.node.id,
@@ -191,6 +192,7 @@ class RunningNode:
         """The connections to other nodes. They begin when `start` says who handles what arrives."""
         self._reported_positions = ReportedPositions(parts.engine)
         incarnations = Incarnations(
+            node_id=self.settings.node.id,
             own=self._incarnation,
             progress=parts.progress,
             known_by_gossip=self.gossip.process_incarnation,
@@ -547,9 +549,8 @@ class RunningNode:
         match event:
             case ReportChange(before, after):
                 self._handle_member_change(before, after)
-            case ReportConflict(other):  # gossip knows a later start of the same node
-                conflict = conflict_with_member(self.gossip.local, other, is_blank=self._has_no_replicas)
-                self.supervisor.report_failure("identity", conflict)
+            case ReportConflict(other):
+                self._handle_conflict(other)
             case ReportRefusal(member, reason):
                 self.refusal_log.update_refused(member.node.name, member.node.http_address, reason)
             case PersistPeer(member):
@@ -588,6 +589,15 @@ class RunningNode:
                 respond(self._placement_service.answer(request))
             case TopologyWritten():
                 self._wake_rebalancing()
+
+    def _handle_conflict(self, other: Member) -> None:
+        """Stop if gossip knows a later start of this node. Only a start of this node can have made a valid nonce."""
+        if other.nonce == nonce_with_checksum(other.node.id, other.generation, other.nonce):
+            conflict = conflict_with_member(self.gossip.local, other, is_blank=self._has_no_replicas)
+            self.supervisor.report_failure("identity", conflict)
+        else:
+            reason = "a member reports a process of this node that was never started"
+            self.refusal_log.update_refused(other.node.name, other.node.http_address, reason)
 
     def _wake_rebalancing(self) -> None:
         """Check again which nodes to admit and which replicas to move."""

@@ -9,6 +9,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from struct import Struct
 
+from xxhash import xxh3_128_digest
+
 from ...api.keys import prefix_end
 from ...api.proto.ringhold.internal.v1 import peer_pb2
 from ..runtime.clock import Clock
@@ -16,7 +18,7 @@ from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Engine, WriteBatch
 from ..storage.keyspace import node_key
 from ..storage.scanning import scan_all
-from ..storage.synced_position import NO_POSITION, EnginePosition
+from ..storage.synced_position import EnginePosition
 
 REPORTED_POSITION_PREFIX = node_key("reported/")
 
@@ -27,44 +29,41 @@ Positions that were not written are lost if this process crashes, and those that
 fails. This node then accepts a backup that was made in that time, unless another node reports a higher position.
 """
 
-_FORMAT = Struct(">QQQQQQ")
+_NUMBERS = Struct(">QQQQ")
+_FORMAT = Struct(">QQQQ16s")
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class ReportedPosition:
-    """The highest position that one node has reported.
+    """A durable position that the process (`generation`, `nonce`) of a node has reported.
 
-    `generation` and `nonce` identify the newest process that reported one. `newest` is the highest position of that
-    process, `earlier` the highest of all processes before it.
+    Only that node computes `checksum`. So a peer can repeat the report, but no bug of the peer can make one up
+    (docs/decisions/0047-one-member-can-report-an-old-disk.md).
     """
 
     generation: int
     nonce: int
-    earlier: EnginePosition = NO_POSITION
-    newest: EnginePosition = NO_POSITION
+    position: EnginePosition
+    checksum: bytes
 
-    def required_position(self, generation: int, nonce: int) -> EnginePosition:
-        """The lowest position at which the given process can have opened its engine, unless its disk is old."""
-        if (generation, nonce) == (self.generation, self.nonce):
-            return self.earlier
-        return max(self.earlier, self.newest)
+    @staticmethod
+    def of_own_engine(node_id: str, generation: int, nonce: int, position: EnginePosition) -> "ReportedPosition":
+        """The report of a process about itself."""
+        checksum = xxh3_128_digest(_NUMBERS.pack(generation, nonce, *position) + node_id.encode())
+        return ReportedPosition(generation, nonce, position, checksum)
 
-    def update(self, generation: int, nonce: int, synced: EnginePosition) -> bool:
-        """Record a report. Returns whether it changed anything. Reports of earlier processes are ignored."""
-        if (generation, nonce) != (self.generation, self.nonce):
-            if generation <= self.generation:
-                return False
-            self.earlier = max(self.earlier, self.newest)
-            self.generation, self.nonce, self.newest = generation, nonce, synced
-            return True
-        if synced <= self.newest:
-            return False
-        self.newest = synced
-        return True
+    def is_from(self, node_id: str) -> bool:
+        """Whether this node has made the report, and nothing in it has changed."""
+        return self == ReportedPosition.of_own_engine(node_id, self.generation, self.nonce, self.position)
+
+    def is_replaced_by(self, other: "ReportedPosition") -> bool:
+        """Whether the other report has a higher position, and is from the same process or a later one."""
+        is_same_process = (other.generation, other.nonce) == (self.generation, self.nonce)
+        return other.position > self.position and (is_same_process or other.generation > self.generation)
 
     def encode(self) -> bytes:
-        """The stored form, with a checksum."""
-        return add_checksum(_FORMAT.pack(self.generation, self.nonce, *self.earlier, *self.newest))
+        """The stored form, with a checksum of its own."""
+        return add_checksum(_FORMAT.pack(self.generation, self.nonce, *self.position, self.checksum))
 
     @staticmethod
     def decode(stored: bytes) -> "ReportedPosition":
@@ -72,52 +71,46 @@ class ReportedPosition:
         payload = verify_checksum(stored)
         if len(payload) != _FORMAT.size:
             raise Damaged(f"a reported position of {len(payload)} bytes")
-        generation, nonce, *positions = _FORMAT.unpack(payload)
-        return ReportedPosition(generation, nonce, EnginePosition(*positions[:2]), EnginePosition(*positions[2:]))
+        generation, nonce, engine_id, sequence, checksum = _FORMAT.unpack(payload)
+        return ReportedPosition(generation, nonce, EnginePosition(engine_id, sequence), checksum)
 
     def to_proto(self) -> peer_pb2.ReportedPosition:
         return peer_pb2.ReportedPosition(
             generation=self.generation,
             nonce=self.nonce,
-            earlier_engine_id=self.earlier.engine_id,
-            earlier_batch=self.earlier.sequence,
-            engine_id=self.newest.engine_id,
-            synced_batch=self.newest.sequence,
+            engine_id=self.position.engine_id,
+            synced_batch=self.position.sequence,
+            checksum=self.checksum,
         )
 
     @staticmethod
     def from_proto(message: peer_pb2.ReportedPosition) -> "ReportedPosition":
-        return ReportedPosition(
-            message.generation,
-            message.nonce,
-            EnginePosition(message.earlier_engine_id, message.earlier_batch),
-            EnginePosition(message.engine_id, message.synced_batch),
-        )
+        position = EnginePosition(message.engine_id, message.synced_batch)
+        return ReportedPosition(message.generation, message.nonce, position, message.checksum)
 
 
 class ReportedPositions:
     """The reported positions of all peers, in memory. `save` writes them to this node's engine.
 
-    The constructor raises Damaged and EngineFailed.
+    The constructor raises Damaged and EngineFailed. It leaves out saved reports that their nodes have not made.
     """
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._by_node = load_reported_positions(engine)
+        saved = load_reported_positions(engine)
+        self._by_node = {node_id: each for node_id, each in saved.items() if each.is_from(node_id)}
         self._unsaved: dict[str, None] = {}
 
     def get(self, node_id: str) -> ReportedPosition | None:
         """None if the node has reported nothing."""
         return self._by_node.get(node_id)
 
-    def record(self, node_id: str, generation: int, nonce: int, synced: EnginePosition) -> None:
-        """Record what an accepted process of a node has reported."""
-        reported = self._by_node.get(node_id)
-        if reported is None:
-            self._by_node[node_id] = ReportedPosition(generation, nonce, newest=synced)
-        elif not reported.update(generation, nonce, synced):
-            return
-        self._unsaved[node_id] = None
+    def record(self, node_id: str, reported: ReportedPosition) -> None:
+        """Record what an accepted process of a node has reported, unless a higher position is known."""
+        known = self._by_node.get(node_id)
+        if known is None or known.is_replaced_by(reported):
+            self._by_node[node_id] = reported
+            self._unsaved[node_id] = None
 
     def forget(self, node_ids: Iterable[str]) -> None:
         """Delete the positions of nodes that were removed for good."""

@@ -64,9 +64,8 @@ def conflict_with_reported_position(
 
     `is_blank` is as above.
     """
-    required = reported.required_position(own.generation, own.nonce)
-    known = f"this node has reported {required} to the other nodes, but its engine was opened at {own.opened}"
-    generation = max(own.generation, reported.generation, required.generation)
+    known = f"this node has reported {reported.position} to the other nodes, but its engine was opened at {own.opened}"
+    generation = max(own.generation, reported.generation, reported.position.generation)
     if is_blank:
         return GenerationTooLow(f"{known}. The engine has no replicas yet, so the node can continue", generation)
     return OldDisk(f"{known}. {OLD_DISK_HELP.format(generation=generation)}")

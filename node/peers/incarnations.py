@@ -10,12 +10,19 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple, TypeAlias
 
+from xxhash import xxh3_64_intdigest
+
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, Hello
 from ...gossip.core.member import GENERATION_MAX
 from ..local.reported_positions import ReportedPosition, ReportedPositions
 from ..raft.validation import InvalidMessage
 from ..storage.sequenced import EngineProgress
 from ..storage.synced_position import NO_POSITION, EnginePosition
+
+NONCE_BITS = 53
+NONCE_CHECKSUM_BITS = 24
+"""The last bits of a nonce are a checksum. With more, a wrong claim passes less often; with fewer, two processes on
+copies of one disk get the same nonce less often."""
 
 
 class ProcessIncarnation(NamedTuple):
@@ -46,6 +53,7 @@ class Incarnations:
     def __init__(
         self,
         *,
+        node_id: str,
         own: ProcessIncarnation,
         progress: EngineProgress,
         known_by_gossip: NewestIncarnation,
@@ -53,6 +61,7 @@ class Incarnations:
         publish: Callable[[OldDiskReported], None],
     ) -> None:
         self.own = own
+        self._node_id = node_id
         self._progress = progress
         self._known_by_gossip = known_by_gossip
         self._reported = reported
@@ -74,7 +83,7 @@ class Incarnations:
     def has_old_disk(self, peer_id: str, incarnation: ProcessIncarnation) -> bool:
         """Whether the process opened its engine below a position that an earlier process has reported."""
         reported = self._reported.get(peer_id)
-        return reported is not None and is_below_reported(incarnation, reported)
+        return reported is not None and is_below_reported(peer_id, incarnation, reported)
 
     def accept(self, peer_id: str, incarnation: ProcessIncarnation) -> None:
         """Record the process as the newest one of the peer."""
@@ -91,7 +100,7 @@ class Incarnations:
     def is_own_disk_old(self, hello: Hello) -> bool:
         """Whether a peer's hello contains a position of this node that this process lacks."""
         return hello.HasField("reported_position") and is_below_reported(
-            self.own, ReportedPosition.from_proto(hello.reported_position)
+            self._node_id, self.own, ReportedPosition.from_proto(hello.reported_position)
         )
 
     def stop_node(self, hello: Hello) -> None:
@@ -100,28 +109,46 @@ class Incarnations:
 
     def add_position(self, heartbeat: Heartbeat) -> None:
         """Report the durable position of this node's engine in a heartbeat."""
-        heartbeat.engine_id, heartbeat.synced_batch = self._progress.synced
+        report = ReportedPosition.of_own_engine(self._node_id, *self.own[:2], self._progress.synced)
+        (heartbeat.engine_id, heartbeat.synced_batch), heartbeat.position_checksum = report.position, report.checksum
 
     def record_position(self, peer_id: str, incarnation: ProcessIncarnation, heartbeat: Heartbeat) -> None:
         """Record the position that an accepted process of a peer has reported. Raises InvalidMessage."""
         position = EnginePosition(heartbeat.engine_id, heartbeat.synced_batch)
         if position.engine_id != incarnation.opened.engine_id:  # a process never replaces its engine
             raise InvalidMessage("a heartbeat names another engine than the hello of its sender")
-        self._reported.record(peer_id, incarnation.generation, incarnation.nonce, position)
+        if position == NO_POSITION:
+            return
+        reported = ReportedPosition(incarnation.generation, incarnation.nonce, position, heartbeat.position_checksum)
+        if not reported.is_from(peer_id):
+            raise InvalidMessage("the position in a heartbeat has a wrong checksum")
+        self._reported.record(peer_id, reported)
 
 
-def has_possible_generations(hello: Hello) -> bool:
-    """Whether all generations are within their limit, and no engine is newer than the process that has reported it."""
+def nonce_with_checksum(node_id: str, generation: int, nonce: int) -> int:
+    """The nonce of a process, given `NONCE_BITS` random bits. Only the node itself calls this to make one.
+
+    The result is `nonce` if that is from this node and generation.
+    """
+    chance = nonce >> NONCE_CHECKSUM_BITS
+    checksum = xxh3_64_intdigest(f"{node_id} {generation} {chance}".encode()) >> 64 - NONCE_CHECKSUM_BITS
+    return chance << NONCE_CHECKSUM_BITS | checksum
+
+
+def reason_why_impossible(hello: Hello) -> str:
+    """What no correct node says in a hello, as the end of a sentence; empty if there is nothing."""
+    if not incarnation_of(hello).opened.generation <= hello.generation <= GENERATION_MAX:
+        return "a generation that no node can have"
     reported = ReportedPosition.from_proto(hello.reported_position)
-    return (
-        incarnation_of(hello).opened.generation <= hello.generation <= GENERATION_MAX
-        and max(reported.earlier, reported.newest).generation <= reported.generation <= GENERATION_MAX
-    )
+    if hello.HasField("reported_position") and not reported.is_from(hello.target_node_id):
+        return "a position of the receiver's disk that the receiver has never reported"
+    return ""
 
 
-def is_below_reported(incarnation: ProcessIncarnation, reported: ReportedPosition) -> bool:
-    """Whether a process opened its engine below a position that an earlier one has reported."""
-    return incarnation.opened < reported.required_position(incarnation.generation, incarnation.nonce)
+def is_below_reported(node_id: str, incarnation: ProcessIncarnation, reported: ReportedPosition) -> bool:
+    """Whether a process opened its engine below a position that another process of its node has really reported."""
+    is_own_report = (reported.generation, reported.nonce) == incarnation[:2]
+    return not is_own_report and incarnation.opened < reported.position and reported.is_from(node_id)
 
 
 def incarnation_of(hello: Hello) -> ProcessIncarnation:

@@ -27,7 +27,7 @@ from ..runtime.supervisor import Supervisor
 from .authentication import Authenticator, Opening
 from .dial_log import DialLog
 from .grpc_snapshots import SnapshotSenders, fetch_chunks
-from .incarnations import Incarnations, has_possible_generations, incarnation_of
+from .incarnations import Incarnations, incarnation_of, reason_why_impossible
 from .peer_channel import PeerChannel
 from .peer_methods import PeerMethod, peer_service
 from .raft_websocket import RaftWebSocket, connect, make_client_session
@@ -438,8 +438,8 @@ class NetworkTransport:
 
     def _accept_incarnation(self, hello: Hello) -> None:
         """Both processes must be the newest of their nodes, on current disks. Raises HelloRefused."""
-        if not has_possible_generations(hello):
-            raise HelloRefused(f"node {hello.node_id} reports a generation that no node can have")
+        if impossible := reason_why_impossible(hello):
+            raise HelloRefused(f"node {hello.node_id} reports {impossible}")
         if self._incarnations.is_own_disk_old(hello):
             self._incarnations.stop_node(hello)
             raise HelloRefused(f"node {self._node_id} runs on an old state of its disk and is stopping")

@@ -10,7 +10,7 @@ from support.ports import free_ports
 
 from ringhold import Client
 from ringhold.node.datadir.folder import IDENTITY_FILE, DataFolder, parse_identity
-from ringhold.node.local.reported_positions import ReportedPositions
+from ringhold.node.local.reported_positions import ReportedPosition, ReportedPositions
 from ringhold.node.quorum_recovery.inspection import open_stopped_node
 from ringhold.node.storage.synced_position import EnginePosition, new_engine_id
 
@@ -139,7 +139,8 @@ def test_a_wrong_claim_is_overruled(two: Sequence[NodeProcess]) -> None:
     node_id = parse_identity((node.data_dir / IDENTITY_FILE).read_bytes()).node_id
     with open_stopped_node(other.data_dir) as stopped:
         positions = ReportedPositions(stopped.engine)
-        positions.record(node_id, 40, 0, EnginePosition(new_engine_id(40, lambda _: 7), 10**9))
+        position = EnginePosition(new_engine_id(40, lambda _: 7), 10**9)
+        positions.record(node_id, ReportedPosition.of_own_engine(node_id, 40, 0, position))  # as from a copy
         positions.save()
     for each in two:
         each.start()

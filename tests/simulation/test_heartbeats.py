@@ -83,6 +83,7 @@ class Pair:
         kept = ReportedPositions(self.disks.setdefault(name, MemoryEngine()))
         progress = FixedProgress(engine, engine)
         incarnations = Incarnations(
+            node_id=name,
             own=ProcessIncarnation(generation, nonce, engine),
             progress=progress,
             known_by_gossip=self.known.get,

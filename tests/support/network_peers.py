@@ -163,6 +163,7 @@ async def start(
     engines, old_disk_reports = ReportedPositions(disk or MemoryEngine()), list[OldDiskReported]()
     progress = FakeProgress(engine, engine)
     incarnations = Incarnations(
+        node_id=node_id,
         own=ProcessIncarnation(generation, nonce, engine),
         progress=progress,
         known_by_gossip=known.get,

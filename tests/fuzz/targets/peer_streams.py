@@ -85,6 +85,7 @@ async def check(data: bytes) -> None:
         node = cluster.nodes[OWN]
         supervisor = Supervisor(lambda _, error: errors.append(error), lambda _, error: errors.append(error))
         incarnations = Incarnations(
+            node_id=OWN,
             own=ProcessIncarnation(1, 0),
             progress=FixedProgress(),
             known_by_gossip=lambda _: None,

@@ -67,11 +67,12 @@ def test_an_engine_below_its_reported_position_is_an_old_disk() -> None:
         return EnginePosition(new_engine_id(generation, lambda bits: 7), number)
 
     own = ProcessIncarnation(4, 1, at(870, generation=2))
-    reported = ReportedPosition(3, 8, newest=at(900, generation=2))
+    reported = ReportedPosition.of_own_engine("a", 3, 8, at(900, generation=2))
     conflict = conflict_with_reported_position(own, reported, is_blank=False)
     assert isinstance(conflict, OldDisk)
     assert "has reported batch 900 of the engine of generation 2" in str(conflict)
     assert "its engine was opened at batch 870" in str(conflict)
-    blank = conflict_with_reported_position(own, ReportedPosition(7, 8, newest=at(1, generation=6)), is_blank=True)
+    later = ReportedPosition.of_own_engine("a", 7, 8, at(1, generation=6))
+    blank = conflict_with_reported_position(own, later, is_blank=True)
     assert isinstance(blank, GenerationTooLow)
     assert blank.generation == 7

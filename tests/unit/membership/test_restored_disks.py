@@ -9,6 +9,7 @@ from support.network_peers import UNUSED_ADDRESS, connect_all, exchange_heartbea
 from support.polling import poll_until
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello
+from ringhold.node.local.reported_positions import ReportedPosition
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.synced_position import EnginePosition, new_engine_id
 
@@ -66,10 +67,7 @@ async def test_a_process_on_an_old_disk_is_refused(name: str, other_restarts: bo
         assert restarted.old_disk_reports == []
     else:
         await wait_for(lambda: restarted.old_disk_reports)
-        assert (restarted.old_disk_reports[0].reported.newest, restarted.old_disk_reports[0].reported.generation) == (
-            at(10),
-            1,
-        )
+        assert restarted.old_disk_reports[0].reported == ReportedPosition.of_own_engine(name, 1, 0, at(10))
         assert (restarted.requests.began, len(other.requests.began)) == ([], before)
     await restarted.stop()
     await other.stop()
@@ -80,7 +78,7 @@ async def test_the_refusal_contains_the_reported_position(kind: type[Frame] | ty
     """Then the stream ends with PERMISSION_DENIED and a reason."""
     async with peers("b") as (b,), manual_streams(b.address) as caller:
         b.transport.set_peers({"a": UNUSED_ADDRESS})
-        b.engines.record("a", 1, 0, at(10))
+        b.engines.record("a", ReportedPosition.of_own_engine("a", 1, 0, at(10)))
         hello = Hello(cluster_id="c1", node_id="a", generation=2, target_node_id="b")
         hello.engine_id, hello.opened_batch = at(9)
         stream = caller(kind, hello)
@@ -101,11 +99,12 @@ async def test_the_refusal_contains_the_reported_position(kind: type[Frame] | ty
         Hello(engine_id=at(0, generation=2).engine_id),
         Hello(reported_position={"generation": 2**63, "synced_batch": 1}),
         Hello(reported_position={"generation": 5, "engine_id": 2**64 - 1}),
-        Hello(reported_position={"generation": 5, "earlier_engine_id": 2**64 - 1}),
+        Hello(reported_position={"generation": 1, "nonce": 9, "synced_batch": 1}),
+        Hello(reported_position=ReportedPosition.of_own_engine("c", 1, 9, at(10)).to_proto()),
     ],
 )
 async def test_an_impossible_claim_stops_no_node(impossible: Hello) -> None:
-    """The hello is refused. No later start could have exceeded such a generation."""
+    """The hello is refused: no node has such a generation, or the receiver has never reported this position."""
     async with peers("b") as (b,), manual_streams(b.address) as caller:
         b.transport.set_peers({"a": UNUSED_ADDRESS})
         hello = Hello(cluster_id="c1", node_id="a", generation=1, target_node_id="b")
@@ -114,13 +113,20 @@ async def test_an_impossible_claim_stops_no_node(impossible: Hello) -> None:
         assert b.old_disk_reports == []
 
 
-async def test_a_heartbeat_with_another_engine_is_not_recorded() -> None:
+@pytest.mark.parametrize(
+    ("wrong", "reason"),
+    [
+        (Heartbeat(generation=1, engine_id=2**64 - 1), "names another engine"),
+        (Heartbeat(generation=1, synced_batch=9), "wrong checksum"),
+    ],
+)
+async def test_a_heartbeat_with_a_wrong_position_is_not_recorded(wrong: Heartbeat, reason: str) -> None:
     """It would keep its sender from starting again."""
     async with peers("b") as (b,), manual_streams(b.address) as caller:
         b.transport.set_peers({"a": UNUSED_ADDRESS})
         stream = caller(Heartbeat, Hello(cluster_id="c1", node_id="a", generation=1, target_node_id="b"))
         assert await stream.send_hello() is grpc.StatusCode.OK
-        await stream.call.write(Heartbeat(generation=1, engine_id=2**64 - 1))
-        with pytest.raises(grpc.aio.AioRpcError, match="names another engine"):
+        await stream.call.write(wrong)
+        with pytest.raises(grpc.aio.AioRpcError, match=reason):
             await stream.call.read()
         assert b.engines.get("a") is None

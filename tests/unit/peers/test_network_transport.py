@@ -278,6 +278,7 @@ def test_outdated_and_copied_processes_are_refused() -> None:
     ]
     for accepted, known, refused in cases:
         incarnations = Incarnations(
+            node_id="b",
             own=ProcessIncarnation(1, 1),
             progress=FixedProgress(),
             known_by_gossip={"a": known}.get,
@@ -351,7 +352,7 @@ async def test_a_new_stream_replaces_the_earlier_one() -> None:
         assert await older.send_hello() is await newer.send_hello() is grpc.StatusCode.OK
         assert await older.is_over()
         b.transport.send_heartbeat("a", Heartbeat(number=3))
-        assert await newer.call.read() == Heartbeat(number=3)
+        assert (await newer.call.read()).number == 3
 
 
 async def test_a_session_is_opened_again_after_the_peer_restarts() -> None:

@@ -53,7 +53,7 @@ class RaftFrame(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[RaftMessage, _Mapping]]] = ..., last_received_heartbeat: _Optional[int] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
-    __slots__ = ("generation", "number", "last_received", "last_received_generation", "support_epoch", "digest", "digest_differs", "refuses_leadership", "engine_id", "synced_batch", "disk_full")
+    __slots__ = ("generation", "number", "last_received", "last_received_generation", "support_epoch", "digest", "digest_differs", "refuses_leadership", "engine_id", "synced_batch", "disk_full", "position_checksum")
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     LAST_RECEIVED_FIELD_NUMBER: _ClassVar[int]
@@ -65,6 +65,7 @@ class Heartbeat(_message.Message):
     ENGINE_ID_FIELD_NUMBER: _ClassVar[int]
     SYNCED_BATCH_FIELD_NUMBER: _ClassVar[int]
     DISK_FULL_FIELD_NUMBER: _ClassVar[int]
+    POSITION_CHECKSUM_FIELD_NUMBER: _ClassVar[int]
     generation: int
     number: int
     last_received: int
@@ -76,7 +77,8 @@ class Heartbeat(_message.Message):
     engine_id: int
     synced_batch: int
     disk_full: bool
-    def __init__(self, generation: _Optional[int] = ..., number: _Optional[int] = ..., last_received: _Optional[int] = ..., last_received_generation: _Optional[int] = ..., support_epoch: _Optional[int] = ..., digest: _Optional[int] = ..., digest_differs: bool = ..., refuses_leadership: bool = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., disk_full: bool = ...) -> None: ...
+    position_checksum: bytes
+    def __init__(self, generation: _Optional[int] = ..., number: _Optional[int] = ..., last_received: _Optional[int] = ..., last_received_generation: _Optional[int] = ..., support_epoch: _Optional[int] = ..., digest: _Optional[int] = ..., digest_differs: bool = ..., refuses_leadership: bool = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., disk_full: bool = ..., position_checksum: _Optional[bytes] = ...) -> None: ...
 
 class RaftMessage(_message.Message):
     __slots__ = ("kind", "group", "term", "source_replica", "target_replica", "index", "log_term", "commit", "entries", "rejected", "hint", "support_epoch", "round", "transfer", "replicated_index", "without_lease", "commit_only", "needs_snapshot", "loss_generation")
@@ -141,20 +143,18 @@ class Hello(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., generation: _Optional[int] = ..., target_node_id: _Optional[str] = ..., nonce: _Optional[int] = ..., engine_id: _Optional[int] = ..., opened_batch: _Optional[int] = ..., reported_position: _Optional[_Union[ReportedPosition, _Mapping]] = ...) -> None: ...
 
 class ReportedPosition(_message.Message):
-    __slots__ = ("generation", "nonce", "earlier_engine_id", "earlier_batch", "engine_id", "synced_batch")
+    __slots__ = ("generation", "nonce", "engine_id", "synced_batch", "checksum")
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     NONCE_FIELD_NUMBER: _ClassVar[int]
-    EARLIER_ENGINE_ID_FIELD_NUMBER: _ClassVar[int]
-    EARLIER_BATCH_FIELD_NUMBER: _ClassVar[int]
     ENGINE_ID_FIELD_NUMBER: _ClassVar[int]
     SYNCED_BATCH_FIELD_NUMBER: _ClassVar[int]
+    CHECKSUM_FIELD_NUMBER: _ClassVar[int]
     generation: int
     nonce: int
-    earlier_engine_id: int
-    earlier_batch: int
     engine_id: int
     synced_batch: int
-    def __init__(self, generation: _Optional[int] = ..., nonce: _Optional[int] = ..., earlier_engine_id: _Optional[int] = ..., earlier_batch: _Optional[int] = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ...) -> None: ...
+    checksum: bytes
+    def __init__(self, generation: _Optional[int] = ..., nonce: _Optional[int] = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., checksum: _Optional[bytes] = ...) -> None: ...
 
 class SnapshotRequest(_message.Message):
     __slots__ = ("group", "replica_id", "view", "after_key", "after_checksum")

@@ -1,0 +1,56 @@
+"""A member with a bug claims that another node runs on an old or a copied disk. That node keeps running (P11)."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+
+import pytest
+from simulation.simulator import Simulator, run_scenario
+from simulation.workload import WorkloadSettings
+
+from ringhold.gossip.core.member import MemberUpdate
+from ringhold.node.node import RunningNode
+
+
+def claim_higher_position(faulty: RunningNode, node_id: str) -> None:
+    positions = faulty._reported_positions._by_node
+    positions[node_id] = replace(positions[node_id], position=positions[node_id].position._replace(sequence=10**9))
+
+
+def claim_later_generation(faulty: RunningNode, node_id: str) -> None:
+    member = faulty.gossip.member(node_id)
+    assert member is not None
+    faulty.gossip._core._table.put(MemberUpdate(replace(member, generation=member.generation + 5)))
+
+
+def claim_copy(faulty: RunningNode, node_id: str) -> None:
+    member = faulty.gossip.member(node_id)
+    assert member is not None
+    copy = replace(member, generation=member.generation + 1, node=replace(member.node, http_address="copy:50052"))
+    faulty.gossip._core._table.put(MemberUpdate(copy))
+
+
+async def run_with_claim(claim: Callable[[RunningNode, str], None], simulator: Simulator) -> None:
+    """The claim is in the memory of the member, which repeats it until it restarts. The other node restarts before."""
+    faulty, _, healthy = simulator.machines
+    for machine in simulator.machines:
+        machine.boot()
+    await simulator.wait_until_healthy()
+    settings = WorkloadSettings(0.3, 10.0, may_fail=True)
+    await simulator.run_workload(settings, 1.0)
+    assert faulty.node is not None
+    claim(faulty.node, healthy.node_id)
+    for machine in (healthy, faulty):
+        await simulator.run_workload(settings, 4.0)
+        assert healthy.is_ready
+        machine.crash(1.0, silently=False)
+        machine.boot()
+    await simulator.wait_until_healthy()
+    await simulator.read_all()
+
+
+@pytest.mark.parametrize("claim", [claim_higher_position, claim_later_generation, claim_copy])
+def test_a_wrong_claim_stops_no_node(claim: Callable[[RunningNode, str], None]) -> None:
+    """Nor does it keep the node from starting again, or lose a write. The ordinary seeds show that true claims do."""
+    result = run_scenario(partial(run_with_claim, claim), 0, stops_at_violation=True)
+    assert not result.violations, result.describe()
