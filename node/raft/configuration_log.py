@@ -22,6 +22,10 @@ class ConfigurationLog:
         """Every configuration that may turn out to be valid."""
         return [each for _, each in self._entries]
 
+    def at(self, index: int) -> Configuration:
+        """The configuration that is valid after the entry `index`; the applied one if that is later."""
+        return next((each for at, each in reversed(self._entries) if at <= index), self._entries[0][1])
+
     def may_have_member(self, node_id: str, replica_id: int) -> bool:
         """False if this replica of the node was removed from the group, or never existed.
 

@@ -30,6 +30,8 @@ class Progress:
     """A probe is in flight."""
     support_epoch: int = 0
     """The support epoch in the member's newest response in this term; 0 if there is none."""
+    sent_index: int = 0
+    """The highest index that was sent to the member in this term. It can't acknowledge a later entry of the term."""
     sent_commit: int = 0
     sent_replicated_index: int = 0
     sent_at: float = 0.0
@@ -69,6 +71,8 @@ class Progress:
     def sent_entries(self, last_index: int, size: int, commit: int, now: float) -> None:
         """Records a message with entries up to `last_index`. `size`: bytes of the entries, 0 if there are none."""
         self.sent_at = now
+        if last_index > self.sent_index:  # noqa: PLR1730 - max() costs more
+            self.sent_index = last_index
         self.sent_commit = max(self.sent_commit, min(commit, last_index))
         if self.is_probing:
             self.is_paused = True

@@ -488,6 +488,8 @@ class Replica(Generic[Pending]):
         term = message.term
         if entries is None:
             entries = decode_entries(message) if kind == APPEND else ()
+        if entries:
+            self._check_configurations(message, entries)
         if term > self.term and not self._adopt_term(source, message, now):
             return None
         if term < self.term and kind not in (PRE_VOTE, PRE_VOTE_RESPONSE):
@@ -501,6 +503,19 @@ class Replica(Generic[Pending]):
         else:
             self._handle_election_message(source, message, now)
         return self._take_ready()
+
+    def _check_configurations(self, message: RaftMessage, entries: Sequence[Entry]) -> None:
+        """Raises InvalidMessage if an entry that would be accepted changes more than one voter (section 4.1)."""
+        previous = None
+        for entry in entries:
+            if entry.content.HasField("configuration") and entry.index > self.commit_index:
+                if message.term < self.term or not self._would_accept(message, entries):
+                    return
+                previous = previous or self.configurations.at(max(message.index, self.commit_index))
+                configuration = Configuration.decode(entry.content.configuration)
+                if previous.voters and not configuration.differs_by_one_voter(previous):
+                    raise InvalidMessage(f"the configuration of entry {entry.index} changes more than one voter")
+                previous = configuration
 
     def _handle_leader_message(
         self, source: str, message: RaftMessage, entries: Sequence[Entry], now: float, sent_after: float | None
@@ -793,6 +808,12 @@ class Replica(Generic[Pending]):
         if not message.commit_only:
             self._reply(source, message, APPEND_RESPONSE, index=max(last_new, self.commit_index))
 
+    def _would_accept(self, message: RaftMessage, entries: Sequence[Entry]) -> bool:
+        """Whether the entries of an APPEND fit this log."""
+        if message.index <= self.commit_index:
+            return not self._conflicts_with_committed(message, entries)
+        return self.log.term(message.index) == message.log_term
+
     def _conflicts_with_committed(self, message: RaftMessage, entries: Sequence[Entry]) -> bool:
         """Whether the message conflicts with committed entries, so that a later leader must have replaced the sender.
 
@@ -995,9 +1016,9 @@ class Replica(Generic[Pending]):
         interval_s = RETRY_S if self._supported_until(state, node) <= now else SNAPSHOT_OFFER_INTERVAL_S
         if now - progress.snapshot_offered_at >= interval_s:
             progress.snapshot_offered_at = progress.sent_at = now
-            log_term = log.term(log.first_index) or 0
+            position = {"index": log.first_index, "log_term": log.term(log.first_index) or 0}
             self._send(
-                node, SNAPSHOT_OFFER, index=log.first_index, log_term=log_term, loss_generation=member.loss_generation
+                node, SNAPSHOT_OFFER, **position, commit=self.commit_index, loss_generation=member.loss_generation
             )
 
     def _send_append(self, node: str, progress: Progress, append: tuple[RaftMessage, int, int], now: float) -> None:
@@ -1022,7 +1043,8 @@ class Replica(Generic[Pending]):
         encoded = [entry.encoded for entry in entries]
         message = self._make_empty_append(progress, now)
         message.entries.extend(encoded)
-        return message, previous + len(encoded), sum(map(len, encoded))
+        message.last_index = last = entries[-1].index if entries else previous
+        return message, last, sum(map(len, encoded))
 
     def _make_empty_append(self, progress: Progress, now: float) -> RaftMessage:
         previous = progress.next - 1
@@ -1059,7 +1081,7 @@ class Replica(Generic[Pending]):
             or progress.sent_replicated_index < min(self.replicated_index, self.log.first_index)
         ):
             update = self._make_empty_append(progress, now)
-            update.commit_only = True
+            update.commit_only, update.last_index = True, update.index
             self._send_append(node, progress, (update, progress.next - 1, 0), now)
 
     def _handle_append_response(self, node: str, message: RaftMessage, now: float) -> None:
@@ -1067,8 +1089,8 @@ class Replica(Generic[Pending]):
         state, progress = self.leader_state, self._progress_of(node)
         if state is None or progress is None:
             return
-        if message.index > self.log.last_index:
-            raise InvalidMessage(f"entry {message.index} is acknowledged, but the log ends at {self.log.last_index}")
+        if message.index > progress.sent_index and message.index > max(self.commit_index, state.term_start_index - 1):
+            raise InvalidMessage(f"entry {message.index} is acknowledged, but it was neither sent nor committed")
         progress.support_epoch = message.support_epoch
         progress.needs_snapshot = message.needs_snapshot
         if message.rejected:

@@ -2,7 +2,8 @@
 
 Raft assumes that all members follow the protocol. One that runs another version, or has a bug, must not stop the
 others: a message that no correct member sends is refused as a whole. The checks cover everything that the rules in
-replica.py rely on. They do not protect against a member that lies (Byzantine faults).
+replica.py rely on. They do not protect against a message that a correct member could send in another state
+(docs/protocols/peers.md, "What a faulty member can do").
 """
 
 from collections.abc import Sequence
@@ -12,7 +13,7 @@ from google.protobuf.message import DecodeError
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ...api.proto.ringhold.storage.v1.records_pb2 import Configuration, LogEntry
 from .log import Entry, decode_entry
-from .messages import KINDS
+from .messages import APPEND, APPEND_RESPONSE, GONE, KINDS, PRE_VOTE_RESPONSE, SNAPSHOT_OFFER, VOTE_RESPONSE
 
 NUMBER_MAX = 1 << 62
 """Terms, indexes and the like are below it, so that there is always room for the next one."""
@@ -30,17 +31,33 @@ class InvalidMessage(Exception):
 
 
 def check_numbers(message: RaftMessage) -> None:
-    """Raises InvalidMessage if the kind is unknown, or the term or the index is too high.
+    """Raises InvalidMessage if the kind is unknown, the term or the index is too high, or fields contradict the kind.
 
-    The other numbers are only compared.
+    The other numbers are only compared. A message with a wrong kind or flag must not pass for a vote or an
+    acknowledgement.
     """
-    term = message.term
-    if message.kind not in KINDS:
-        raise InvalidMessage(f"kind {message.kind} is unknown")
+    kind, term, log_term = message.kind, message.term, message.log_term
     if (term | message.index) >= NUMBER_MAX:
         raise InvalidMessage(f"term {term} or index {message.index} is not below 2^62")
-    if message.log_term > term and term:
-        raise InvalidMessage(f"the log has term {message.log_term}, which is later than that of the message, {term}")
+    if log_term > term and term:
+        raise InvalidMessage(f"the log has term {log_term}, which is later than that of the message, {term}")
+    if kind == APPEND_RESPONSE:
+        if (log_term or message.hint) and not message.rejected:
+            raise InvalidMessage("an acknowledgement has the hint of a rejection")
+    elif kind != APPEND:
+        _check_rare_kind(message)
+
+
+def _check_rare_kind(message: RaftMessage) -> None:
+    kind, commit = message.kind, message.commit
+    if kind not in KINDS:
+        raise InvalidMessage(f"kind {kind} is unknown")
+    if message.last_index or (kind in (PRE_VOTE_RESPONSE, VOTE_RESPONSE) and message.index):
+        raise InvalidMessage(f"a message of kind {kind} has an index that belongs to another kind")
+    if kind == GONE and (message.term or message.loss_generation >= NUMBER_MAX):
+        raise InvalidMessage("a replica that is gone has a term, or a generation that no configuration can contain")
+    if kind == SNAPSHOT_OFFER and commit < max(message.index, message.target_replica):
+        raise InvalidMessage(f"a snapshot offer names an entry or a replica after the commit index, {commit}")
 
 
 def check_heartbeat(heartbeat: Heartbeat, generation: int) -> None:
@@ -61,8 +78,9 @@ def check_heartbeat(heartbeat: Heartbeat, generation: int) -> None:
 def decode_entries(message: RaftMessage) -> Sequence[Entry]:
     """The entries of an APPEND. Raises InvalidMessage if one of them can't follow the one before (section 3.5)."""
     entries: list[Entry] = []
-    term = message.log_term
-    for index, encoded in enumerate(message.entries, message.index + 1):
+    index, term = message.index, message.log_term
+    for encoded in message.entries:
+        index += 1
         try:
             entry = decode_entry(index, encoded)
         except DecodeError as error:
@@ -72,6 +90,8 @@ def decode_entries(message: RaftMessage) -> Sequence[Entry]:
         check_content(index, entry.content)
         entries.append(entry)
         term = entry.term
+    if message.last_index not in (index, 0):
+        raise InvalidMessage(f"the entries end at {index}, but the message says {message.last_index}")
     return entries
 
 

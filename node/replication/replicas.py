@@ -19,6 +19,7 @@ from ..raft.configuration import Configuration
 from ..raft.messages import SNAPSHOT_OFFER
 from ..raft.replica import Replica
 from ..raft.states import RecoveredReplica, SnapshotMetadata
+from ..raft.validation import InvalidMessage, check_numbers
 from ..runtime.clock import Clock
 from ..statemachine.contract import StateMachine, load_state
 from ..statemachine.records import RecordStateMachine
@@ -272,7 +273,7 @@ class ReplicaSet:
 
         A replica is created by a snapshot offer if its id is higher than those of all replicas that were here. If these
         are unknown, it must have been added to repair the loss that made them unknown, or a later one
-        (docs/decisions/0024-new-replicas-name-the-loss-they-repair.md).
+        (docs/decisions/0024-new-replicas-name-the-loss-they-repair.md). Raises InvalidMessage.
         """
         if message.kind not in messages.LEADER_KINDS:
             return None
@@ -284,7 +285,9 @@ class ReplicaSet:
             return None
         if message.kind != SNAPSHOT_OFFER or replica_id == 0:
             return None
+        check_numbers(message)
         if record.status != GONE:
+            check_replacement(self._replicas[group], replica_id)
             self.destroy_replica(group, f"it is replaced by replica {replica_id}")
         return self._create_replica(group, replica_id)
 
@@ -320,6 +323,13 @@ class ReplicaSet:
             for group in list(self._deleting):
                 await delete_ranges(self._engine, [keyspace.kind_range(kind, group) for kind in DELETED_KINDS])
                 del self._deleting[group]
+
+
+def check_replacement(replica: Replica[PendingCommand], replica_id: int) -> None:
+    """Raises InvalidMessage if the replica has committed the entry `replica_id`, and that has not replaced it."""
+    known_ids = [each.replica_ids.get(replica.node_id) for each in replica.configurations.all]
+    if replica_id <= replica.commit_index and replica_id not in known_ids:
+        raise InvalidMessage(f"a snapshot is offered to replica {replica_id}, which that entry has not added")
 
 
 def position_of(replica: Replica[PendingCommand]) -> GroupState:

@@ -1,112 +1,273 @@
-"""A member with a bug sends wrong messages among correct ones: no node stops, and all can restart.
+"""A member with a bug sends wrong messages among correct ones, while nodes crash and links fail (P11).
 
-Nothing else can be promised. A member that lies about what it has stored can cause the loss of data.
+No node stops and all can restart, whatever it sends. No acknowledged write is lost either, unless it sends a *false
+promise*: see `is_false_promise`, and docs/protocols/peers.md, "What a faulty member can do".
 """
 
 import asyncio
 import random
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import TypeAlias
 
 import pytest
+from simulation.loop import simulate
 from support.groups_cluster import NODES, GroupsCluster, groups_cluster
 from support.rows import set_of
-from support.single_node_groups import propose
-from support.virtual_time import pass_time, virtual_time
+from support.single_node_groups import propose, rows_of
+from support.virtual_time import pass_time
 
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ringhold.node.raft.configuration import initial_configuration
 from ringhold.node.raft.log import decode_entry
-from ringhold.node.raft.messages import KINDS
-from ringhold.node.replication.pending import NotLeader
+from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE, KINDS, SNAPSHOT_OFFER, VOTE, VOTE_RESPONSE
+from ringhold.node.raft.states import LogBounds, ReplicaConfig
+from ringhold.node.raft.validation import InvalidMessage, check_numbers, decode_entries
+from ringhold.node.replication.applier import ApplierConfig
+from ringhold.node.replication.groups import GroupsConfig
+from ringhold.node.replication.pending import Applied, NotLeader
+from ringhold.node.statemachine.encoding import decode_outcome
 
-SEEDS = range(30)
-SEEDS_LONG = range(30, 1_000)
+GROUP = 1
 FAULTY = "n3"
-NUMBERS = [field.name for field in RaftMessage.DESCRIPTOR.fields if field.cpp_type == field.CPPTYPE_UINT64]
-FLAGS = [field.name for field in RaftMessage.DESCRIPTOR.fields if field.cpp_type == field.CPPTYPE_BOOL]
-HEARTBEAT_FLAGS = [field.name for field in Heartbeat.DESCRIPTOR.fields if field.cpp_type == field.CPPTYPE_BOOL]
+SHORT_LOGS = GroupsConfig(
+    replica=ReplicaConfig(log_bounds=LogBounds(entries_max=12, bytes_max=8192)),
+    applier=ApplierConfig(compact_entries_min=4),
+)
+"""So that members need snapshots."""
+
+Bug: TypeAlias = Callable[[RaftMessage, random.Random], None]
+"""Changes a message."""
+
+Withholding: TypeAlias = Callable[[RaftMessage, RaftMessage, int], bool]
+"""Has the arguments of `is_false_promise`."""
 
 
-def with_wrong_flag(heartbeat: Heartbeat, rng: random.Random) -> Heartbeat:
-    name = rng.choice(HEARTBEAT_FLAGS)
-    setattr(heartbeat, name, not getattr(heartbeat, name))
-    return heartbeat
+def wrong_number(
+    name: str, choices: Callable[[int], tuple[int, ...]], message: RaftMessage, rng: random.Random
+) -> None:
+    setattr(message, name, min(max(0, rng.choice(choices(getattr(message, name)))), 2**64 - 1))
 
 
-def with_bug(message: RaftMessage, rng: random.Random) -> RaftMessage:
-    """The message with one wrong field."""
-    match rng.randrange(5):
-        case 0:
-            name = rng.choice(NUMBERS)
-            wrong = (0, 1, getattr(message, name) + rng.choice((1, 2, 100)), 2**62 - 1, 2**64 - 1)
-            setattr(message, name, rng.choice(wrong))
-        case 1:
-            name = rng.choice(FLAGS)
-            setattr(message, name, not getattr(message, name))
-        case 2:
-            message.kind = rng.choice([*KINDS, 99])  # type: ignore[assignment]
-        case 3:
-            message.entries.append(rng.choice([*message.entries, b"", b"\xff"]))
-        case 4 if message.entries:
-            content = decode_entry(1, message.entries[-1]).content
-            if rng.random() < 0.5:
-                content.configuration.CopyFrom(initial_configuration(rng.choice([["n3"], [], ["n1", "n1"]])).encode())
-            else:
-                content.term += 1
-            message.entries[-1] = content.SerializeToString()
-    return message
+def wrong_flag(name: str, message: RaftMessage | Heartbeat, _: random.Random) -> None:
+    setattr(message, name, not getattr(message, name))
 
 
-async def send_requests(nodes: GroupsCluster, rng: random.Random, seconds: float) -> None:
-    for number in range(int(seconds * 20)):
+def wrong_kind(kind: int, message: RaftMessage, _: random.Random) -> None:
+    message.kind = kind  # type: ignore[assignment]
+
+
+def additional_entry(message: RaftMessage, rng: random.Random) -> None:
+    message.entries.append(rng.choice([*message.entries, b"", b"\xff"]))
+
+
+def missing_entry(message: RaftMessage, _: random.Random) -> None:
+    del message.entries[:1]
+
+
+def wrong_configuration(message: RaftMessage, rng: random.Random) -> None:
+    if message.entries:
+        content = decode_entry(1, message.entries[-1]).content
+        content.configuration.CopyFrom(initial_configuration(rng.choice([["n3"], [], ["n1", "n1"]])).encode())
+        message.entries[-1] = content.SerializeToString()
+
+
+def wrong_entry_term(message: RaftMessage, _: random.Random) -> None:
+    if message.entries:
+        content = decode_entry(1, message.entries[-1]).content
+        content.term += 1
+        message.entries[-1] = content.SerializeToString()
+
+
+def fields_of(kind: type[RaftMessage] | type[Heartbeat], cpp_type: str) -> list[str]:
+    return [each.name for each in kind.DESCRIPTOR.fields if each.cpp_type == getattr(each, cpp_type)]
+
+
+WRONG_NUMBERS: dict[str, Callable[[int], tuple[int, ...]]] = {
+    "lower": lambda number: (0, 1, number - 1, number - 2),
+    "higher": lambda number: (number + 1, number + 2, number + 10),
+    "far too high": lambda number: (number + 1_000, 2**62 - 1, 2**64 - 1),
+}
+BUGS: dict[str, Bug] = {
+    **{
+        f"{name} {how}": partial(wrong_number, name, choices)
+        for name in fields_of(RaftMessage, "CPPTYPE_UINT64")
+        for how, choices in WRONG_NUMBERS.items()
+    },
+    **{f"{name} inverted": partial(wrong_flag, name) for name in fields_of(RaftMessage, "CPPTYPE_BOOL")},
+    **{f"kind {kind}": partial(wrong_kind, kind) for kind in (*sorted(KINDS), 99)},
+    **{bug.__name__: bug for bug in (additional_entry, missing_entry, wrong_configuration, wrong_entry_term)},
+}
+
+
+def is_false_promise(correct: RaftMessage, wrong: RaftMessage, last_index: int) -> bool:
+    """Whether a correct member in another state could send `wrong`, and Raft relies on what it says of that state.
+
+    The receiver knows the sender's state only from its messages. If it refused this one, it would refuse that of the
+    correct member, too. `last_index` is the end of the longest log.
+    """
+    try:
+        check_numbers(wrong)
+        decode_entries(wrong)
+    except InvalidMessage:
+        return False
+    is_true = (correct.kind, correct.term, correct.rejected) == (wrong.kind, wrong.term, wrong.rejected)
+    if wrong.kind == APPEND_RESPONSE:  # "I have stored these entries"
+        return not wrong.rejected and (correct.index if is_true else 0) < wrong.index <= last_index
+    if wrong.kind == VOTE_RESPONSE:  # "I vote for you, and for no other"
+        return not wrong.rejected and not is_true
+    if wrong.kind == VOTE:  # "my log ends here"
+        return correct.kind == VOTE and (wrong.log_term, wrong.index) > (correct.log_term, correct.index)
+    if correct.kind == wrong.kind == APPEND:  # "I have won this term, this is my log, and it is committed up to here"
+        is_other_log = (wrong.log_term, terms_of(wrong)) != (correct.log_term, terms_of(correct))
+        commits_more = min(wrong.commit, correct.last_index) > correct.commit
+        return wrong.term > correct.term or is_other_log or commits_more
+    if correct.kind == wrong.kind == SNAPSHOT_OFFER:  # "this entry is committed, and so is your replacement"
+        is_other_log = (wrong.index, wrong.log_term) != (correct.index, correct.log_term)
+        return is_other_log or wrong.target_replica > correct.target_replica
+    return False
+
+
+def terms_of(message: RaftMessage) -> list[int]:
+    return [entry.term for entry in decode_entries(message)]
+
+
+class Run:
+    """Three nodes with a workload and faults. `acknowledged` has the version of each key that was acknowledged."""
+
+    def __init__(self, nodes: GroupsCluster, rng: random.Random) -> None:
+        self.acknowledged: dict[bytes, int] = {}
+        self._nodes = nodes
+        self._rng = rng
+        self._requests = 0
+        self._slow = ""
+        """The node whose syncs take several steps."""
+
+    async def work(self, seconds: float) -> None:
+        """Send Sets, each of a new key, to all nodes that believe to lead."""
+        for _ in range(int(seconds * 20)):
+            for node in self._nodes.nodes.values():
+                self._requests += 1
+                key = b"%d" % self._requests
+                with suppress(NotLeader, RingholdError):
+                    if node.groups.is_leader(GROUP):
+                        request = propose(node.groups, GROUP, set_of(key), request_id=key)
+                        request.add_done_callback(partial(self._record, key))
+                if node.node_id == self._slow and self._rng.random() < 0.3:
+                    node.gate.release_waiting()
+            await pass_time(0.05)
+
+    def _record(self, key: bytes, request: "asyncio.Future[Applied]") -> None:
+        if not request.cancelled() and request.exception() is None:
+            self.acknowledged[key] = decode_outcome(request.result().outcome).results[0].version
+
+    async def work_with_fault(self) -> None:
+        """Prefer another leader, isolate a node or cut a link, slow down a disk, and perhaps crash nodes at the end.
+
+        The isolated node is often the last leader, so that the others must have all that it has acknowledged.
+        """
+        nodes, rng = self._nodes, self._rng
+        leaders = [node_id for node_id, node in nodes.nodes.items() if node.groups.is_leader(GROUP)]
+        self.restart(rng.choice([[], [], [FAULTY], rng.sample(NODES, 2)]))
+        preferred, isolated = rng.choice(NODES), rng.choice([*NODES, *leaders, *leaders])
         for node in nodes.nodes.values():
-            if rng.random() < 0.5 and node.groups.is_leader(1):
-                try:
-                    request = propose(node.groups, 1, set_of(b"k"), request_id=b"%d" % number)
-                    request.add_done_callback(lambda done: done.cancelled() or done.exception())
-                except (NotLeader, RingholdError):
-                    continue
-        await pass_time(0.05)
+            node.groups.set_preferred_leaders({GROUP: preferred})
+            node.gate.open()
+        nodes.network.heal()
+        nodes.network.cut(isolated, rng.sample(nodes.other_ids(isolated), rng.choice([0, 1, 2, 2, 2])))
+        self._slow = rng.choice([*NODES, FAULTY, FAULTY, "", ""])
+        await self.work(rng.uniform(0.2, 3))
+        self._slow = ""
+
+    def restart(self, node_ids: list[str]) -> None:
+        for node_id in node_ids:
+            assert not self._nodes[node_id].has_failed, f"{node_id} has stopped"
+            self._nodes.crash(node_id)
+        for node_id in node_ids:
+            self._nodes.restart(node_id)
+
+    async def read_back(self) -> list[str]:
+        """Wait for the replicas to agree. Returns the acknowledged writes that one of them lacks."""
+        for _ in range(150):
+            await pass_time(0.1)
+            if self._nodes.is_settled():
+                break
+        stored = {node_id: rows_of(node.engine, GROUP) for node_id, node in self._nodes.nodes.items()}
+        return [
+            f"{node_id} lacks {key!r}"
+            for key, version in self.acknowledged.items()
+            for node_id, rows in stored.items()
+            if key not in rows or rows[key].version != version
+        ]
 
 
-@virtual_time
-async def run_seed(seed: int) -> None:
+def longest_log(nodes: GroupsCluster) -> int:
+    return max(replica.log.last_index for node in nodes.nodes.values() for replica in node.groups._replicas.values())
+
+
+async def lost_writes(seed: int, bugs: Sequence[Bug], is_withheld: Withholding) -> list[str]:
+    """Run a seed, in which a wrong message is replaced by the correct one if it `is_withheld`. No node may stop."""
     rng, errors = random.Random(seed), list[str]()
     asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(str(context)))
-    async with groups_cluster(1) as nodes:
-        share = rng.choice((0.02, 0.2))
-        nodes.network.on_message = lambda source, message: (
-            with_bug(message, rng) if source == FAULTY and rng.random() < share else message
-        )
-        nodes.network.on_heartbeat = lambda source, heartbeat: (
-            with_wrong_flag(heartbeat, rng) if source == FAULTY and rng.random() < share else heartbeat
-        )
-        await send_requests(nodes, rng, 4)
-        for node_id in NODES:
-            assert not nodes[node_id].has_failed, node_id
-            nodes.crash(node_id)
-        for node_id in NODES:
-            nodes.restart(node_id)
-        await send_requests(nodes, rng, 3)
-        assert not any(node.has_failed for node in nodes.nodes.values())
-    assert errors == []
+    share = rng.choice((0.05, 0.2, 0.6))
+
+    def send(source: str, correct: RaftMessage) -> RaftMessage:
+        if source != FAULTY or rng.random() >= share:
+            return correct
+        wrong = RaftMessage.FromString(correct.SerializeToString())
+        rng.choice(bugs)(wrong, rng)
+        return correct if is_withheld(correct, wrong, longest_log(nodes)) else wrong
+
+    def send_heartbeat(source: str, heartbeat: Heartbeat) -> Heartbeat:
+        if source == FAULTY and rng.random() < share:
+            wrong_flag(rng.choice(fields_of(Heartbeat, "CPPTYPE_BOOL")), heartbeat, rng)
+        return heartbeat
+
+    async with groups_cluster(GROUP, config=SHORT_LOGS) as nodes:
+        run = Run(nodes, rng)
+        nodes.network.on_message, nodes.network.on_heartbeat = send, send_heartbeat
+        for _ in range(6):
+            await run.work_with_fault()
+        share = 0
+        run.restart(list(NODES))
+        nodes.network.heal()
+        await run.work(2)
+        lost = await run.read_back()
+        assert not any(node.has_failed for node in nodes.nodes.values()), f"seed {seed}: a node has stopped"
+    assert errors == [], f"seed {seed}: {errors[0]}"
+    return lost
 
 
-def run_seeds(seeds: range) -> None:
+def bugs_of(seed: int) -> list[Bug]:
+    """Every second seed has all bugs. The others have one, which then occurs often."""
+    bugs = list(BUGS.values())
+    return bugs if seed % 2 else [bugs[seed // 2 % len(bugs)]]
+
+
+def nothing(*_: object) -> bool:
+    return False
+
+
+@pytest.mark.parametrize(
+    "seeds", [range(16), pytest.param(range(16, 224), marks=pytest.mark.long)], ids=["few", "many"]
+)
+def test_a_faulty_member_loses_no_write(seeds: range) -> None:
+    """Unless it makes false promises. In the end all replicas have all acknowledged writes, with their versions."""
     for seed in seeds:
-        try:
-            run_seed(seed)
-        except AssertionError as broken:
-            raise AssertionError(f"seed {seed}: {broken}") from broken
+        assert simulate(lost_writes(seed, bugs_of(seed), is_false_promise)) == [], f"seed {seed}"
 
 
-def test_a_faulty_member_stops_no_node() -> None:
-    """P11."""
-    run_seeds(SEEDS)
+@pytest.mark.parametrize(
+    "seeds", [range(12), pytest.param(range(12, 224), marks=pytest.mark.long)], ids=["few", "many"]
+)
+def test_a_faulty_member_stops_no_node(seeds: range) -> None:
+    """Not even with false promises. All nodes can restart."""
+    for seed in seeds:
+        simulate(lost_writes(seed, bugs_of(seed), nothing))
 
 
-@pytest.mark.long
-@pytest.mark.timeout(1800)
-def test_a_faulty_member_stops_no_node_with_many_seeds() -> None:
-    """The same with more of them."""
-    run_seeds(SEEDS_LONG)
+def test_a_false_promise_loses_a_write() -> None:
+    """A follower acknowledges more than it has synced. So the exception is needed, and the workload notices a loss."""
+    assert any(simulate(lost_writes(seed, [BUGS["index higher"]], nothing)) for seed in range(30))

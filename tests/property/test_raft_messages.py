@@ -9,7 +9,7 @@ from support.raft_replica import Harness, entry, harness
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftKind, RaftMessage
 from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor, initial_configuration
-from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE, KINDS
+from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE, GONE, KINDS, RESPONSE_KINDS, SNAPSHOT_OFFER
 from ringhold.node.raft.replica import Replica
 from ringhold.node.raft.validation import InvalidMessage
 
@@ -45,6 +45,12 @@ class Sent:
         log, term = replica.log, replica.term + self.ahead
         encoded = [entry(1, max(0, term + step), b"x", configuration=each).encoded for step, each in self.entries]
         fields: dict[str, Any] = {"term": term, "index": log.last_index, "log_term": log.last_term, "entries": encoded}
+        if self.kind in RESPONSE_KINDS:  # only these fields fit their kinds
+            fields = {"term": term, "index": log.last_index if self.kind == APPEND_RESPONSE else 0}
+        elif self.kind == SNAPSHOT_OFFER:
+            fields["commit"] = log.last_index
+        elif self.kind == GONE:
+            fields = {}
         return RaftMessage(group=7, kind=cast("RaftKind", self.kind), **(fields | self.wrong))
 
 

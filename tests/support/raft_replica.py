@@ -9,7 +9,14 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftKind
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState, LogEntry
 from ringhold.node.raft.configuration import Configuration, initial_configuration
 from ringhold.node.raft.log import Entry, EntryUnavailable, Log, new_entry
-from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE, PRE_VOTE_RESPONSE, VOTE_RESPONSE, Outbound
+from ringhold.node.raft.messages import (
+    APPEND,
+    APPEND_RESPONSE,
+    PRE_VOTE_RESPONSE,
+    SNAPSHOT_OFFER,
+    VOTE_RESPONSE,
+    Outbound,
+)
 from ringhold.node.raft.replica import Replica
 from ringhold.node.raft.states import LogBounds, Ready, RecoveredReplica, ReplicaConfig, Writes
 from ringhold.node.raft.support import Support
@@ -98,11 +105,16 @@ class Harness:
         return self.take_sent_to(source)
 
     def receive(self, source: str, kind: RaftKind, *, term: int | None = None, **fields: Any) -> None:
-        """Receives a message. Stores nothing."""
+        """Receives a message. Stores nothing. Acknowledged entries count as sent, so that tests can leave that out."""
+        progress = self.replica._progress_of(source)
+        if kind == APPEND_RESPONSE and progress is not None:
+            progress.sent_index = self.replica.log.last_index
         replica_ids = {
             "source_replica": self.replica.configuration.replica_ids.get(source, 0),
             "target_replica": self.replica.replica_id,
         }
+        if kind == SNAPSHOT_OFFER:
+            fields.setdefault("commit", max(fields.get("index", 0), self.replica.replica_id))
         message = RaftMessage(
             kind=kind, group=7, term=self.replica.term if term is None else term, **{**replica_ids, **fields}
         )

@@ -5,6 +5,7 @@ from support.raft_replica import Harness, entry, harness
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
+from ringhold.node.raft.messages import APPEND_RESPONSE, GONE, RESPONSE_KINDS, SNAPSHOT_OFFER
 from ringhold.node.raft.validation import InvalidMessage, check_heartbeat
 
 NODES = ("n2", "n3", "stranger")
@@ -14,9 +15,16 @@ def message(tested: Harness, choices: Choices) -> RaftMessage:
     """A message that fits the log of the replica, except for the fields that are set."""
     log = tested.replica.log
     term = tested.replica.term + choices.byte() % 2
-    made = RaftMessage(group=7, term=term, index=log.last_index, log_term=log.last_term)
-    made.MergeFrom(choices.message(RaftMessage))
-    made.kind = choices.byte() % 14  # type: ignore[assignment]
+    wrong, kind = choices.message(RaftMessage), choices.byte() % 14
+    made = RaftMessage(
+        group=7, term=0 if kind == GONE else term, commit=log.last_index if kind == SNAPSHOT_OFFER else 0
+    )
+    if kind not in RESPONSE_KINDS:
+        made.index, made.log_term = log.last_index, log.last_term
+    elif kind == APPEND_RESPONSE:
+        made.index = log.last_index
+    made.MergeFrom(wrong)
+    made.kind = kind  # type: ignore[assignment]
     for _ in range(choices.byte() % 3):
         content = choices.message(LogEntry) if choices.byte() % 2 else entry(1, term, b"x").content
         made.entries.append(content.SerializeToString())

@@ -123,8 +123,9 @@ def test_removed_members_hold_back_compaction_until_their_removal_is_committed()
 def test_a_configuration_is_valid_until_it_is_truncated() -> None:
     """Section 4.1: a replica uses the newest configuration in its log, committed or not."""
     follower = harness([1])
-    follower.append("n2", entry(2, 2, configuration=FIVE), after=(1, 1), term=2)
-    assert follower.replica.configuration == FIVE
+    four = initial_configuration(["n1", "n2", "n3", "n4"])
+    follower.append("n2", entry(2, 2, configuration=four), after=(1, 1), term=2)
+    assert follower.replica.configuration == four
     follower.append("n3", entry(2, 3), after=(1, 1), term=3)
     assert (follower.replica.configuration, follower.replica.configuration_index) == (THREE, 0)
 

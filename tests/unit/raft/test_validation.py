@@ -5,7 +5,15 @@ from support.raft_replica import Harness, entry, harness
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftKind, RaftMessage
 from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor, initial_configuration
-from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE, CONFIRM_LEADER, SNAPSHOT_OFFER, VOTE
+from ringhold.node.raft.messages import (
+    APPEND,
+    APPEND_RESPONSE,
+    CONFIRM_LEADER,
+    GONE,
+    SNAPSHOT_OFFER,
+    VOTE,
+    VOTE_RESPONSE,
+)
 from ringhold.node.raft.validation import MEMBERS_MAX, NUMBER_MAX, InvalidMessage, check_heartbeat
 
 HIGHEST = 2**64 - 1
@@ -81,6 +89,55 @@ def test_a_member_acknowledges_only_entries_that_exist() -> None:
 def test_entries_follow_each_other(entries: list[bytes]) -> None:
     """They can be decoded, their terms do not decrease or exceed that of the message, and configurations are valid."""
     refuse(harness([1]), APPEND, index=1, log_term=1, entries=entries)
+
+
+def test_a_member_acknowledges_only_entries_that_it_was_sent() -> None:
+    """The leader would otherwise commit an entry that it alone has."""
+    leader = harness()
+    leader.win_election()
+    leader.replica.propose(b"x", "x")
+    leader.persist_and_apply()  # the first message to each member has no response yet, so this entry waits
+    message = RaftMessage(kind=APPEND_RESPONSE, group=7, term=leader.replica.term, index=2)
+    with pytest.raises(InvalidMessage, match="neither sent nor committed"):
+        leader.replica.step("n2", message, leader.now)
+    assert leader.replica.commit_index == 0
+
+
+@pytest.mark.parametrize(
+    ("kind", "fields"),
+    [
+        pytest.param(APPEND_RESPONSE, {"index": 1, "hint": 1}, id="a rejection without its flag"),
+        pytest.param(APPEND_RESPONSE, {"index": 1, "log_term": 1}, id="a request as an acknowledgement"),
+        pytest.param(VOTE_RESPONSE, {"index": 1, "log_term": 1}, id="the request of a rival as a vote"),
+        pytest.param(
+            SNAPSHOT_OFFER, {"index": 1, "log_term": 1, "commit": 1, "last_index": 1}, id="an APPEND as an offer"
+        ),
+        pytest.param(SNAPSHOT_OFFER, {"index": 2, "log_term": 1, "commit": 1}, id="an offer of uncommitted entries"),
+        pytest.param(SNAPSHOT_OFFER, {"target_replica": 2, "commit": 1}, id="an offer to an uncommitted replica"),
+        pytest.param(GONE, {}, id="a message of a living replica as its loss"),
+        pytest.param(GONE, {"term": 0, "loss_generation": NUMBER_MAX}, id="a loss that no configuration can name"),
+    ],
+)
+def test_the_fields_of_a_message_fit_its_kind(kind: RaftKind, fields: dict[str, int]) -> None:
+    """One wrong field must not turn a message into an acknowledgement, a vote or a commit."""
+    refuse(harness([1, 1]), kind, **fields)
+
+
+@pytest.mark.parametrize(("index", "count"), [(1, 1), (1, 3), (0, 2), (2, 2)])
+def test_entries_end_at_the_index_that_the_message_names(index: int, count: int) -> None:
+    """With a missing entry, an additional one or a wrong start, two logs would differ at the same index and term."""
+    entries = [entry(2, 2, b"x").encoded] * count
+    refuse(harness([1, 1]), APPEND, index=index, log_term=min(index, 1), entries=entries, last_index=3)
+
+
+def test_an_entry_changes_at_most_one_voter() -> None:
+    """Section 4.1. Otherwise one entry could make the sender the only voter, and destroy all other replicas."""
+    two, one = (entry(2, 2, configuration=initial_configuration(each)).encoded for each in (["n1", "n2"], ["n2"]))
+    follower = harness([1])
+    refuse(follower, APPEND, index=1, log_term=1, entries=[one])
+    for _ in range(2):
+        follower.receive("n2", APPEND, term=2, index=1, log_term=1, entries=[two, one])
+    assert follower.replica.configuration.voting_nodes == ("n2",)
 
 
 def test_heartbeats_are_from_the_process_that_opened_the_stream() -> None:

@@ -5,13 +5,16 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from random import Random
 
+import pytest
 from support.events import ignore
+from support.groups_cluster import groups_cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftKind, RaftMessage
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ringhold.node.local.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
 from ringhold.node.raft.messages import APPEND, CONFIRM_LEADER, GONE, SNAPSHOT_OFFER, VOTE
+from ringhold.node.raft.validation import InvalidMessage
 from ringhold.node.replication.groups import Groups, NodeProcess
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.storage.engine import WriteBatch
@@ -75,6 +78,7 @@ def send(groups: Groups, replica_id: int, kind: RaftKind = SNAPSHOT_OFFER, loss_
     message = RaftMessage(
         kind=kind, group=GROUP, term=2, target_replica=replica_id, source_replica=1, loss_generation=loss_generation
     )
+    message.commit = replica_id
     groups.receive("leader", [message], 0)
 
 
@@ -150,3 +154,15 @@ async def test_an_earlier_replica_is_reported_as_gone() -> None:
             await pass_time(0.1)
             send(groups, 6)
             assert groups.replica_set.replica_id(GROUP) == 6
+
+
+@virtual_time
+async def test_a_replica_is_replaced_only_by_an_entry_that_can_have_added_another() -> None:
+    """The leader has committed that entry, and the replica has not. One wrong id would destroy a healthy replica."""
+    async with groups_cluster(GROUP) as nodes:
+        for replica_id, reason in ((1, "has not added"), (2, "after the commit index")):
+            term = nodes["n1"].groups.term(GROUP)
+            offer = RaftMessage(kind=SNAPSHOT_OFFER, group=GROUP, term=term, commit=1, target_replica=replica_id)
+            with pytest.raises(InvalidMessage, match=reason):
+                nodes["n2"].groups.receive("n1", [offer], 0)
+            assert nodes["n2"].groups.replica_set.is_healthy(GROUP)
