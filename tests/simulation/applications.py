@@ -31,7 +31,6 @@ from ringhold.api.client.calls import AttemptFailed, Call, ResponseReceived, Sen
 from ringhold.api.client.core import Pages
 from ringhold.api.client.operations import Conditional
 from ringhold.api.client.results import Record, TransactionResult
-from ringhold.api.client.watch_stream import WatchMultiplexer
 from ringhold.api.client.wire import branch_of, comparison_of, set_request
 from ringhold.api.errors import TRANSIENT_ERRORS
 from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest, TransactRequest, WatchRequest
@@ -46,7 +45,7 @@ from .machines import PARTITIONS
 from .patches import patched
 from .rpc import ClientNetwork
 from .simulator import FAULTS_S, RunResult, Simulator, run_scenario
-from .watchers import HISTORY_CHANGES, Watcher, check_mutations, check_sequence
+from .watchers import HISTORY_CHANGES, CheckedMultiplexer, Watcher, check_mutations, check_sequence
 from .workload import WorkloadClient, WorkloadSettings, has_reason
 
 ACCOUNTS = (b"{a}account-1", b"{a}account-2", b"{a}account-3")
@@ -94,7 +93,7 @@ class ApplicationClient(WorkloadClient):
         first, network = simulator.clients[0], ClientNetwork(simulator._client_network)
         super().__init__(name, first.endpoints, network, first._call_clock, rng, simulator.history, simulator.trace)
         self._seen = seen
-        self._watches = WatchMultiplexer()
+        self._watches = CheckedMultiplexer(simulator.history.add_violation)
         self._kinds = {
             self._transfer: 3,
             self.audit: 2,

@@ -14,7 +14,7 @@ from ringhold import Change, Compacted
 from ringhold.api.client.async_connections import AsyncSignal
 from ringhold.api.client.watch_stream import WatchMultiplexer, WatchState
 from ringhold.api.client.wire import change_of
-from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest
+from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
 from ringhold.api.watch_token import WatchToken, decode_watch_token
 from ringhold.ring.hashing import partition_of
 
@@ -28,6 +28,21 @@ RESTART_PROBABILITY = 0.03
 
 Position: TypeAlias = tuple[int, int]
 """(partition, version)."""
+
+
+class CheckedMultiplexer(WatchMultiplexer):
+    """Reports a token that was ahead of a change. It loses the change only if the stream fails between the two."""
+
+    def __init__(self, report: Callable[[str], None]) -> None:
+        super().__init__()
+        self._report = report
+
+    def _deliver(self, watch: WatchState, response: WatchResponse) -> None:
+        passed = decode_watch_token(watch.token).revisions if watch.token else {}
+        for change in response.changes:
+            if change.version <= passed.get(change.partition, 0):
+                self._report(f"version {change.version} of partition {change.partition} arrived after its token")
+        super()._deliver(watch, response)
 
 
 @dataclass
