@@ -31,7 +31,7 @@ EXTRAS_checks := rocksdb,parquet,demo
 EXTRAS_demo := demo
 EXTRAS_scale := rocksdb
 EXTRAS_bench := rocksdb,parquet
-GROUPS_checks := --group lint --group test
+GROUPS_checks := --group lint --group test --group openapi
 GROUPS_scale := --group plots
 GROUPS_bench := --group bench
 EXTRAS_lowest := rocksdb,parquet,demo
@@ -114,7 +114,7 @@ test-newest: .venv/newest/ready ## Unit and property tests with the newest depen
 constraints: .venv/checks/ready ## Renew constraints.txt with the newest versions of all dependencies.
 	$(CHECKS)/uv pip compile --quiet --upgrade --universal --python-version 3.11 --no-header --no-annotate \
 		--all-extras --group pyproject.toml:test --group pyproject.toml:lint --group pyproject.toml:bench \
-		--group pyproject.toml:mutants --group pyproject.toml:fuzz \
+		--group pyproject.toml:mutants --group pyproject.toml:fuzz --group pyproject.toml:openapi \
 		--output-file build/constraints.txt setup.cfg
 	{ head -n 1 constraints.txt; cat build/constraints.txt; } >build/constraints.new
 	mv build/constraints.new constraints.txt
@@ -201,6 +201,10 @@ settings: installed ## Write the tables of docs/configuration.md from the settin
 .PHONY: openapi
 openapi: installed ## Write api/openapi.json from the routes and models in node/server/rest.
 	$(CHECKS)/python -m scripts.openapi
+
+.PHONY: openapi-check
+openapi-check: installed ## Test a node against api/openapi.json with all checks of schemathesis, for ten minutes.
+	$(PYTEST) -m long --capture=no --timeout=1200 --schemathesis-seconds=600 tests/cluster/test_openapi.py
 
 .PHONY: docs
 docs: installed ## Check the links of the documentation and run the examples of the docstrings.

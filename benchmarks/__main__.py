@@ -21,6 +21,7 @@ from . import (
     lifecycle,
     openloop,
     pages,
+    rest,
     revocation,
     scans,
     unary,
@@ -37,6 +38,7 @@ RESULTS = Path(__file__).with_name("results")
 RunTable: TypeAlias = Callable[[Report, Plan, Path, Progress], None]
 TABLES: Mapping[str, RunTable] = {
     "unary": unary.run_table,
+    "rest": rest.run_table,
     "batches": batches.run_table,
     "bulk": bulk.run_table,
     "pages": pages.run_table,

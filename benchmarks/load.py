@@ -29,11 +29,14 @@ PACED_IN_FLIGHT_MAX = 1_000
 
 @dataclass(frozen=True, slots=True)
 class Stream:
-    """The work of one h2load process: one body to one server over one connection, `in_flight` requests at a time."""
+    """The work of one h2load process: one body to one server over one connection, `in_flight` requests at a time.
+
+    Without a body it sends GET by HTTP/1.1, with one connection for each request in flight.
+    """
 
     address: str
     path: str
-    body: bytes
+    body: bytes | None
     in_flight: int
 
 
@@ -120,12 +123,15 @@ def run_generators(tasks: Sequence[GeneratorTask]) -> LoadResult:
 
 def start(task: GeneratorTask, folder: Path) -> Generator:
     folder.mkdir()
-    (folder / "body").write_bytes(task.stream.body)
     in_flight = task.stream.in_flight if task.per_s is None else PACED_IN_FLIGHT_MAX
-    command = ["h2load", f"--requests={task.requests}", "--clients=1", "--threads=1"]
-    command += [f"--max-concurrent-streams={in_flight}", f"--connection-inactivity-timeout={SILENCE_S_MAX}"]
-    command += [f"--data={folder / 'body'}", "--header=te: trailers", "--header=content-type: application/grpc"]
-    command += [f"--log-file={folder / 'log'}"]
+    command = ["h2load", f"--requests={task.requests}", "--threads=1", f"--log-file={folder / 'log'}"]
+    command += [f"--connection-inactivity-timeout={SILENCE_S_MAX}"]
+    if task.stream.body is None:
+        command += ["--h1", f"--clients={in_flight}", "--max-concurrent-streams=1"]
+    else:
+        (folder / "body").write_bytes(task.stream.body)
+        command += ["--clients=1", f"--max-concurrent-streams={in_flight}", f"--data={folder / 'body'}"]
+        command += ["--header=te: trailers", "--header=content-type: application/grpc"]
     if task.per_s is not None:
         command.append(f"--rps={task.per_s:.3f}")
     url = f"http://{task.stream.address}{task.stream.path}"

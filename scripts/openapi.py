@@ -31,8 +31,29 @@ HEADERS_BY_RPC = {
     **dict.fromkeys(("Set", "Increment", "Touch"), ("ETag", parameters.ANCHOR, parameters.CLUSTER_ID)),
     **dict.fromkeys(("Delete", "Transact"), (parameters.ANCHOR, parameters.CLUSTER_ID)),
 }
+EXAMPLES = {
+    "Batch": {
+        "operations": [
+            {"op": "set", "key": "user/1", "value": "Ada", "indexes": {"age": {"number": "36"}}, "ttl_s": 3600},
+            {"op": "get", "key": "user/2"},
+        ]
+    },
+    "Transact": {
+        "when": [{"key": "cart/{ann}", "exists": True}],
+        "then": [{"op": "delete", "key": "cart/{ann}"}, {"op": "increment", "key": "orders/{ann}"}],
+        "otherwise": [{"op": "get", "key": "orders/{ann}"}],
+    },
+}
 
 Json = dict[str, Any]
+
+
+def without_whole_floats(schema: Json) -> Json:
+    """The type `integer` includes them, unlike Python's int."""
+    if "anyOf" not in schema:
+        return schema
+    first, *others = kept = [each for each in schema.pop("anyOf") if "multipleOf" not in each]
+    return {"anyOf": kept, **schema} if others else {**first, **schema}
 
 
 class Components:
@@ -43,6 +64,7 @@ class Components:
 
     def schema(self, model: Any) -> Json:
         (schema,), used = msgspec.json.schema_components([model], ref_template=REFERENCE)
+        used = json.loads(json.dumps(used), object_hook=without_whole_floats)
         self.schemas |= used
         return schema
 
@@ -103,7 +125,8 @@ def operation(route: Route, components: Components) -> Json:
     if route.body is bytes:
         described["requestBody"] = {"content": {RAW_TYPE: {"schema": BYTES}}}
     elif route.body is not None:
-        described["requestBody"] = {"required": True, "content": {JSON_TYPE: {"schema": components.schema(route.body)}}}
+        body = {"schema": components.schema(route.body), "example": EXAMPLES[route.rpc]}
+        described["requestBody"] = {"required": True, "content": {JSON_TYPE: body}}
     if not route.rpc:
         described["security"] = []
     return described

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from ...api.client.operations import Compare, Delete, Get, Increment, Operation, Set, Touch
+from ...api.durations import NEVER, parse_ttl
 from ...api.errors import InvalidRequest
-from .durations import NEVER, parse_ttl
 from .errors import CommandFailed, ExitCode
 from .index_values import indexes_of
 from .words import QUOTED, split_words, unquoted

@@ -50,7 +50,7 @@ def test_the_guide_with_curl(node: NodeProcess, tmp_path: Path) -> None:
         check=True,
     )
     for (command, shown), printed in zip(steps, ended.stdout.split(f"{END}\n")[:-1], strict=True):
-        assert re.fullmatch(pattern_of(shown), printed.strip()), f"{command}{printed}"
+        assert re.fullmatch(pattern_of(shown), printed.strip(), re.DOTALL), f"{command}{printed}"
 
 
 def test_rest_and_the_command_line_agree(node: NodeProcess, capsysbinary: pytest.CaptureFixture[bytes]) -> None:

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ..durations import parse_duration
+from ....api.durations import parse_duration
 from ..errors import CommandFailed, ExitCode
 from ..groups import CommandGroup, accept_shared_options
 from ..options import ClientOptions, examples, with_client_options

@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from ....api.durations import NEVER, parse_ttl
 from ....api.errors import format_key
 from ....api.json_forms import TypeName
-from ..durations import NEVER, parse_ttl
 from ..errors import CommandFailed, ExitCode
 from ..groups import RecordCommand
 from ..index_values import indexes_of

@@ -121,8 +121,8 @@ class RestApi:
             if not call.is_counted:
                 self._calls.counters.count(method, error.reason)
             response = problem_response(error, call.headers)
-            if not request.content.is_eof():
-                response.force_close()  # the client may or may not send the rest of the body
+            if not request.content.is_eof() or error.reason == "DRAINING":
+                response.force_close()  # the rest of the body may never come; a new connection may reach another node
             return response
         finally:
             call.release()
@@ -172,7 +172,7 @@ class RestApi:
         return web.Response(status=204, headers=call.headers)
 
     async def _receive(self, call: RestCall, route: Route, caller: str) -> bytes:
-        """The body. While it arrives, it counts like an answer that is not read. Raises RingholdError."""
+        """The body. Until the method is called, it counts like an answer that is not read. Raises RingholdError."""
         request, limits = call.request, self._limits
         if route.body is bytes:
             reason, what, bytes_max = "VALUE_TOO_LARGE", "the value", limits.value_bytes_max
@@ -198,7 +198,6 @@ class RestApi:
             raise error_for("BODY_TIMED_OUT", f"the body did not arrive within {call.timeout_s:g} s") from error
         except (OSError, HttpProcessingError, web.RequestPayloadError) as error:
             raise malformed("the body is incomplete, or its chunks are not valid") from error
-        call.release()
         return bytes(body)
 
     async def _send_counted(self, call: RestCall, response: web.StreamResponse, size: int, caller: str) -> None:

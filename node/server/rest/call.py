@@ -38,7 +38,8 @@ class RestCall:
         self._done_callbacks: list[Callable[[Any], object]] = []
 
     async def run(self, request: Message, response_type: type[Response]) -> Response:
-        """Call the method of the route. Raises RingholdError."""
+        """Call the method of the route. It counts the request from now on. Raises RingholdError."""
+        self.release()
         return response_type.FromString(await self.handler(request.SerializeToString(), self))
 
     async def run_stream(self, request: Message, write: Callable[[bytes], Awaitable[None]]) -> None:
@@ -47,6 +48,7 @@ class RestCall:
         async def requests() -> AsyncIterator[bytes]:
             yield request.SerializeToString()
 
+        self.release()
         self.write = write
         await self.handler(requests(), self)
 

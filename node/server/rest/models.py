@@ -16,8 +16,11 @@ IndexValue: TypeAlias = (
     str | Annotated[dict[Literal["base64", "bool", "number", "date", "datetime", "uuid"], str], ONE_FIELD]
 )
 Token: TypeAlias = Annotated[str, Meta(pattern="^[A-Za-z0-9_-]*$")]
-WholeNumber: TypeAlias = Annotated[int, Meta(ge=0, le=2**32 - 1)]
-Version: TypeAlias = Annotated[int, Meta(ge=1, le=INT64_MAX)]
+Version: TypeAlias = Annotated[int, Meta(ge=1, le=INT64_MAX)] | Annotated[float, Meta(ge=1, lt=2.0**63, multiple_of=1)]
+Delta: TypeAlias = (
+    Annotated[int, Meta(ge=INT64_MIN, le=INT64_MAX)] | Annotated[float, Meta(ge=-(2.0**63), lt=2.0**63, multiple_of=1)]
+)
+"""In JSON Schema 1.0 is an integer, too, and some encoders write it like that."""
 Seconds: TypeAlias = Annotated[float, Meta(gt=0, le=TTL_MS_MAX // 1000)]
 
 
@@ -57,7 +60,7 @@ class DeleteJson(MutationModel, kw_only=True, tag="delete"):
 class IncrementJson(MutationModel, kw_only=True, tag="increment"):
     """Add to the number in a record."""
 
-    by: Annotated[int, Meta(ge=INT64_MIN, le=INT64_MAX)] = 1
+    by: Delta = 1
 
 
 class TouchJson(MutationModel, kw_only=True, tag="touch"):

@@ -4,13 +4,13 @@ A field whose name on the wire begins with a capital letter is a header. The one
 of the path. All others are query parameters. A byte that is not UTF-8 is a surrogate, as in `os.fsdecode`.
 """
 
-from typing import Annotated, TypeAlias
+from typing import Annotated, Literal, TypeAlias
 
 from msgspec import Meta, Struct, field
 
 from ....api.durations import DURATION, NEVER
 from ....api.json_forms import TypeName
-from .models import INT64_MAX, INT64_MIN, Token, WholeNumber
+from .models import INT64_MAX, INT64_MIN, Token
 
 ANCHOR = "Ringhold-Anchor"
 BEHIND = "Ringhold-Behind"
@@ -22,15 +22,18 @@ TIMEOUT = "Ringhold-Timeout"
 TTL = "Ringhold-TTL"
 TYPED_INDEX = "Ringhold-Typed-Index"
 
+NAME = r"([!-$&-+\x2d-<>-~]|%[0-9A-Fa-f]{2})+"
+"""Escapes, and visible ASCII characters except for `,` and `=`. Clients do not agree on the encoding of others."""
+VALUE = r"([!-$&-+\x2d-~]|%[0-9A-Fa-f]{2})"
 VERSION = "[1-9][0-9]{0,17}"
 
 
-def text(description: str, pattern: str) -> Meta:
-    return Meta(description=description, pattern=f"^({pattern})$")
+def text(description: str, pattern: str, *examples: str) -> Meta:
+    return Meta(description=description, pattern=f"^({pattern})$", examples=list(examples) or None)
 
 
 def list_of(item: str) -> str:
-    return f"{item}(, ?{item})*"
+    return f"({item}(, ?{item})*)?"
 
 
 Key: TypeAlias = Annotated[str, Meta(min_length=1, description="The key: at least one byte, percent-encoded.")]
@@ -62,7 +65,7 @@ class Parameters(Struct, kw_only=True):
 class GetParameters(Parameters, kw_only=True):
     key: Key
     stale: Stale = False
-    output: Annotated[str, text("`raw` is the value, `json` the whole record.", "raw|json")] = "raw"
+    output: Annotated[Literal["raw", "json"], Meta(description="`raw` is the value, `json` the whole record.")] = "raw"
     if_match: EntityTags = field(default="", name="If-Match")
     if_none_match: EntityTags = field(default="", name="If-None-Match")
 
@@ -80,8 +83,8 @@ class MutationParameters(TransactionParameters, kw_only=True):
     if_match: Annotated[
         str, text("Only if the record has this version, or with * if it exists.", f'\\*|{VERSION}|"{VERSION}"')
     ] = field(default="", name="If-Match")
-    if_none_match: Annotated[str, text("With *: only if there is no record.", "\\*")] = field(
-        default="", name="If-None-Match"
+    if_none_match: Annotated[Literal["*"], Meta(description="With *: only if there is no record.")] | None = field(
+        default=None, name="If-None-Match"
     )
 
 
@@ -92,13 +95,19 @@ class DeleteParameters(MutationParameters, kw_only=True):
 class SetParameters(DeleteParameters, kw_only=True):
     ttl: Ttl = field(default=NEVER, name=TTL)
     index: Annotated[
-        str, text("Index entries: NAME=VALUE, percent-encoded, separated by commas.", list_of("[^=,]+=[^,]*"))
+        str,
+        text(
+            "Index entries: NAME=VALUE, percent-encoded, separated by commas.",
+            list_of(f"{NAME}={VALUE}*"),
+            "city=Paris, tag=a%2Cb",
+        ),
     ] = field(default="", name=INDEX)
     typed_index: Annotated[
         str,
         text(
             f"Index entries with a type: NAME=TYPE:VALUE, where TYPE is one of {', '.join(TypeName)}.",
-            list_of(f"[^=,]+=({'|'.join(TypeName)}):[^,]+"),
+            list_of(f"{NAME}=({'|'.join(TypeName)}):{VALUE}+"),
+            "age=number:36",
         ),
     ] = field(default="", name=TYPED_INDEX)
 
@@ -141,7 +150,9 @@ class CountParameters(RangeParameters, kw_only=True):
 
 
 Descending: TypeAlias = Annotated[bool, Meta(description="Reverse the order.")]
-Limit: TypeAlias = Annotated[WholeNumber, Meta(description="The size of a page. If omitted or 0, it is 100.")]
+Limit: TypeAlias = Annotated[
+    int, Meta(ge=0, le=2**32 - 1, description="The size of a page. If omitted or 0, it is 100.")
+]
 AllowPartial: TypeAlias = Annotated[bool, Meta(description="List partitions that don't answer, instead of failing.")]
 
 
@@ -174,6 +185,7 @@ class WatchParameters(Parameters, kw_only=True):
     type: ValueType | None = None
     with_previous: Annotated[bool, Meta(description="Include the record before each change.")] = False
     after: Annotated[Token, Meta(description="The id of an event. If omitted, the watch begins now.")] = ""
+    duration: Annotated[str, text("End the stream this long after it has begun, such as 30s.", DURATION)] = ""
     last_event_id: Annotated[Token, Meta(description="The id of the last event. Replaces `after`.")] = field(
         default="", name="Last-Event-ID"
     )

@@ -193,14 +193,14 @@ def operation_of(operation: models.AnyOperation, limits: Limits) -> kv_pb2.Opera
     choices = {
         "absent": operation.if_absent or None,
         "present": operation.if_present or None,
-        "version": operation.if_version,
+        "version": operation.if_version and int(operation.if_version),
     }
     condition = only_one(choices, "CONDITION_INVALID", "if_absent, if_present and if_version")
-    fields: Fields = {"key": key, "anchor": operation.anchor, "condition": condition or None}
+    fields: Fields = {"key": key, "anchor": int(operation.anchor or 0), "condition": condition or None}
     if isinstance(operation, models.DeleteJson):
         return kv_pb2.Operation(delete=fields)
     if isinstance(operation, models.IncrementJson):
-        return kv_pb2.Operation(increment={**fields, "delta": operation.by})
+        return kv_pb2.Operation(increment={**fields, "delta": int(operation.by)})
     fields["ttl_ms"] = ceil((operation.ttl_s or 0) * 1000)
     if isinstance(operation, models.TouchJson):
         return kv_pb2.Operation(touch=fields)
@@ -218,7 +218,7 @@ def comparison_of(comparison: models.ComparisonJson) -> kv_pb2.Comparison:
     choices = {
         "absent": exists is False or None,
         "present": exists or None,
-        "version": comparison.version,
+        "version": comparison.version and int(comparison.version),
         "value": comparison.value,
     }
     condition = only_one(choices, "CONDITION_INVALID", "exists, version and value")

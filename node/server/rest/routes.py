@@ -8,7 +8,7 @@ import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from importlib.resources import files
 from typing import Any, Final, TypeVar
 
@@ -16,8 +16,11 @@ import msgspec
 from aiohttp import web
 from google.protobuf.message import Message
 
+from ....api.durations import parse_duration
 from ....api.errors import TRANSIENT_ERRORS, InvalidRequest, RingholdError, error_for
+from ....api.limits import KIB
 from ....api.proto.ringhold.v1 import kv_pb2
+from ...runtime.event_loop import next_slice
 from . import answers, models, parameters, requests
 from .call import RestCall
 from .parameters import ANCHOR, Parameters
@@ -28,6 +31,7 @@ JSON_TYPE: Final = "application/json"
 RAW_TYPE: Final = "application/octet-stream"
 EVENTS_TYPE: Final = "text/event-stream"
 OPENAPI_PATH: Final = "/v1/openapi.json"
+SMALL_BODY_BYTES_MAX = 16 * KIB
 
 Page = TypeVar(
     "Page", kv_pb2.ScanResponse, kv_pb2.GetByIndexResponse, kv_pb2.DeleteRangeResponse, kv_pb2.ListIndexesResponse
@@ -125,12 +129,19 @@ async def resolve(call: RestCall, given: parameters.ResolveParameters) -> models
     return answers.resolution_json(key, await call.run(request, kv_pb2.ResolveResponse))
 
 
+async def json_body(call: RestCall, model: type[requests.Model]) -> requests.Model:
+    """Decoding can't be sliced, so large bodies take turns (P8)."""
+    if len(call.body) > SMALL_BODY_BYTES_MAX:
+        await next_slice()
+    return requests.decode_json(call.body, model, "the body")
+
+
 async def batch(call: RestCall, given: parameters.BatchParameters) -> models.ResultsJson:
     """Execute operations that succeed or fail one by one.
 
     With a request id, each mutation needs an `anchor`.
     """
-    body = requests.decode_json(call.body, models.BatchJson, "the body")
+    body = await json_body(call, models.BatchJson)
     call.limits.check_batch_length(len(body.operations))
     if given.request_id and any(isinstance(each, models.MutationModel) and not each.anchor for each in body.operations):
         raise requests.anchor_missing("the field anchor of each mutation")
@@ -143,7 +154,7 @@ async def batch(call: RestCall, given: parameters.BatchParameters) -> models.Res
 
 async def transact(call: RestCall, given: parameters.TransactionParameters) -> models.TransactionResultsJson:
     """Compare records of one partition and change them, in one atomic step."""
-    body = requests.decode_json(call.body, models.TransactionJson, "the body")
+    body = await json_body(call, models.TransactionJson)
     convert = partial(requests.operation_of, limits=call.limits)
     request = kv_pb2.TransactRequest(
         when=map(requests.comparison_of, body.when),
@@ -205,7 +216,6 @@ async def pages(call: RestCall, request: Any, page_type: type[Page]) -> AsyncIte
         page = await call.run(request, page_type)
         request.page_token = page.next_page_token
         yield page
-        call.release()
         call.timeout_s = deadline - now()
         if not request.page_token or call.timeout_s < timeout_s / 2:
             return
@@ -274,11 +284,13 @@ async def list_indexes(call: RestCall, given: parameters.PageParameters) -> mode
 async def watch(call: RestCall, given: parameters.WatchParameters) -> web.StreamResponse:
     """Follow changes as server-sent events.
 
-    The data of an event is an array of changes, and its id the position after them. The stream ends with an event of
-    the type `problem`.
+    The data of an event is an array of changes, and its id the position after them. An error ends the stream with an
+    event of the type `problem`.
     """
     request = requests.watch_request(given)
+    duration_s = parse_duration(given.duration).total_seconds() if given.duration else None
     stream, last_token = web.StreamResponse(headers=[*call.headers, ("Content-Type", EVENTS_TYPE)]), b""
+    end = asyncio.timeout(None)
 
     async def write(encoded: bytes) -> None:
         nonlocal last_token
@@ -287,6 +299,8 @@ async def watch(call: RestCall, given: parameters.WatchParameters) -> web.Stream
         if page.changes:
             changes = await answers.in_slices(answers.change_json, page.changes)
             event += b"data: %s\n" % msgspec.json.encode(changes)
+        if duration_s is not None and not stream.prepared:
+            end.reschedule(asyncio.get_running_loop().time() + duration_s)
         last_token = page.token
         try:
             await stream.prepare(call.request)
@@ -295,12 +309,15 @@ async def watch(call: RestCall, given: parameters.WatchParameters) -> web.Stream
             raise error_for("CONNECTION_LOST", "the client has closed the connection") from error
 
     try:
-        await call.run_stream(request, write)
+        async with end:
+            await call.run_stream(request, write)
     except RingholdError as error:
         if not stream.prepared:
             raise
         with suppress(ConnectionError):  # the client has gone, and the metrics have the error
             await stream.write(b"event: problem\ndata: %s\n\n" % msgspec.json.encode(problem_json(error)))
+    except TimeoutError:
+        assert end.expired()
     return stream
 
 
@@ -321,8 +338,12 @@ async def about(_call: RestCall, _given: Parameters) -> models.AboutJson:
 
 async def openapi(call: RestCall, _given: Parameters) -> web.Response:
     """Describe these routes in OpenAPI 3.1."""
-    document = await asyncio.to_thread(files("ringhold.api").joinpath("openapi.json").read_bytes)
-    return web.Response(body=document, headers=call.headers, content_type=JSON_TYPE)
+    return web.Response(body=openapi_document(), headers=call.headers, content_type=JSON_TYPE)
+
+
+@cache
+def openapi_document() -> bytes:
+    return files("ringhold.api").joinpath("openapi.json").read_bytes()
 
 
 @dataclass(frozen=True, slots=True)

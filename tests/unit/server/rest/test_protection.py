@@ -178,3 +178,4 @@ async def test_what_is_not_http_is_a_problem_too() -> None:
         node.refusal = error_for("DRAINING", "this node is stopping")
         draining = await node.ask("GET /v1/kv/k")
         assert (draining.problem, draining.headers["Ringhold-Cluster-Id"]) == ((503, "DRAINING"), "c1")
+        assert draining.headers["Connection"] == "close"

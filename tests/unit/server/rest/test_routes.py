@@ -39,7 +39,7 @@ async def keys_of(node: RestNode, url: str) -> list[str]:
 
 async def test_a_record_is_stored_read_and_deleted(node: RestNode) -> None:
     """The body is the value. The headers of the answer store the same record again."""
-    headers = ["Ringhold-TTL: 1h", "Ringhold-Index: city=Köln, a%3Db=%2C%FF", "Ringhold-Index: tag="]
+    headers = ["Ringhold-TTL: 1h", "Ringhold-Index: city=K%C3%B6ln, a%3Db=%2C%FF", "Ringhold-Index: tag="]
     stored = await node.ask("PUT /v1/kv/k", b"\xff\x00", [*headers, "Ringhold-Typed-Index: age=number:1.5"])
     version = stored.json["version"]
     assert (stored.json, stored.headers["ETag"]) == ({"key": "k", "version": version}, f'"{version}"')
@@ -189,7 +189,7 @@ async def test_operations_of_a_batch_fail_one_by_one(node: RestNode) -> None:
     key = {"base64": "/w=="}
     operations = [
         {"op": "set", "key": key, "value": "5", "if_absent": True, "ttl_s": 60},
-        {"op": "increment", "key": key, "by": 2, "if_present": True},
+        {"op": "increment", "key": key, "by": 2.0, "if_present": True},
         {"op": "touch", "key": key, "ttl_s": None},
         {"op": "delete", "key": key, "if_version": 999},
         {"op": "get", "key": "missing"},
@@ -267,7 +267,8 @@ async def test_wrong_input_changes_nothing(node: RestNode) -> None:
         ("PUT /v1/kv/k", b"v", ["Ringhold-TTL: 5"], 400, "500ms, 2s"),
         ("PUT /v1/kv/k", b"v", ["Ringhold-TTL: 99999999d"], 422, "100 years"),
         ("PUT /v1/kv/k", b"v", ["Ringhold-Indexes: a=b"], 400, "does not take the header"),
-        ("PUT /v1/kv/k", b"v", ["Ringhold-Index: \udcff=b"], 422, "must be UTF-8"),
+        ("PUT /v1/kv/k", b"v", ["Ringhold-Index: %FF=b"], 422, "must be UTF-8"),
+        ("PUT /v1/kv/k", b"v", ["Ringhold-Index: a=\udcff"], 400, "percent-encoded"),
         ("PUT /v1/kv/k", b"v", [f"Ringhold-Index: {many}"], 422, "at most 32"),
         ("PUT /v1/kv/k", b"v", ["Ringhold-Typed-Index: a=number:x"], 422, "is not a number"),
         ("PUT /v1/kv/k", b"v", ["If-Match: *", "If-None-Match: *"], 422, "only one of"),
