@@ -4,8 +4,6 @@ import json
 import os
 import re
 import shutil
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import quote
@@ -13,12 +11,12 @@ from urllib.request import Request, urlopen
 
 import pytest
 from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes
+from support.transcripts import check_transcript
 
 from ringhold.node.cli.app import main
 
 ROOT = Path(__file__).resolve().parents[2]
 GUIDE = ROOT / "docs" / "guide" / "rest.md"
-END = "--- end of output"
 
 
 @pytest.fixture
@@ -27,30 +25,10 @@ def node(tmp_path: Path) -> Iterator[NodeProcess]:
         yield running
 
 
-def pattern_of(shown: str) -> str:
-    """`…` stands for anything, and a version for any other: it depends on the neighbours in the partition."""
-    exact = ".*".join(map(re.escape, shown.strip().split("…")))
-    return re.sub(r'(version":|version\\ |ETag:\\ ")[0-9]+', r"\1[0-9]+", exact)
-
-
 @pytest.mark.skipif(shutil.which("curl") is None, reason="needs curl")
 def test_the_guide_with_curl(node: NodeProcess, tmp_path: Path) -> None:
     """Each command of the page prints what the page says."""
-    text = "".join(re.findall(r"^```console\n(.*?)^```", GUIDE.read_text(), re.DOTALL | re.MULTILINE))
-    steps = re.findall(r"^\$ (.*\n(?: {4}.*\n)*)((?:[^$].*\n)*)", text, re.MULTILINE)
-    assert len(steps) == text.count("$ ")
-    script = "".join(f"{command}echo {END}\n" for command, _ in steps).replace("50052", node.http.partition(":")[2])
-    ended = subprocess.run(
-        ["bash", "-c", f'ringhold() {{ "{sys.executable}" -m ringhold "$@"; }}\n{script}'],
-        env={**os.environ, "RINGHOLD_ENDPOINTS": node.grpc},
-        cwd=tmp_path,
-        capture_output=True,
-        text=True,
-        timeout=200,
-        check=True,
-    )
-    for (command, shown), printed in zip(steps, ended.stdout.split(f"{END}\n")[:-1], strict=True):
-        assert re.fullmatch(pattern_of(shown), printed.strip(), re.DOTALL), f"{command}{printed}"
+    check_transcript(GUIDE, node, tmp_path)
 
 
 def test_rest_and_the_command_line_agree(node: NodeProcess, capsysbinary: pytest.CaptureFixture[bytes]) -> None:
