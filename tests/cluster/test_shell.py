@@ -10,7 +10,7 @@ from prompt_toolkit.completion import CompleteEvent
 from prompt_toolkit.document import Document
 from support.command_line import RunCommand, runner_for
 from support.nodes import NodeProcess
-from support.terminal import COLUMNS, CTRL_C, CTRL_D, CTRL_R, UP, Terminal, on_terminal
+from support.terminal import CTRL_C, CTRL_D, CTRL_R, UP, Terminal, on_terminal
 
 from ringhold import Client
 from ringhold.node.cli import options
@@ -95,7 +95,8 @@ def test_ctrl_c_and_a_transaction(shared_one: NodeProcess, client: Client, tmp_p
         terminal.wait_for_end("FAILURE", PROMPT)
         terminal.type("help\r")
         shown = terminal.wait_for(lambda shown: shown[-2].startswith("exit ") and shown[-1] == PROMPT)
-        assert all(len(line) < COLUMNS or "…" not in line for line in shown)
+        assert shown[-3].startswith("help ")
+        assert not any(line.endswith("…") or line.startswith(" " * 9) for line in shown)
         terminal.type("exit\r")
         assert terminal.exit_code() == 0
 

@@ -189,28 +189,25 @@ def delete_records(
 
     if (key is None) == ((prefix, start, end) == (None, None, None)):
         raise CommandFailed("give either a KEY, or --prefix, or --from and --to", ExitCode.USAGE)
-    if key is None:
-        if if_present or if_version or previous:
-            raise CommandFailed("--if-present, --if-version and --previous need a KEY", ExitCode.USAGE)
-        selection = key_range(prefix, start, end)
-        with options.connect() as client:
-            if dry_run:
-                options.show(dry_run_view(client.delete_range(**selection, dry_run=True)))
-            elif yes or is_deletion_confirmed(client.delete_range(**selection, dry_run=True)):
-                options.show(delete_range_view(client.delete_range(**selection)))
-            else:
-                options.show(delete_range_view(0))
-        return
-    if dry_run:
+    if key is None and (if_present or if_version or previous):
+        raise CommandFailed("--if-present, --if-version and --previous need a KEY", ExitCode.USAGE)
+    if key is not None and dry_run:
         raise CommandFailed("--dry-run needs --prefix, or --from and --to", ExitCode.USAGE)
-    condition_options(False, if_present, if_version)
-    name = as_bytes(key)
+    if if_present and if_version:
+        raise CommandFailed("give only one of --if-present and --if-version", ExitCode.USAGE)
+    name, selection = optional_bytes(key), key_range(prefix, start, end)
     with options.connect() as client:
-        if previous:
+        if name is not None and previous:
             version, before = client.delete(name, if_present=if_present, if_version=if_version, return_previous=True)
             options.show(previous_view(delete_view(name, version), before))
-        else:
+        elif name is not None:
             options.show(delete_view(name, client.delete(name, if_present=if_present, if_version=if_version)))
+        elif dry_run:
+            options.show(dry_run_view(client.delete_range(**selection, dry_run=True)))
+        elif yes or is_deletion_confirmed(client.delete_range(**selection, dry_run=True)):
+            options.show(delete_range_view(client.delete_range(**selection)))
+        else:
+            options.show(delete_range_view(0))
 
 
 def key_range(prefix: str | None, start: str | None, end: str | None) -> "RangeOptions":

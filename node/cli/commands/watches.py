@@ -54,6 +54,8 @@ def watch_records(
         raise CommandFailed("give either a KEY, or --prefix, or --index", ExitCode.USAGE)
     if kind is not None and index is None:
         raise CommandFailed("--type needs --index", ExitCode.USAGE)
+    if resume is not None and resume_file is not None:
+        raise CommandFailed("give either --resume or --resume-file", ExitCode.USAGE)
     token = stored_token(resume_file) if resume is None else parse_token(resume)
     value = query_value(kind, index[1] if index else None)
     entry = (index[0], value) if index and value is not None else None

@@ -4,7 +4,7 @@ import io
 import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from ....api.errors import RingholdError
@@ -68,13 +68,11 @@ def stdin_of(text: str) -> Iterator[None]:
 def run_script(session: ShellSession, failures_max: float) -> int:
     """Run the lines of stdin until `failures_max` commands have failed. Returns the exit code of the last failure."""
     last, failures = int(ExitCode.OK), 0
-    try:
+    with suppress(ShellExited):
         for code in filter(None, session.exit_codes(lines_of_stdin())):
             last, failures = code, failures + 1
             if failures >= failures_max or code == ExitCode.INTERRUPTED:
                 break
-    except ShellExited:
-        return last
     return last
 
 

@@ -369,6 +369,7 @@ def test_usage(ringhold: RunCommand) -> None:
         (["find", "i", "x", "--typed-where", "j^=number:1"], "with a text"),
         (["watch", "k", "--prefix", "a"], "give either a KEY"),
         (["watch", "--type", "number"], "--type needs --index"),
+        (["watch", "--resume", "a", "--resume-file", "f"], "give either --resume or"),
         (["watch", "--resume", ""], "the token is damaged"),
         (["watch", "--resume", "ä"], "the token is damaged"),
         (["resolve", "k", "--anchor", "1"], "--request-id"),
