@@ -45,6 +45,19 @@ def json_bytes(value: object) -> str | dict[str, str]:
         return {"base64": base64.b64encode(value).decode()}
 
 
+def token_text(token: bytes) -> str:
+    """The token of a page or a watch as text that needs no escapes in a URL or a shell."""
+    return base64.urlsafe_b64encode(token).decode().rstrip("=")
+
+
+def parse_token(text: str, reason: str) -> bytes:
+    """The inverse of `token_text`. Raises InvalidRequest with this reason."""
+    try:
+        return base64.urlsafe_b64decode(text + "==")
+    except ValueError as error:
+        raise InvalidRequest(reason, "the token is damaged") from error
+
+
 def parse_index_value(kind: TypeName, text: str) -> "IndexValue":
     """The value that a text stands for. Raises InvalidRequest.
 

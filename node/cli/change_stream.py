@@ -1,6 +1,5 @@
 """Prints the changes of a watch, and keeps its position in a file. See docs/cli.md."""
 
-import base64
 import sys
 import time
 from collections.abc import Iterator
@@ -9,9 +8,10 @@ from pathlib import Path
 from ...api.client import Change, Watch
 from ...api.client.contexts import FILE_BYTES_MAX, read_text
 from ...api.errors import TRANSIENT_ERRORS
+from ...api.json_forms import parse_token, token_text
 from ...api.watch_token import decode_watch_token
 from ..storage.durable_files import write_durably
-from .errors import CommandFailed, ExitCode, print_note
+from .errors import CommandFailed, print_note
 from .output import OutputFormat, json_line, write_stdout
 from .views.records import change_json, change_line, change_plain
 
@@ -72,23 +72,16 @@ def formatted_change(form: OutputFormat, change: Change, token: bytes) -> bytes:
             return change_plain(change)
 
 
-def token_text(token: bytes) -> str:
-    return base64.urlsafe_b64encode(token).decode().rstrip("=")
-
-
-def parse_token(text: str) -> bytes:
-    """The inverse of `token_text`. Raises CommandFailed, or InvalidRequest if its checksum is wrong."""
-    try:
-        token = base64.urlsafe_b64decode(f"{text}==")
-    except ValueError as error:
-        raise CommandFailed("the token is damaged", ExitCode.USAGE) from error
+def parse_watch_token(text: str) -> bytes:
+    """Raises InvalidRequest."""
+    token = parse_token(text, "BAD_WATCH_TOKEN")
     decode_watch_token(token)  # an empty token would start a new watch, and miss changes
     return token
 
 
 def stored_token(file: Path | None) -> bytes | None:
-    """The token in the file. None if there is no such file. Raises CommandFailed and InvalidRequest."""
-    return parse_token(read_text(file, FILE_BYTES_MAX).strip()) if file and file.exists() else None
+    """The token in the file. None if there is no such file. Raises InvalidRequest."""
+    return parse_watch_token(read_text(file, FILE_BYTES_MAX).strip()) if file and file.exists() else None
 
 
 def save_token(file: Path | None, token: bytes) -> None:

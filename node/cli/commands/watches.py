@@ -48,7 +48,7 @@ def watch_records(
     Give a KEY, a prefix or an index entry. If omitted, watches all records. The changes of a key are in order. The
     watch continues by itself when nodes fail.
     """
-    from ..change_stream import parse_token, print_changes, stored_token
+    from ..change_stream import parse_watch_token, print_changes, stored_token
 
     if (key, prefix, index).count(None) < 2:
         raise CommandFailed("give either a KEY, or --prefix, or --index", ExitCode.USAGE)
@@ -56,7 +56,7 @@ def watch_records(
         raise CommandFailed("--type needs --index", ExitCode.USAGE)
     if resume is not None and resume_file is not None:
         raise CommandFailed("give either --resume or --resume-file", ExitCode.USAGE)
-    token = stored_token(resume_file) if resume is None else parse_token(resume)
+    token = stored_token(resume_file) if resume is None else parse_watch_token(resume)
     value = query_value(kind, index[1] if index else None)
     entry = (index[0], value) if index and value is not None else None
     with (

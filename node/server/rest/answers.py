@@ -1,6 +1,5 @@
 """Translates the responses of ringhold.v1.KV to JSON and to headers. Records look as in `ringhold get -o json`."""
 
-import base64
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Literal, TypeAlias, TypeVar
 from urllib.parse import quote
@@ -42,11 +41,6 @@ async def in_slices(convert: Callable[[Item], Converted], items: Iterable[Item])
         if number % ITEMS_PER_SLICE == 0:
             await next_slice()
     return converted
-
-
-def token_text(token: bytes) -> str:
-    """A token as text that needs no escapes in a URL."""
-    return base64.urlsafe_b64encode(token).decode().rstrip("=")
 
 
 def record_json(record: kv_pb2.Record) -> models.RecordJson:

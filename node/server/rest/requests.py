@@ -15,7 +15,7 @@ from ....api.client import operations
 from ....api.client.index_values import encode_index_range, encode_index_value
 from ....api.durations import parse_ttl
 from ....api.errors import InvalidRequest
-from ....api.json_forms import TypeName, parse_index_value
+from ....api.json_forms import TypeName, parse_index_value, parse_token
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from . import models
@@ -74,14 +74,6 @@ def ttl_ms(text: str) -> int:
     """
     ttl = parse_ttl(text)
     return 0 if ttl is None else ceil(ttl / timedelta(milliseconds=1))
-
-
-def token_bytes(token: str, reason: str) -> bytes:
-    """The inverse of `token_text` in answers.py."""
-    try:
-        return base64.urlsafe_b64decode(token + "==")
-    except ValueError as error:
-        raise InvalidRequest(reason, "the token is damaged") from error
 
 
 def index_name(text: str) -> str:
@@ -239,7 +231,7 @@ def key_selection(parameters: RangeParameters) -> Fields:
         None if text is None else raw_bytes(text) for text in (parameters.prefix, parameters.start, parameters.end)
     )
     match = only_one({"prefix": prefix, "range": range_of(start, end)}, "QUERY_INVALID", "prefix and from/to")
-    return {**(match or {"prefix": b""}), "page_token": token_bytes(parameters.page_token, "BAD_PAGE_TOKEN")}
+    return {**(match or {"prefix": b""}), "page_token": parse_token(parameters.page_token, "BAD_PAGE_TOKEN")}
 
 
 def value_selection(
@@ -277,7 +269,7 @@ def query_of(parameters: MatchParameters) -> kv_pb2.GetByIndexRequest:
         index=index_name(parameters.name),
         where=map(filter_of, filters),
         consistency=consistency_of(stale=parameters.stale),
-        page_token=token_bytes(parameters.page_token, "BAD_PAGE_TOKEN"),
+        page_token=parse_token(parameters.page_token, "BAD_PAGE_TOKEN"),
         **value_selection(equals, prefix, start, end),
     )
 
@@ -293,7 +285,7 @@ def watch_request(parameters: WatchParameters) -> kv_pb2.WatchRequest:
     key, prefix = (None if text is None else raw_bytes(text) for text in (parameters.key, parameters.prefix))
     match = only_one({"key": key, "prefix": prefix, "index": entry}, "QUERY_INVALID", "key, prefix and index")
     return kv_pb2.WatchRequest(
-        token=token_bytes(parameters.last_event_id or parameters.after, "BAD_WATCH_TOKEN"),
+        token=parse_token(parameters.last_event_id or parameters.after, "BAD_WATCH_TOKEN"),
         with_previous=parameters.with_previous,
         **(match or {"prefix": b""}),
     )

@@ -18,6 +18,7 @@ from google.protobuf.message import Message
 
 from ....api.durations import parse_duration
 from ....api.errors import TRANSIENT_ERRORS, InvalidRequest, RingholdError, error_for
+from ....api.json_forms import parse_token, token_text
 from ....api.limits import KIB
 from ....api.proto.ringhold.v1 import kv_pb2
 from ...runtime.event_loop import next_slice
@@ -183,7 +184,7 @@ async def scan(call: RestCall, given: parameters.ScanParameters) -> models.Recor
     answer = models.RecordsJson(
         records=await answers.in_slices(answers.key_json if given.keys_only else answers.record_json, page.records),
         missing_partitions=list(page.missing_partitions),
-        next_page_token=answers.token_text(page.next_page_token) or None,
+        next_page_token=token_text(page.next_page_token) or None,
     )
     answers.describe_age(answer, page)
     return answer
@@ -199,7 +200,7 @@ async def find(call: RestCall, given: parameters.QueryParameters) -> models.Matc
         matches=await answers.in_slices(answers.match_json, page.matches),
         examined=page.examined,
         missing_partitions=list(page.missing_partitions),
-        next_page_token=answers.token_text(page.next_page_token) or None,
+        next_page_token=token_text(page.next_page_token) or None,
     )
     answers.describe_age(answer, page)
     return answer
@@ -225,7 +226,7 @@ async def count_pages(
     call: RestCall, request: Message, page_type: type[kv_pb2.ScanResponse] | type[kv_pb2.GetByIndexResponse]
 ) -> models.CountJson:
     counted: list[answers.PageResponse] = [page async for page in pages(call, request, page_type)]  # type: ignore[type-var]
-    token = answers.token_text(counted[-1].next_page_token) or None
+    token = token_text(counted[-1].next_page_token) or None
     answer = models.CountJson(count=sum(page.count for page in counted), next_page_token=token)
     answers.describe_age(answer, max(counted, key=lambda page: (not page.HasField("behind_ms"), page.behind_ms)))
     return answer
@@ -261,14 +262,14 @@ async def delete_range(call: RestCall, given: parameters.DeleteRangeParameters) 
         if given.dry_run or not request.page_token:
             raise
         message = f"{deleted} records were deleted before {error.reason}; continue with the page_token in the metadata"
-        progress = {"count": str(deleted), "page_token": answers.token_text(request.page_token)}
+        progress = {"count": str(deleted), "page_token": token_text(request.page_token)}
         raise error_for("INCOMPLETE", message, {**error.details, **progress}) from error
-    return models.CountJson(count=deleted, next_page_token=answers.token_text(request.page_token) or None)
+    return models.CountJson(count=deleted, next_page_token=token_text(request.page_token) or None)
 
 
 async def list_indexes(call: RestCall, given: parameters.PageParameters) -> models.IndexesJson:
     """List the indexes with their sizes."""
-    request = kv_pb2.ListIndexesRequest(page_token=requests.token_bytes(given.page_token, "BAD_PAGE_TOKEN"))
+    request = kv_pb2.ListIndexesRequest(page_token=parse_token(given.page_token, "BAD_PAGE_TOKEN"))
     sizes: dict[str, models.IndexSizeJson] = {}
     async for page in pages(call, request, kv_pb2.ListIndexesResponse):
         for index in page.indexes:
@@ -277,7 +278,7 @@ async def list_indexes(call: RestCall, given: parameters.PageParameters) -> mode
             size.bytes += index.bytes
         if len(sizes) >= call.limits.page_items_max:
             break
-    token = answers.token_text(request.page_token) or None
+    token = token_text(request.page_token) or None
     return models.IndexesJson(indexes=[sizes[name] for name in sorted(sizes)], next_page_token=token)
 
 
@@ -295,7 +296,7 @@ async def watch(call: RestCall, given: parameters.WatchParameters) -> web.Stream
     async def write(encoded: bytes) -> None:
         nonlocal last_token
         page = kv_pb2.WatchResponse.FromString(encoded)
-        event = b":\n" if page.token == last_token else b"id: %s\n" % answers.token_text(page.token).encode()
+        event = b":\n" if page.token == last_token else b"id: %s\n" % token_text(page.token).encode()
         if page.changes:
             changes = await answers.in_slices(answers.change_json, page.changes)
             event += b"data: %s\n" % msgspec.json.encode(changes)

@@ -11,9 +11,9 @@ from support.small_cluster import REPLY_LOST, REQUEST_LOST, no_faults
 from support.virtual_time import eventually
 
 from ringhold.api.errors import error_for
+from ringhold.api.json_forms import token_text
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.server.rest.answers import token_text
 
 
 @pytest.fixture
