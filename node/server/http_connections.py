@@ -6,13 +6,13 @@ aiohttp limits only the time between requests. Without these limits, anyone coul
 import asyncio
 import socket
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from http import HTTPStatus
 from typing import TypeAlias, cast
 
 from aiohttp import web
-from aiohttp.http_exceptions import LineTooLong
+from aiohttp.http_exceptions import BadHttpMessage, BadHttpMethod, InvalidURLError, LineTooLong
 
 from ...api.errors import error_for
 from ...api.limits import KIB
@@ -42,6 +42,11 @@ HEADER_BYTES_MAX = 17 * KIB
 HEADERS_MAX = 64
 BODY_BUFFER_BYTES = 64 * KIB
 """With twice as much of a body that no handler has read, the connection stops reading."""
+
+HINTS: Mapping[type, str] = {
+    InvalidURLError: ". Percent-encode spaces and all that is not ASCII",
+    LineTooLong: f". A URL has at most {URL_BYTES_MAX} bytes, and a header {HEADER_BYTES_MAX}",
+}
 
 
 class HttpConnection(web.RequestHandler):
@@ -102,11 +107,12 @@ class HttpConnection(web.RequestHandler):
     def handle_error(
         self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
     ) -> web.StreamResponse:
-        """Answer what is not HTTP, or has caused an internal error."""
+        """Answer a request that is not valid HTTP, or has caused an internal error."""
         error = error_for("UNKNOWN", "the node failed to process the request; its log has the error")
         if status == HTTPStatus.BAD_REQUEST:
-            limits = f"a URL has at most {URL_BYTES_MAX} bytes, and a header {HEADER_BYTES_MAX}"
-            error = malformed(limits if isinstance(exc, LineTooLong) else "the request is not valid HTTP/1.1")
+            problem = (message or "").partition(":")[0]  # the rest quotes the input, which may be a token
+            error = malformed(f"the request is not valid HTTP/1.1: {problem}{HINTS.get(type(exc), '')}")
+            exc = exc if isinstance(exc, BadHttpMethod) else BadHttpMessage(problem)
         super().handle_error(request, status, exc, message)
         response = problem_response(error, list(PROTECTIVE_HEADERS))
         response.force_close()

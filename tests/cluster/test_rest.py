@@ -4,15 +4,19 @@ import json
 import os
 import re
 import shutil
+import ssl
 from collections.abc import Iterator
 from pathlib import Path
+from urllib.error import HTTPError
 from urllib.parse import quote
 from urllib.request import Request, urlopen
 
 import pytest
+from support.node_certificates import certificates
 from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes
 from support.transcripts import check_transcript
 
+from ringhold import Client, Grant, Right, Role, Tls, User
 from ringhold.node.cli.app import main
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -55,3 +59,21 @@ def test_rest_and_the_command_line_agree(node: NodeProcess, capsysbinary: pytest
         assert node.terminate() == 0
         assert re.search(rb'event: problem\ndata: .*"DRAINING".*\n\n$', events.read())
     assert "error" not in node.output
+
+
+def test_a_certificate_names_the_user(tmp_path: Path) -> None:
+    """It has the rights of this user. The origins of the settings may use the node."""
+    (node,) = node_processes(tmp_path, 1, ["--tls-client-auth"])
+    node.certificates = folder = certificates(tmp_path / "certs", node.name, users=("alice",))
+    node.environment = {"RINGHOLD_CORS_ORIGINS": "https://app.example.com"}
+    context = ssl.create_default_context(cafile=folder / "ca.crt")
+    context.load_cert_chain(folder / "alice.crt", folder / "alice.key")
+    with running_nodes([node]):
+        with Client(node.grpc, tls=Tls(folder / "ca.crt", folder / "alice.crt", folder / "alice.key")) as client:
+            client.change_access(User("root", ("admin",)), Role("a", (Grant(Right.READ, b"a"),)), User("alice", ("a",)))
+        allowed = Request(f"https://{node.http}/v1/scan?prefix=a", headers={"Origin": "https://app.example.com"})
+        with urlopen(allowed, context=context) as answer:
+            assert answer.headers["Access-Control-Allow-Origin"] == "https://app.example.com"
+        with pytest.raises(HTTPError, match="403") as refused:
+            urlopen(f"https://{node.http}/v1/scan?prefix=b", context=context)
+        refused.value.close()

@@ -78,8 +78,9 @@ class RestCall:
         self._done_callbacks.append(callback)
 
     def done(self) -> bool:
-        """An HTTP request can always be answered with an error."""
-        return False
+        """Whether the client has gone."""
+        transport = self.request.transport
+        return transport is None or transport.is_closing()
 
     async def send_initial_metadata(self, _metadata: object) -> None:
         """The headers wait for the first response, so that an early error has its own HTTP status."""

@@ -303,11 +303,8 @@ async def watch(call: RestCall, given: parameters.WatchParameters) -> web.Stream
         if duration_s is not None and not stream.prepared:
             end.reschedule(asyncio.get_running_loop().time() + duration_s)
         last_token = page.token
-        try:
-            await stream.prepare(call.request)
-            await stream.write(event + b"\n")
-        except ConnectionError as error:
-            raise error_for("CONNECTION_LOST", "the client has closed the connection") from error
+        await stream.prepare(call.request)
+        await stream.write(event + b"\n")
 
     try:
         async with end:
@@ -315,7 +312,7 @@ async def watch(call: RestCall, given: parameters.WatchParameters) -> web.Stream
     except RingholdError as error:
         if not stream.prepared:
             raise
-        with suppress(ConnectionError):  # the client has gone, and the metrics have the error
+        with suppress(ConnectionError):  # the client has gone
             await stream.write(b"event: problem\ndata: %s\n\n" % msgspec.json.encode(problem_json(error)))
     except TimeoutError:
         assert end.expired()

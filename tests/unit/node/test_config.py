@@ -347,6 +347,13 @@ def test_documented() -> None:
     assert with_tables(page) == page
 
 
+@pytest.mark.parametrize("origin", ["*", "null", "example.com", "https://example.com/"])
+def test_only_origins_can_be_allowed(origin: str) -> None:
+    """A wildcard would open the node to every page, and the others would never match."""
+    with pytest.raises(ValueError, match="is not an origin"):
+        NodeConfig(data_dir=Path("d"), cors_origins=(origin,))
+
+
 def test_flags_of_serve() -> None:
     """Settings that are rarely changed have no flag."""
     without = {name for name, setting in described_settings().items() if not setting.flag}

@@ -165,6 +165,26 @@ async def test_pipelined_requests_run_in_order() -> None:
         assert [(await client.answer()).json["number"] for _ in range(100)] == list(range(1, 101))
 
 
+async def test_a_watcher_that_leaves_is_no_error() -> None:
+    """The node notices it at the next event."""
+    async with rest_node() as node:
+        async with node.connect() as client:
+            client.send("GET /v1/watch")
+            await client.answer()
+        await node.ask("PUT /v1/kv/k", b"v")
+        await eventually(lambda: node.is_idle)
+        assert list(node.calls.counters.finished) == [("ringhold.v1.KV/Set", "OK")]
+
+
+async def test_a_damaged_token_is_not_repeated(caplog: pytest.LogCaptureFixture) -> None:
+    """A token from a file with CRLF makes its header invalid. Neither the log nor the answer quotes it."""
+    async with rest_node() as node:
+        answer = await node.ask("GET /v1/scan", None, ["Authorization: Bearer s3cret\r"])
+        assert (answer.status, "BadHttpMessage" in caplog.text) == (400, True)
+        assert "s3cret" not in caplog.text + answer.body.decode()
+        assert "Percent-encode" in (await node.ask("GET /v1/scan?prefix=Köln")).json["detail"]
+
+
 async def test_what_is_not_http_is_a_problem_too() -> None:
     """So are headers above their limits, and requests to a node that is not ready."""
     async with rest_node() as node:
