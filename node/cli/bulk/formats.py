@@ -19,6 +19,7 @@ STANDARD_STREAM = "-"
 PARTIAL_SUFFIX = ".partial"
 """Added to the name of an export until it is finished."""
 
+COMPRESSED_SUFFIXES = (".gz", ".bz2", ".xz", ".zst")
 SUFFIXES = {
     ".jsonl": Format.JSONL,
     ".ndjson": Format.JSONL,
@@ -38,6 +39,8 @@ def format_of(file: str, given: Format | None) -> Format:
     form = given or (Format.JSONL if file == STANDARD_STREAM else SUFFIXES.get(suffix))
     if form is None and suffix == PARTIAL_SUFFIX:
         raise CommandFailed(f"{file} is an unfinished export: finish it with `export --resume`", ExitCode.USAGE)
+    if form is None and suffix in COMPRESSED_SUFFIXES:
+        raise CommandFailed(f"{file} is compressed: use - and a pipe to or from the compressor", ExitCode.USAGE)
     if form is None:
         raise CommandFailed(f"unknown format of {file}: add --format jsonl, csv or parquet", ExitCode.USAGE)
     if form is Format.PARQUET and find_spec("pyarrow") is None:

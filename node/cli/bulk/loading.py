@@ -5,6 +5,7 @@ than on their size. A *window* is a run of consecutive rows. At its end all coll
 window is complete soon, and an import can be resumed after the last complete one.
 """
 
+import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
@@ -30,7 +31,11 @@ WINDOW_BYTES_MAX = 16 * MIB
 Higher: more memory, and more rows are repeated after a crash. Lower: smaller commands."""
 
 BATCHES_IN_FLIGHT_MAX = 8
-"""Concurrent batches. Higher: more memory, and higher latency on slow machines. Lower: nodes are idle at times."""
+"""Concurrent batches. Higher: more memory, and higher latency for other clients. Lower: nodes are idle at times."""
+
+BATCH_S_MAX = 0.5
+"""After each slower answer one batch less is in flight, after each faster one a batch more. Nodes and the client repeat
+what takes a second or more, so a slow cluster would otherwise get the same work several times."""
 
 RANGES_SHOWN_MAX = 20
 
@@ -59,6 +64,7 @@ class ImportBatch:
     size: int = 0
     keys: frozenset[bytes] = frozenset()
     """Set when the batch is sent."""
+    is_slow: bool = False
 
     def has_room_for(self, records: int, size: int) -> bool:
         return len(self.records) + records <= BATCH_RECORDS_MAX and self.size + size <= BATCH_BYTES_MAX
@@ -82,12 +88,15 @@ class Loader:
         on_rejected: Callable[[BadRow], None],
         on_complete: Callable[[int, int], None],
         is_aborted: Callable[[], bool] = lambda: False,
+        now: Callable[[], float] = time.monotonic,
     ) -> None:
         self._client = client
         self._leaders = leaders
         self._on_rejected = on_rejected
         self._on_complete = on_complete
         self._is_aborted = is_aborted
+        self._now = now
+        self._slots = BATCHES_IN_FLIGHT_MAX
         self._threads = ThreadPoolExecutor(BATCHES_IN_FLIGHT_MAX, "import")
         self._window = ImportWindow(WINDOW_RECORDS_MIN)
         self._ended_windows: deque[ImportWindow] = deque()
@@ -142,12 +151,19 @@ class Loader:
 
     def _send(self, batch: ImportBatch) -> None:
         batch.keys = frozenset([record.key for record in batch.records])
-        while (len(self._in_flight) >= BATCHES_IN_FLIGHT_MAX or self._shares_key(batch)) and not self._is_aborted():
+        while (len(self._in_flight) >= self._slots or self._shares_key(batch)) and not self._is_aborted():
             self._collect_results()
         if self.error is None and not self._is_aborted():
-            self._in_flight[self._threads.submit(store_batch, self._client, batch.records)] = batch
+            self._in_flight[self._threads.submit(self._store, batch)] = batch
         else:
             self.not_stored += [record.line for record in batch.records]
+
+    def _store(self, batch: ImportBatch) -> Sequence[Result]:
+        """Runs in a thread."""
+        began = self._now()
+        results = store_batch(self._client, batch.records)
+        batch.is_slow = self._now() - began > BATCH_S_MAX
+        return results
 
     def wait_for_answers(self) -> None:
         """Wait for the answers to all batches that were sent."""
@@ -162,6 +178,7 @@ class Loader:
         """Process completed batches. If there are none, wait briefly for one."""
         for future in wait(self._in_flight, timeout_s, return_when=FIRST_COMPLETED).done:
             batch = self._in_flight.pop(future)
+            self._slots = max(1, self._slots - 1) if batch.is_slow else min(BATCHES_IN_FLIGHT_MAX, self._slots + 1)
             results = zip(batch.records, future.result(), strict=True)
             failures = [(record.line, result) for record, result in results if isinstance(result, RingholdError)]
             batch.window.stored += len(batch.records) - len(failures)

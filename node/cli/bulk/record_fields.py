@@ -121,7 +121,8 @@ def exported_csv_record(row: Row) -> NewRecord | BadRow:
         try:
             fields[name] = msgspec.json.decode(fields.get(name, "").strip() or "null")
         except (ValueError, RecursionError):
-            return BadRow(row.line, f"the cell {name!r} is not {'a number' if name == 'ttl_s' else 'valid JSON'}")
+            wanted = "a number like 1200.5" if name == "ttl_s" else "valid JSON"
+            return BadRow(row.line, f"the cell {name!r} is not {wanted}: {fields[name]!r}")
     return exported_record(row.line, fields)
 
 

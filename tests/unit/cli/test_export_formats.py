@@ -104,7 +104,7 @@ def test_invalid_cells_are_bad_lines() -> None:
     """The columns after the key and the value are optional."""
     found = imported(b"key,value,ttl_s,base64\na,b,soon,\na,b,,all\na,b,,value\na,Yg==,5,value", FileLayout(Format.CSV))
     assert [each.problem if isinstance(each, BadRow) else each for each in found] == [
-        "the cell 'ttl_s' is not a number",
+        "the cell 'ttl_s' is not a number like 1200.5: 'soon'",
         "the cell 'base64' can name 'key' and 'value', not 'all'",
         "'value' is not valid Base64",
         NewRecord(5, b"a", b"b", {}, 5),

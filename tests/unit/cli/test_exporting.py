@@ -161,7 +161,7 @@ def test_files_that_can_not_be_written(ringhold: RunCommand) -> None:
     assert ringhold("export", "no/all.csv").err == "ringhold: can't write no/all.csv: No such file or directory\n"
     assert ringhold("export", "/dev/full", "--format", "csv").err.endswith("No space left on device\n")
     assert ringhold("export", "-", "--resume").code == 2
-    assert ringhold("export", "all.csv", "--from", "b", "--to", "a", "--format", "xml").code == 2
+    assert "use - and a pipe" in ringhold("export", "all.csv.gz").err
     with open("all.csv.partial", "wb") as other:
         fcntl.flock(other, fcntl.LOCK_EX)
         assert "another export is writing" in ringhold("export", "all.csv").err

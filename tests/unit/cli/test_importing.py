@@ -1,5 +1,6 @@
 """`ringhold import` against a fake cluster: what is stored, and what is reported."""
 
+import itertools
 import json
 import re
 import signal
@@ -185,6 +186,20 @@ def test_an_early_end_accounts_for_every_line(monkeypatch: pytest.MonkeyPatch) -
     assert found, text
     assert int(found[1]) + len(loader.not_stored) + 2 == int(found[2]) == line < 10_000
     assert complete == []
+
+
+@pytest.mark.parametrize(("batch_s", "slots"), [(0, 8), (1, 1)])
+def test_a_slow_cluster_gets_one_batch_at_a_time(monkeypatch: pytest.MonkeyPatch, batch_s: int, slots: int) -> None:
+    """A fast one keeps all slots."""
+    monkeypatch.setattr(loading, "BATCH_RECORDS_MAX", 2)
+    client: Any = FailingClient({})
+    clock = itertools.count(step=batch_s)
+    with Loader(
+        client=client, leaders=[None], on_rejected=print, on_complete=lambda *_: None, now=lambda: next(clock)
+    ) as loader:
+        for line in range(100):
+            loader.add(NewRecord(line, b"%d" % line, b"", {}))
+        assert loader._slots == slots
 
 
 def test_a_long_list_of_lines_is_cut() -> None:

@@ -12,6 +12,7 @@ from ringhold.node.replication import expiry
 from ringhold.node.replication.groups import Groups
 from ringhold.node.statemachine import queries
 from ringhold.node.storage.keyspace import Kind
+from ringhold.ring.hashing import partition_of
 
 GROUPS = range(1, PARTITIONS + 1)
 
@@ -97,6 +98,23 @@ async def test_expired_records_are_invisible_before_they_are_removed(
         found = await gateway.get(kv_pb2.GetRequest(key=b"{t}002"), deadline)
         assert (found.value, found.create_version, found.ttl_ms, list(found.indexes)) == (b"5", version, 0, [])
         assert not any(check_group(node.engine, group) for node in cluster.nodes.values() for group in GROUPS)
+
+
+@virtual_time
+async def test_large_pages_leave_out_expired_records(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Their rows are between those of the page, in a scan of all partitions and in one of a single partition."""
+    monkeypatch.setattr(expiry, "KEYS_PER_ROUND_MAX", 0)
+    async with small_cluster("a") as cluster:
+        keys = [b"{t}%03d" % number for number in range(200)]
+        await cluster.store(*(set_of(key, 100 if number % 2 else 9_000) for number, key in enumerate(keys)))
+        await pass_time(0.2)
+        await cluster.store(set_of(b"{t}x", 0))
+        total = cluster.topology.partitions
+        for segment in (None, kv_pb2.Segment(number=partition_of(b"{t}", total), total=total)):
+            scan = kv_pb2.ScanRequest(prefix=b"", limit=100, segment=segment)
+            records = (await cluster.nodes["a"].gateway.scan(scan, cluster.deadline)).records
+            assert [each.key for each in records] == keys[::2]
+            assert all(8_000 < each.ttl_ms < 9_000 for each in records)
 
 
 @virtual_time
