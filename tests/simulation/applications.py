@@ -172,22 +172,32 @@ class ApplicationClient(WorkloadClient):
             lock.held_until[version] = began + ttl_s / APART_MAX - 0.002  # log times are rounded to milliseconds
             self._record_gone(lock, [each for each in lock.held_until if each < version])
             if self._rng.random() < 0.5:
+                if key == BUSY_LOCK and ttl_s < 1:
+                    await self._look_at_expiry(ttl_s)
                 return
             await asyncio.sleep(self._rng.uniform(0, ttl_s))
             began, condition = self._call_clock(), Conditional(if_version=version)
             version = await self._call(key, self._core.touch(key, ttl_s, None, None, TIMEOUT_S, condition))
 
+    async def _look_at_expiry(self, ttl_s: float) -> None:
+        """A write advances the log time of the partition, so the lock has expired but is probably not removed yet."""
+        await asyncio.sleep(ttl_s)
+        await self.count()
+        for pages in self._ways_to(BUSY_LOCK):
+            await self._look(BUSY_LOCK, pages)
+
     async def _look_at_lock(self) -> None:
-        """By Get, query or scan. Once one of them has missed a version, none sees it again."""
         key = self._rng.choice((BUSY_LOCK, IDLE_LOCK))
+        await self._look(key, self._rng.choice(self._ways_to(key)))
+
+    def _ways_to(self, key: bytes) -> list[Pages | None]:
+        """None stands for a Get."""
+        return [None, self._core.find("lock", key, page_size=10), self._core.scan(prefix=key, page_size=10)]
+
+    async def _look(self, key: bytes, pages: Pages | None) -> None:
+        """By Get, query or scan. Once one of them has missed a version of a lock, none sees it again."""
         lock = self._seen.locks[key]
         taken, gone = list(lock.held_until), set(lock.gone_at)
-        queries: list[Pages | None] = [
-            self._core.find("lock", key, page_size=10),
-            self._core.scan(prefix=key, page_size=10),
-            None,
-        ]
-        pages = self._rng.choice(queries)
         found = await self._call(key, self._core.page(pages, TIMEOUT_S) if pages else self._core.get(key, TIMEOUT_S))
         if isinstance(found, KeyNotFound) or found == []:
             self._record_gone(lock, taken)

@@ -22,9 +22,7 @@ from ringhold.node.statemachine.records import version_of
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind
 
-SEEDS_FOR_A_BUG = APPLICATION_SEEDS[:8]
-KNOWN_SEEDS = {"queries_see_expired_records": [34]}
-"""They are tried first, which saves time."""
+SEEDS_FOR_A_BUG = APPLICATION_SEEDS[:16]
 
 
 def keep_index_entries(original: Any) -> Any:
@@ -159,8 +157,7 @@ def test_the_invariants_hold() -> None:
 def test_a_planted_bug_is_found(bug: str) -> None:
     """By one of the first seeds."""
     with patched(*BUGS[bug]):
-        seeds = (*KNOWN_SEEDS.get(bug, ()), *SEEDS_FOR_A_BUG)
-        runs = (run_applications(seed, stops_at_violation=True) for seed in seeds)
+        runs = (run_applications(seed, stops_at_violation=True) for seed in SEEDS_FOR_A_BUG)
         found = next((each for each in runs if each.violations), None)
     assert found is not None
     print(f"{bug}: seed {found.seed}, {found.violations[0]}")
