@@ -352,7 +352,9 @@ async def test_a_new_stream_replaces_the_earlier_one() -> None:
         assert await older.send_hello() is await newer.send_hello() is grpc.StatusCode.OK
         assert await older.is_over()
         b.transport.send_heartbeat("a", Heartbeat(number=3))
-        assert (await newer.call.read()).number == 3
+        received = await newer.call.read()
+        assert isinstance(received, Heartbeat)
+        assert received.number == 3
 
 
 async def test_a_session_is_opened_again_after_the_peer_restarts() -> None:
