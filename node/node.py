@@ -622,6 +622,7 @@ class RunningNode:
 
     def _apply_topology(self, topology: Topology) -> None:
         self.leader_cache.update_topology(topology)
+        self.groups.set_cluster_groups(topology.groups)
         self.groups.set_preferred_leaders(topology.preferred_leaders)
         removed = [node.id for node in topology.nodes if node.state is NodeState.REMOVED]
         self.gossip.adopt_topology(topology.epoch, {node.id for node in topology.nodes}.difference(removed))

@@ -21,7 +21,7 @@ from ..raft.messages import APPEND
 from ..raft.replica import Replica
 from ..raft.states import RecoveredReplica, ReplicaConfig
 from ..raft.support import DRIFT_MAX, HEARTBEAT_INTERVAL_S, RESTART_HOLD_S, Support
-from ..raft.validation import decode_entries
+from ..raft.validation import InvalidMessage, decode_entries
 from ..runtime.clock import Clock
 from ..runtime.log_limit import LogRateLimit
 from ..statemachine.contract import StateMachine, UnknownCommand
@@ -166,6 +166,7 @@ class Groups:
             propose=self.propose,
         )
         self._peers: Sequence[str] = ()
+        self._cluster_groups = range(2**32)
         self._rounds_without_peers = 0
         self._sync_stuck_until = -inf
         self._is_closed = False
@@ -176,6 +177,10 @@ class Groups:
     def set_peers(self, peers: Iterable[str]) -> None:
         """Set the nodes to exchange heartbeats with."""
         self._peers = tuple(peers)
+
+    def set_cluster_groups(self, groups: range) -> None:
+        """Set the groups that the cluster has. Messages of other groups are invalid."""
+        self._cluster_groups = groups
 
     def set_preferred_leaders(self, leaders: Mapping[int, str]) -> None:
         """Set the node that should lead each group. Another leader transfers its leadership to it."""
@@ -461,6 +466,8 @@ class Groups:
             ):
                 continue
             if replica is None or message.target_replica != replica.replica_id:
+                if message.group not in self._cluster_groups:
+                    raise InvalidMessage(f"there is no group {message.group}")
                 replica = self.replica_set.handle_unknown_replica(peer_id, message)
             if replica is None:
                 continue

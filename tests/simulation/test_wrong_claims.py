@@ -1,15 +1,19 @@
-"""A member with a bug claims that another node runs on an old or a copied disk. That node keeps running (P11)."""
+"""A member with a bug claims that another node has an old disk, a copy, or a new replica. That keeps running (P11)."""
 
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
 import pytest
+from simulation.machines import PARTITIONS
 from simulation.simulator import Simulator, run_scenario
 from simulation.workload import WorkloadSettings
 
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage
 from ringhold.gossip.core.member import MemberUpdate
 from ringhold.node.node import RunningNode
+from ringhold.node.raft.messages import SNAPSHOT_OFFER
+from ringhold.node.raft.validation import InvalidMessage
 
 
 def claim_higher_position(faulty: RunningNode, node_id: str) -> None:
@@ -53,4 +57,22 @@ async def run_with_claim(claim: Callable[[RunningNode, str], None], simulator: S
 def test_a_wrong_claim_stops_no_node(claim: Callable[[RunningNode, str], None]) -> None:
     """Nor does it keep the node from starting again, or lose a write. The ordinary seeds show that true claims do."""
     result = run_scenario(partial(run_with_claim, claim), 0, stops_at_violation=True)
+    assert not result.violations, result.describe()
+
+
+async def offer_snapshot_of_unknown_group(simulator: Simulator) -> None:
+    for machine in simulator.machines:
+        machine.boot()
+    await simulator.wait_until_healthy()
+    faulty, _, healthy = simulator.machines
+    assert healthy.node is not None
+    offer = RaftMessage(kind=SNAPSHOT_OFFER, group=PARTITIONS + 1, term=1, target_replica=5, commit=5)
+    with pytest.raises(InvalidMessage, match="there is no group 9"):
+        healthy.node.groups.receive(faulty.node_id, [offer], 0)
+    await simulator.read_all()
+
+
+def test_no_replica_is_created_for_a_group_that_does_not_exist() -> None:
+    """Its node would stop when it looks for the group in the topology, also after each restart."""
+    result = run_scenario(offer_snapshot_of_unknown_group, 0)
     assert not result.violations, result.describe()
