@@ -67,8 +67,9 @@ class ReplicaGarbageCollector:
                 reply = await self._router.request(node_id, group, Request(membership=request), REQUEST_S_MAX)
             except (RequestLost, RequestNotSent, NotLeader, RingholdError):
                 continue
-            if reply.membership.is_removed and self._groups.replica_set.replica_id(group) == replica_id:
-                index = reply.membership.configuration_index
+            index = reply.membership.configuration_index
+            is_removed = reply.membership.is_removed and index > replica_id
+            if is_removed and self._groups.replica_set.replica_id(group) == replica_id:
                 self._groups.replica_set.destroy_replica(group, f"removed by the configuration at index {index}")
                 return
 

@@ -1,5 +1,6 @@
-"""A member with a bug claims that another node has an old disk, a copy, or a new replica. That keeps running (P11)."""
+"""A member with a bug makes wrong claims about the disk and the replicas of another node, which keeps both (P11)."""
 
+import asyncio
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -9,7 +10,7 @@ from simulation.machines import PARTITIONS
 from simulation.simulator import Simulator, run_scenario
 from simulation.workload import WorkloadSettings
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage, Reply
 from ringhold.gossip.core.member import MemberUpdate
 from ringhold.node.node import RunningNode
 from ringhold.node.raft.messages import SNAPSHOT_OFFER
@@ -75,4 +76,25 @@ async def offer_snapshot_of_unknown_group(simulator: Simulator) -> None:
 def test_no_replica_is_created_for_a_group_that_does_not_exist() -> None:
     """Its node would stop when it looks for the group in the topology, also after each restart."""
     result = run_scenario(offer_snapshot_of_unknown_group, 0)
+    assert not result.violations, result.describe()
+
+
+async def report_removal(simulator: Simulator) -> None:
+    for machine in simulator.machines:
+        machine.boot()
+    await simulator.wait_until_healthy()
+    faulty, _, healthy = simulator.machines
+    assert faulty.node is not None
+    assert healthy.node is not None
+    assert healthy.process is not None
+    wrong = Reply(membership={"is_removed": True})
+    faulty.node._placement_service.answer = lambda request: wrong  # type: ignore[method-assign]
+    await healthy.process.run(asyncio.ensure_future, healthy.node.replica_gc._query_membership(1))
+    assert healthy.node.groups.has_replica(1)
+    await simulator.read_all()
+
+
+def test_a_wrong_flag_in_a_reply_destroys_no_replica() -> None:
+    """A removal counts only with the index of a configuration that is newer than the replica."""
+    result = run_scenario(report_removal, 0)
     assert not result.violations, result.describe()
