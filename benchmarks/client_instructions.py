@@ -79,6 +79,9 @@ class MemoryChannel:
 
         return call
 
+    def stream_stream(self, path: str, *codecs: object) -> None:
+        """Nothing is watched here, so the client needs no stub."""
+
     async def close(self) -> None:
         """Does nothing."""
 
