@@ -47,6 +47,8 @@ LONG_TESTS_ONLY = frozenset(
         "snapshot_without_index_entries",
         "stale_epoch_accepted",
         "reads_served_from_stale_cache",
+        "term_not_persisted",
+        "lost_batches_not_noticed",
         "tombstones_ignored",
         "rebalancers_of_any_epoch",
         "visible_before_commit",

@@ -24,6 +24,7 @@ def digest_in_another_process(hash_seed: str) -> str:
     return run.stdout.partition("trace ")[2].partition(",")[0]
 
 
+@pytest.mark.long
 def test_a_seed_gives_the_same_trace_again(first_run: RunResult) -> None:
     """Two runs of one seed have the same trace; another seed has a different one."""
     assert run_seed(SEED).trace == first_run.trace
