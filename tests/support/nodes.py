@@ -8,7 +8,7 @@ import sys
 import time
 import urllib.request
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from http.client import HTTPResponse
 from pathlib import Path
@@ -143,7 +143,8 @@ class NodeProcess:
     def _end(self, number: int) -> int:
         assert self.process is not None
         if self.process.poll() is None:
-            self.signal(number)
+            with suppress(ProcessLookupError):  # the fork server has reaped it, and has not reported that yet
+                self.signal(number)
         code = self.process.wait(STOP_TIMEOUT_S)
         self.process = None
         return code
