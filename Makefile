@@ -159,6 +159,10 @@ sim: installed ## The simulator over the first SEEDS seeds (make sim SEEDS=300).
 sim-bugs: installed ## Plant each known bug; print the first seed of the simulator that detects it.
 	cd tests && ../$(CHECKS)/python -m simulation bugs
 
+.PHONY: sim-crashes
+sim-crashes: installed ## Crash each machine at every step of a join and a decommission, in the simulator.
+	cd tests && ../$(CHECKS)/python -m simulation crashes
+
 .PHONY: power
 power: installed ## Cut the power on recordings of both engines: CUTS times on each (make power CUTS=20000).
 	cd tests && ../$(CHECKS)/python -m power --cuts $(CUTS)

@@ -57,6 +57,6 @@ def test_a_machine_crashes_at_a_step_of_each_kind(steps: Sequence[Step]) -> None
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
-def test_a_machine_crashes_at_every_step(steps: Sequence[Step]) -> None:
-    """The same for every step."""
-    check(one_each(steps))
+def test_a_machine_crashes_at_every_fifth_step(steps: Sequence[Step]) -> None:
+    """The same for more steps. All of them take ten minutes of CPU time."""
+    check(one_each(steps)[::5])
