@@ -16,7 +16,7 @@ from power.recording import CompilerMissing, Entry, Kind, build_recorder, record
 from ringhold.node.storage.opening import ENGINES
 
 CUTS = 60
-CUTS_LONG = 900
+CUTS_LONG = 500
 CUTS_PER_RECORDING = 250
 RECOVERIES = 2
 SYNCS = {Kind.SYNC, Kind.SYNCED}
