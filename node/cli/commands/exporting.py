@@ -14,6 +14,7 @@ from ..bulk.garbage import rare_collections
 from ..errors import CommandFailed, ExitCode, error_message, exit_code_of, print_note
 from ..options import ClientOptions, as_bytes, examples, optional_bytes, with_client_options
 from ..output import OutputView, count_text, size_text, styled
+from .records import KeyEnd, KeyPrefix, KeyStart, check_key_range
 
 CHECKPOINT_SUFFIX = ".export-state"
 
@@ -52,9 +53,9 @@ def export_file(
         str,
         typer.Argument(metavar="FILE", help="A .jsonl, .csv or .parquet file. `-` is stdout.", show_default=False),
     ],
-    prefix: Annotated[str | None, typer.Option(metavar="P", help="Select keys that start with P.")] = None,
-    start: Annotated[str | None, typer.Option("--from", metavar="A", help="Select keys from A, inclusive.")] = None,
-    end: Annotated[str | None, typer.Option("--to", metavar="B", help="Select keys up to B, exclusive.")] = None,
+    prefix: KeyPrefix = None,
+    start: KeyStart = None,
+    end: KeyEnd = None,
     form: Annotated[
         Format | None, typer.Option("--format", metavar="FORMAT", help="jsonl, csv or parquet, if FILE does not say.")
     ] = None,
@@ -65,8 +66,7 @@ def export_file(
     The records are in no particular order. They are read while the cluster serves, so an export is not a snapshot.
     FILE is created or replaced only when the export is complete.
     """
-    if prefix is not None and (start is not None or end is not None):
-        raise CommandFailed("give either --prefix, or --from and --to", ExitCode.USAGE)
+    check_key_range(prefix, start, end)
     first, last = as_bytes(prefix or start or ""), optional_bytes(end)
     task = ExportTask(file, format_of(file, form), first, (prefix_end(first) or None) if prefix else last)
     try:

@@ -210,10 +210,15 @@ def delete_records(
             options.show(delete_range_view(0))
 
 
-def key_range(prefix: str | None, start: str | None, end: str | None) -> "RangeOptions":
-    """The selection as arguments for the client. Raises CommandFailed if there are two."""
+def check_key_range(prefix: str | None, start: str | None, end: str | None) -> None:
+    """Raises CommandFailed if there are two selections."""
     if prefix is not None and (start is not None or end is not None):
         raise CommandFailed("give either --prefix, or --from and --to", ExitCode.USAGE)
+
+
+def key_range(prefix: str | None, start: str | None, end: str | None) -> "RangeOptions":
+    """The selection as arguments for the client. Raises CommandFailed if there are two."""
+    check_key_range(prefix, start, end)
     return {"prefix": optional_bytes(prefix), "start": optional_bytes(start), "end": optional_bytes(end)}
 
 
