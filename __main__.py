@@ -6,12 +6,14 @@ What signals do is settled first, and only then is the rest imported, which take
 import sys
 from typing import NoReturn
 
+from .node.runtime.garbage_collector import collect_rarely
 from .node.runtime.signals import prepare_for_signals
 
 
 def run() -> NoReturn:
     """Run the command line of this process and exit."""
     prepare_for_signals(sys.argv[1:])
+    collect_rarely()
     from .node.cli.app import run as run_command
 
     run_command()

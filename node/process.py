@@ -4,7 +4,6 @@ This module passes the real clock, network and disk to the node that node.py com
 """
 
 import asyncio
-import gc
 import os
 import random
 import secrets
@@ -57,6 +56,7 @@ from .rebalance.topology_changes import run_in_thread
 from .runtime.clock import BootClock, Clock
 from .runtime.descriptors import DescriptorGuard, limit_descriptors
 from .runtime.events import EventLog
+from .runtime.garbage_collector import freeze_existing_objects
 from .runtime.log_limit import LogRateLimit
 from .runtime.signals import stop_signals
 from .runtime.supervisor import ErrorHandler, Supervisor
@@ -98,10 +98,6 @@ MESSAGE_BYTES_HARD_MAX_FACTOR = 4
 
 CONNECTION_AGE_MS_MAX = 30 * 60 * 1000
 """After this time a client is asked to reconnect, so that it finds new nodes. Calls in progress are not interrupted."""
-
-GC_YOUNG_OBJECTS = 20_000
-"""New objects between two collections of the youngest generation. With Python's default, 700, the collections take
-10 % of the time of a batch."""
 
 LIBRARY_TASKS_S_MAX = 0.5
 """How long the process waits at its end for the tasks of libraries."""
@@ -206,7 +202,7 @@ async def run_once(config: NodeConfig, signals: StopSignals, above_generation: i
         result.stop_requested.set()
 
     async with running_node(config, fail, above_generation) as (node, folder):
-        tune_garbage_collector()
+        freeze_existing_objects()
         make_shutdown(node, folder, config, signals, result.stop_requested.set).start()
         await result.stop_requested.wait()
     return result
@@ -642,13 +638,6 @@ def stop_policy(config: NodeConfig, clock: Clock) -> StopPolicy:
         api=config.kubernetes_api, account=account, name=config.stateful_set or stateful_set, clock=clock
     )
     return KubernetesPolicy(ordinal, api)
-
-
-def tune_garbage_collector() -> None:
-    """Collect rarely, and exclude all objects that exist now: requests create few reference cycles."""
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(GC_YOUNG_OBJECTS, 20, 50)
 
 
 async def wait_for_library_tasks() -> None:

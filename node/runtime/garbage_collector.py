@@ -1,0 +1,17 @@
+"""Settings of Python's garbage collector. Imports and requests create many objects, and few reference cycles."""
+
+import gc
+
+YOUNG_OBJECTS_MAX = 20_000
+"""New objects between two collections of the youngest generation. With Python's default, 700, the collections take
+10 % of the time of a batch, and of a command's imports."""
+
+
+def collect_rarely() -> None:
+    gc.set_threshold(YOUNG_OBJECTS_MAX, 20, 50)
+
+
+def freeze_existing_objects() -> None:
+    """Exclude all objects that are in use now, such as modules, from later collections."""
+    gc.collect()
+    gc.freeze()
