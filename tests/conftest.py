@@ -12,6 +12,7 @@ from support.late_connections import close_late_connections
 from support.skips import allowed_patterns, unlisted
 
 import ringhold
+from ringhold.node.runtime.garbage_collector import collect_rarely, freeze_existing_objects
 
 # Last on the path, so that the repository's files do not hide the metadata of the installed package.
 sys.path.append(str(Path(__file__).resolve().parent.parent))
@@ -19,6 +20,8 @@ sys.path.append(str(Path(__file__).resolve().parent.parent))
 ALLOWED_SKIPS = Path(__file__).with_name("allowed_skips.txt")
 INSTALLED = "RINGHOLD_TEST_INSTALLED"
 SKIPPED = pytest.StashKey[dict[str, str]]()
+QUICK_GO_BUILDS = "'-gcflags=all=-N -l -dwarf=false' -ldflags=-w"
+"""Tools in Go are built without optimisations and debug information, which saves a third of the time."""
 
 # Deadlines fail on a busy machine. Failures print how to reproduce them.
 settings.register_profile("quick", deadline=None, print_blob=True, suppress_health_check=[HealthCheck.too_slow])
@@ -48,12 +51,20 @@ def pytest_configure(config: pytest.Config) -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGHUP, signal.SIG_DFL)  # ignored below nohup
     close_late_connections()
+    collect_rarely()
+    if QUICK_GO_BUILDS not in os.environ.get("GOFLAGS", ""):  # worker processes inherit them
+        os.environ["GOFLAGS"] = f"{QUICK_GO_BUILDS} {os.environ.get('GOFLAGS', '')}"
     if os.environ.get(INSTALLED) == "1":
         require_installed(Path(ringhold.__file__))
     if not config.getoption("numprocesses", None):
         # Worker processes need the variable. Where tests run, nodes would reject it as an unknown setting.
         os.environ.pop(INSTALLED, None)
     config.pluginmanager.register(SkipGuard(config), "skip-guard")
+
+
+def pytest_collection_finish() -> None:
+    """Otherwise each full collection would visit all modules and tests, which takes about a second."""
+    freeze_existing_objects()
 
 
 def require_installed(module: Path) -> None:

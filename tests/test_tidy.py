@@ -81,6 +81,13 @@ def tree_of(path: Path) -> ast.Module:
     return ast.parse(path.read_text())
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _release_trees() -> Iterator[None]:
+    """The trees have millions of objects, which would slow down the garbage collector in later tests."""
+    yield
+    tree_of.cache_clear()
+
+
 def trees(paths: list[Path]) -> Iterator[tuple[Path, ast.Module]]:
     for path in paths:
         yield path, tree_of(path)

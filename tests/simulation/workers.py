@@ -12,6 +12,8 @@ from itertools import islice
 from types import TracebackType
 from typing import Self, TypeVar
 
+from ringhold.node.runtime.garbage_collector import collect_rarely, freeze_existing_objects
+
 from .applications import APPLICATION_SEEDS, run_applications
 from .mixed_workload import MIXED_SEEDS, run_mixed
 from .planted_bugs import ALL_BUGS
@@ -45,6 +47,12 @@ def processes_for(seeds: int) -> int:
     return max(1, min(os.cpu_count() or 1, PROCESSES_MAX, seeds // SEEDS_FOR_ANOTHER_PROCESS_MIN))
 
 
+def prepare_worker() -> None:
+    warnings.simplefilter("error")
+    collect_rarely()
+    freeze_existing_objects()
+
+
 class WorkerPool:
     """A pool of worker processes, used as a context manager. With one process, seeds run in the caller's process."""
 
@@ -54,7 +62,7 @@ class WorkerPool:
         if processes > 1:
             # gRPC does not survive a fork
             spawn = multiprocessing.get_context("spawn")
-            self._pool = ProcessPoolExecutor(processes, spawn, initializer=warnings.simplefilter, initargs=("error",))
+            self._pool = ProcessPoolExecutor(processes, spawn, initializer=prepare_worker)
 
     def __enter__(self) -> Self:
         return self
