@@ -8,10 +8,14 @@ SHELL := bash
 .NOTPARALLEL:
 .DELETE_ON_ERROR:
 
+# Many images set this. Each process of the tests would then compile the modules below tests/ again.
+unexport PYTHONDONTWRITEBYTECODE
+
 PYTHON ?= python3
 SEEDS ?= 50
 CUTS ?= 2000
 ROUNDS ?= 200
+RUNS ?= 5
 WORKERS ?= 3
 BENCH ?=
 CHAOS ?=
@@ -92,6 +96,12 @@ demo-scale: .venv/scale/ready ## From 1 node to 7 and back to 3 under load, with
 .PHONY: test
 test: lint types layers ## Lint, types, layers and every test but the long ones, against the built wheel.
 	$(PYTEST) $(SIDE_BY_SIDE) tests
+
+.PHONY: test-busy
+test-busy: ## make test, RUNS times in a row, next to one busy loop for each core.
+	trap 'kill $$(jobs -p)' EXIT; \
+	for _ in $$(seq "$$(getconf _NPROCESSORS_ONLN)"); do while :; do :; done & done; \
+	for _ in $$(seq $(RUNS)); do $(MAKE) test; done
 
 .PHONY: test-long
 test-long: installed ## The tests marked `long`, properties with more examples, and 150 seeds of the simulator.
