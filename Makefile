@@ -8,7 +8,7 @@ SHELL := bash
 .NOTPARALLEL:
 .DELETE_ON_ERROR:
 
-# Many images set this. Each process of the tests would then compile the modules below tests/ again.
+# Modules are compiled at their first import. Many images set this variable, and then each process would compile them.
 unexport PYTHONDONTWRITEBYTECODE
 
 PYTHON ?= python3
@@ -75,7 +75,7 @@ help: ## This list.
 	.venv/$*/bin/python -m pip install -q --upgrade pip setuptools
 	$(call build_wheel,$*)
 	sed -n 's/^    \([a-z-]*\)>=/\1==/p' setup.cfg >build/lowest.txt
-	.venv/$*/bin/python -m pip install -q $(call constraint,$*) $(GROUPS_$*) \
+	.venv/$*/bin/python -m pip install -q --no-compile $(call constraint,$*) $(GROUPS_$*) \
 		"$$(echo build/wheel/$*/*.whl)[$(EXTRAS_$*)]"
 	touch $@
 
@@ -105,7 +105,7 @@ test-busy: ## make test, RUNS times in a row, next to one busy loop for each cor
 
 .PHONY: test-long
 test-long: installed ## The tests marked `long`, properties with more examples, and 150 seeds of the simulator.
-	$(PYTEST) $(SIDE_BY_SIDE) -m long --durations=25 tests
+	$(PYTEST) --numprocesses=$(WORKERS) --dist=worksteal -m long --durations=25 tests
 	$(PYTEST) --numprocesses=$(WORKERS) --hypothesis-profile=long --timeout=900 tests/property
 	$(PYTEST) --seeds=150 tests/simulation/test_seeds.py
 
