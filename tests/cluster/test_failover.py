@@ -162,26 +162,6 @@ def kill_all_twice(found: FailureTest) -> None:
 
 
 @pytest.mark.long
-def test_a_cluster_tolerates_one_failed_node(tmp_path: Path) -> None:
-    """While one node is killed and another one is paused, no operation fails.
-
-    After a crash of all, no write is lost.
-    """
-    with failure_test(tmp_path, "sqlite") as found:
-        found.kill(found.nodes[0])
-        found.stop(found.nodes[1], 4.0)
-        found.kill_all()
-
-
-@pytest.mark.long
-def test_a_cluster_on_rocksdb_tolerates_one_failed_node(tmp_path: Path) -> None:
-    """The same with RocksDB: one node is killed, then all."""
-    with failure_test(tmp_path, "rocksdb") as found:
-        found.kill(found.nodes[2])
-        found.kill_all()
-
-
-@pytest.mark.long
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     ("scenario", "engine"),

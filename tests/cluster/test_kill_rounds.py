@@ -15,10 +15,9 @@ def live_through(folder: Path, engine: str, rounds: int) -> Tally:
     return tally
 
 
-@pytest.mark.parametrize("engine", ["sqlite", pytest.param("rocksdb", marks=pytest.mark.long)])
-def test_crashes_lose_no_write(tmp_path: Path, engine: str) -> None:
+def test_crashes_lose_no_write(tmp_path: Path) -> None:
     """Some or all nodes are killed under load and restarted. No write is lost, and all index entries are correct."""
-    tally = live_through(tmp_path, engine, ROUNDS)
+    tally = live_through(tmp_path, "sqlite", ROUNDS)
     assert tally.rounds == ROUNDS
     assert tally.acknowledged > 0
 
@@ -27,6 +26,6 @@ def test_crashes_lose_no_write(tmp_path: Path, engine: str) -> None:
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
 def test_many_crashes_lose_no_write(tmp_path: Path, engine: str) -> None:
-    """The same for more rounds. In some of them all nodes are killed."""
+    """The same on both engines, for more rounds. In some of them all nodes are killed."""
     tally = live_through(tmp_path, engine, ROUNDS_LONG)
     assert tally.kills_of_all > 0

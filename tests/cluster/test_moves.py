@@ -72,13 +72,12 @@ def test_a_node_joins_and_another_one_leaves_under_load(tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
-def test_members_change_under_load(tmp_path: Path, engine: str) -> None:
+def test_members_change_under_load(tmp_path: Path) -> None:
     """Of five nodes two leave and one is replaced, two others join, and all are restarted.
 
-    At the end the replicas are distributed evenly.
+    At the end the replicas are distributed evenly. The engine is RocksDB, because the test above has SQLite.
     """
-    with changing_cluster(tmp_path, 5, "--engine", engine) as found:
+    with changing_cluster(tmp_path, 5, "--engine", "rocksdb") as found:
         all_membership_changes(found)
 
 

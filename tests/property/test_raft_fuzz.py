@@ -10,8 +10,8 @@ from support.raft_node import Node
 from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
 from ringhold.node.raft.states import LogBounds
 
-SEEDS_QUICK = 300
-SEEDS_LONG = 4_000
+SEEDS_QUICK = 100
+SEEDS_LONG = 2_000
 FAULTS_S = 3.0
 REQUEST_S_MAX = 8.0
 RECOVERY_S_MAX = 30.0

@@ -1,4 +1,4 @@
-"""A bank, a counter, locks, ranges and watchers keep their invariants through all faults, and notice planted bugs."""
+"""A bank, a counter, locks, ranges and watchers notice planted bugs. test_seeds.py runs them without bugs."""
 
 import asyncio
 from collections.abc import Mapping
@@ -144,12 +144,6 @@ BUGS: Mapping[str, tuple[seams.Seam, Replace]] = {
     "range_deleted_again_by_retry": (seams.RANGE_DELETES_DECODE, renew_request_id),
     "further_conditions_ignored": (seams.QUERIES_MEETS, lambda _: lambda *_: True),
 }
-
-
-def test_the_invariants_hold() -> None:
-    """So do those of the ordinary workload, which runs at the same time. test_seeds.py runs more seeds."""
-    result = run_applications(APPLICATION_SEEDS[0])
-    assert not result.violations, "\n".join([result.tail, *result.violations])
 
 
 @pytest.mark.long

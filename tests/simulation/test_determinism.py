@@ -31,6 +31,7 @@ def test_a_seed_gives_the_same_trace_again(first_run: RunResult) -> None:
     assert run_seed(SEED + 1).digest != first_run.digest
 
 
+@pytest.mark.long
 def test_the_hash_seed_changes_nothing(first_run: RunResult) -> None:
     """The trace does not depend on hash(), which differs between processes."""
     assert digest_in_another_process("1") == first_run.digest

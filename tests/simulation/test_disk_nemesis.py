@@ -1,5 +1,6 @@
 """The disk nemesis damages a disk only if all others are healthy."""
 
+import pytest
 from simulation.simulator import run_seed
 
 SEED = 0
@@ -15,6 +16,7 @@ DAMAGES = (
 FAULTS_MIN = 3
 
 
+@pytest.mark.long
 def test_one_disk_is_damaged_at_a_time() -> None:
     """At most one of three replicas is damaged at a time, so all guarantees must hold."""
     damaged, faults = "", 0

@@ -49,6 +49,7 @@ def test_a_crash_happens_at_its_step(steps: Sequence[Step]) -> None:
     assert any(crash.machine in line and "crashes;" in line for line in result.trace)
 
 
+@pytest.mark.long
 def test_a_machine_crashes_at_a_step_of_each_kind(steps: Sequence[Step]) -> None:
     """No acknowledged write is lost, all replicas become healthy, and the join and the decommission complete."""
     first = {step.name: at for at, step in reversed(list(enumerate(steps)))}

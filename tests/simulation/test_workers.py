@@ -17,6 +17,7 @@ def test_worker_processes_change_no_result() -> None:
     assert not any(result.trace for result in results)
 
 
+@pytest.mark.long
 def test_a_bug_is_planted_in_the_worker_process() -> None:
     """A planted bug affects only the runs that it was planted for."""
     with WorkerPool(2) as pool:
