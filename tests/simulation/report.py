@@ -32,7 +32,8 @@ class Report:
         operations = sum(result.operations for result in self.results)
         yield f"{len(self.results)} seeds, {hours:.2f} virtual hours, {operations:,} operations"
         for kind, number in sorted(self.counts.items()):
-            yield f"  {kind:40} {number:9,}"
+            first = next(result.seed for result in self.results if result.counts[kind])
+            yield f"  {kind:40} {number:9,}  first in seed {first}"
         for result in self.failed:
             yield result.describe()
         yield f"{len(self.failed)} seeds failed"

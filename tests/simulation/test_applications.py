@@ -23,6 +23,8 @@ from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind
 
 SEEDS_FOR_A_BUG = APPLICATION_SEEDS[:16]
+LIKELY_SEEDS = {"condition_read_before_log_order": 34}
+"""The seed that found a rare bug the last time. It is tried first, which saves a minute."""
 
 
 def keep_index_entries(original: Any) -> Any:
@@ -150,8 +152,9 @@ BUGS: Mapping[str, tuple[seams.Seam, Replace]] = {
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_bug_is_found(bug: str) -> None:
     """By one of the first seeds."""
+    seeds = sorted(SEEDS_FOR_A_BUG, key=lambda seed: seed != LIKELY_SEEDS.get(bug))
     with patched(*BUGS[bug]):
-        runs = (run_applications(seed, stops_at_violation=True) for seed in SEEDS_FOR_A_BUG)
+        runs = (run_applications(seed, stops_at_violation=True) for seed in seeds)
         found = next((each for each in runs if each.violations), None)
     assert found is not None
     print(f"{bug}: seed {found.seed}, {found.violations[0]}")
