@@ -211,13 +211,16 @@ def test_a_single_node_is_recovered_from_a_damaged_engine(tmp_path: Path, engine
 
 
 def tear_log(folder: Path) -> None:
-    """Overwrite a part in the middle of the engine's log. The engine drops everything after it."""
+    """Invert some bytes in the middle of the engine's log. The engine drops everything after them.
+
+    Zeros would not always be damage: an eighth of SQLite's log is free space of pages, which has zeros already.
+    """
     engine = folder / "engine"
     logs = [*engine.glob("*-wal"), *engine.glob("rows.rocksdb/*.log")]
     log = max(logs, key=lambda path: path.stat().st_size)
     content = bytearray(log.read_bytes())
     middle = (valid_wal_bytes(bytes(content)) if log.suffix != ".log" else len(content)) * 4 // 5
-    content[middle : middle + 64] = bytes(64)
+    content[middle : middle + 64] = bytes(byte ^ 0xFF for byte in content[middle : middle + 64])
     log.write_bytes(content)
 
 
