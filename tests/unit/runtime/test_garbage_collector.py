@@ -4,7 +4,7 @@ import subprocess
 import sys
 
 COLLECTIONS_MAX = 20
-"""With Python's default threshold, the imports of the command line cause more than 100."""
+"""With Python's default threshold, the imports of the command line cause about 75."""
 
 COUNT_COLLECTIONS = """
 import atexit, gc, sys
