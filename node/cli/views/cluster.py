@@ -130,7 +130,7 @@ def notes(status: "ClusterStatus") -> "Iterator[Text]":
 
 
 def unreachable_lines(status: "ClusterStatus") -> "Iterator[Text]":
-    """One line for each node that other nodes can't connect to."""
+    """One line for each node that others have no connection with. There is no error if that node has to connect."""
     missed: dict[tuple[str, str], list[str]] = {}
     errors: dict[tuple[str, str], str] = {}
     for each in status.nodes:
@@ -139,8 +139,9 @@ def unreachable_lines(status: "ClusterStatus") -> "Iterator[Text]":
             missed.setdefault(place, []).append(each.node.name)
             errors[place] = errors.get(place) or peer.error
     for place, error in errors.items():
-        names = ", ".join(missed[place])
-        yield styled(f"{names} can't connect to {' at '.join(place)}: {error or 'unknown error'}", "yellow")
+        names, node = ", ".join(missed[place]), " at ".join(place)
+        line = f"{names} can't connect to {node}: {error}" if error else f"{node} has not connected to {names}"
+        yield styled(line, "yellow")
 
 
 def security_lines(status: "ClusterStatus") -> "Iterator[Text]":

@@ -97,7 +97,7 @@ async def test_status_names_what_is_to_be_rebuilt_and_why() -> None:
 
 @virtual_time
 async def test_status_names_the_nodes_without_a_connection() -> None:
-    """An unreachable node is listed once, with the error of a node that tries to connect."""
+    """An unreachable node is listed once, with the error of a node that tries to connect, if one does."""
     async with small_cluster(replication_factor=3) as cluster:
         plain = {node_id: node.describe for node_id, node in cluster.nodes.items()}
 
@@ -115,6 +115,10 @@ async def test_status_names_the_nodes_without_a_connection() -> None:
         assert shown.nodes[1].unreachable == (UnreachableNode("name-c", "c:1", "refused"),)
         assert [str(line) for line in unreachable_lines(shown)] == [
             "name-a, name-b can't connect to name-c at c:1: refused"
+        ]
+        cluster.nodes["b"].describe = missing("b", "")  # type: ignore[method-assign]
+        assert [str(line) for line in unreachable_lines(await status(cluster))] == [
+            "name-c at c:1 has not connected to name-a, name-b"
         ]
 
 
