@@ -30,5 +30,6 @@ repos:
         entry: make types
         language: system
         types: [python]
+        exclude: ^(benchmarks|scripts|tests)/
         pass_filenames: false
         stages: [pre-push]

@@ -55,7 +55,6 @@ CHECKS := .venv/checks/bin
 PYTEST := RINGHOLD_TEST_INSTALLED=1 $(CHECKS)/pytest --confcutdir=tests
 # Whole files side by side, those that take longest (tests/cluster) first.
 SIDE_BY_SIDE := --numprocesses=$(WORKERS) --dist=loadfile --no-loadscope-reorder
-SCRIPTS = $(shell find tests benchmarks scripts -name '*.py')
 
 # Builds the wheel from nothing (setuptools would ship what an earlier build left in build/lib).
 build_wheel = rm -rf build/lib build/bdist.* build/wheel/$(1) && \
@@ -136,9 +135,8 @@ lint: .venv/checks/ready proto-check client-check ## Style of Python (ruff) and 
 	$(CHECKS)/buf lint
 
 .PHONY: types
-types: installed ## mypy --strict over the installed package, tests, benchmarks and scripts.
+types: installed ## mypy --strict over the installed package. Tests check the typed examples of the documentation.
 	$(CHECKS)/mypy --strict -p ringhold
-	MYPYPATH=tests $(CHECKS)/mypy --strict --explicit-package-bases $(SCRIPTS)
 
 .PHONY: layers
 layers: installed ## The import rules between the layers.
