@@ -40,6 +40,7 @@ from .datadir.cluster_secret import (
 from .datadir.disk_space import FolderDevice
 from .datadir.folder import DataFolder, Identity
 from .datadir.folder_reuse import reuse_folder
+from .datadir.maintenance import maintain_engine
 from .datadir.verification import EngineOpener, write_damage_note
 from .local.topology_store import FORMED_KEY, TOPOLOGY_KEY, stored_topology
 from .logs import event_log, get_logger
@@ -250,6 +251,7 @@ async def running_node(
         await start_servers(node, engine, checks, config, server, listeners, stack)
         follow_changed_files(node, config, checks)
         guard_descriptors(node, config)
+        node.supervisor.spawn("engine maintenance", maintain_engine(engine, BootClock()))
         try:
             await node.start()
             yield node, folder

@@ -27,6 +27,8 @@ class CachedEngine:
         self.stats = engine.stats
         self.reusable_bytes = engine.reusable_bytes
         self.compaction_backlog = engine.compaction_backlog
+        self.allow_format = engine.allow_format
+        self.maintain = engine.maintain
         self._engine = engine
         self._bytes_max = bytes_max
         self._rows: dict[bytes, bytes] = {}

@@ -141,6 +141,19 @@ class Engine(Reader, Protocol):
         At 1 the next `write` may wait for compactions, and blocks its caller. Takes microseconds.
         """
 
+    def allow_format(self, version: int) -> None:
+        """Allow the layouts of files that belong to this format of the data directory, and to earlier ones.
+
+        Until then the files stay readable for the releases that know only format 2. An engine opens files of every
+        layout without this call. Takes microseconds: `maintain` converts the files.
+        """
+
+    async def maintain(self) -> bool:
+        """Do one bounded step of background work, such as returning space to the device. Returns whether more is left.
+
+        Changes no row. Calls do not overlap.
+        """
+
     def close(self) -> None:
         """Sync, then release all resources, including the lock on the folder. Further calls of `close` have no effect.
 

@@ -173,6 +173,13 @@ class MemoryEngine:
     def compaction_backlog(self) -> float:
         return self.backlog
 
+    def allow_format(self, version: int) -> None:
+        """All formats have the same layout."""
+
+    async def maintain(self) -> bool:
+        self._failure.check()
+        return False
+
     def close(self) -> None:
         if self._failure.first is None:
             self._mark_synced(self._written)

@@ -288,6 +288,13 @@ class RocksdbEngine:
         assert files is not None, "every RocksDB has this property"
         return min(1.0, int(files) / (self._config.unsorted_files_max // 2))
 
+    def allow_format(self, version: int) -> None:
+        """All formats have the same layout."""
+
+    async def maintain(self) -> bool:
+        self._failure.check()
+        return False
+
     def close(self) -> None:
         with self._opened:  # releases the resources in reverse order, even if the sync fails
             for view in list(self._views):

@@ -88,6 +88,8 @@ class SequencedEngine:
         self.stats = engine.stats
         self.reusable_bytes = engine.reusable_bytes
         self.compaction_backlog = engine.compaction_backlog
+        self.allow_format = engine.allow_format
+        self.maintain = engine.maintain
         self._engine = engine
         self._store = store
         self._position = load_position(engine) or EnginePosition(store.position.engine_id, 0)

@@ -243,6 +243,13 @@ class SqliteEngine:
         """The free pages of the file, which never shrinks."""
         return self._reader.free_pages() * PAGE_BYTES
 
+    def allow_format(self, version: int) -> None:
+        """All formats have the same layout."""
+
+    async def maintain(self) -> bool:
+        self._failure.check()
+        return False
+
     def close(self) -> None:
         with self._opened:  # releases the resources in reverse order, even if the sync fails
             if self._failure.first is None:
