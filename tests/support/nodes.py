@@ -19,6 +19,7 @@ from ringhold.node.datadir.cluster_secret import SECRET_FILE, create_cluster_sec
 
 from .forked_processes import ForkedProcess
 from .ports import free_ports
+from .releases import FORMAT_1, Release
 
 READY_TIMEOUT_S = 120.0
 STOP_TIMEOUT_S = 60.0
@@ -50,6 +51,8 @@ class NodeProcess:
     """A folder with the certificates of the cluster, for TLS. The test uses that of the node, too."""
     command_prefix: Sequence[str] = ()
     """Arguments before the node's command, for example to run it in a namespace. Without them, it is forked."""
+    release: Release | None = None
+    """The earlier release that the next start runs, instead of the package under test."""
     process: "subprocess.Popen[bytes] | ForkedProcess | None" = None
     log: Path = field(init=False)
 
@@ -80,8 +83,11 @@ class NodeProcess:
     def start(self) -> None:
         create_cluster_secret(self.secret_file)
         shared = {"RINGHOLD_CLUSTER_SECRET_FILE": str(self.secret_file)}
+        if self.release is not None:
+            # Format 1 has no cluster secret, and rejects the variable.
+            shared = self.release.environment | ({} if self.release == FORMAT_1 else shared)
         environment = {**os.environ, **DEAD_PROXY, **shared, **self.environment}
-        if not self.command_prefix:
+        if not self.command_prefix and self.release is None:
             self.process = ForkedProcess(self.command, environment, self.log)
             return
         with self.log.open("ab") as log:

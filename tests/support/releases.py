@@ -1,0 +1,66 @@
+"""The earlier releases of Ringhold, taken from the git history and run with the dependencies of the tests."""
+
+import os
+import shutil
+import subprocess
+import sys
+import tarfile
+import tempfile
+from dataclasses import dataclass
+from io import BytesIO
+from pathlib import Path
+
+import pytest
+
+REPOSITORY = Path(__file__).resolve().parents[2]
+UNPACKED = REPOSITORY / "build" / "releases"
+PRODUCT = ["__init__.py", "__main__.py", "api", "gossip", "node", "ring", "py.typed"]
+
+
+@dataclass(frozen=True)
+class Release:
+    commit: str
+
+    def unpack(self) -> Path:
+        """The folder that contains the release's package `ringhold`. Skips the test if the clone lacks the commit."""
+        folder = UNPACKED / self.commit
+        if folder.exists():
+            return folder
+        has_commit = ["git", "-C", str(REPOSITORY), "cat-file", "-e", f"{self.commit}^{{commit}}"]
+        if shutil.which("git") is None or subprocess.run(has_commit, capture_output=True, check=False).returncode:
+            pytest.skip(f"the git history with the release {self.commit} is absent")
+        archive = subprocess.check_output(["git", "-C", str(REPOSITORY), "archive", self.commit, *PRODUCT])
+        UNPACKED.mkdir(parents=True, exist_ok=True)
+        # Tests run side by side, and none may see half of a release.
+        with tempfile.TemporaryDirectory(dir=UNPACKED) as scratch, tarfile.open(fileobj=BytesIO(archive)) as files:
+            unpacked = Path(scratch, self.commit)
+            files.extraction_filter = getattr(tarfile, "data_filter", None)  # absent before Python 3.11.4
+            files.extractall(unpacked / "ringhold")
+            try:
+                unpacked.rename(folder)
+            except OSError:
+                if not folder.exists():
+                    raise
+        return folder
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """The variables with which `import ringhold` finds the release instead of the installed package."""
+        return {"PYTHONPATH": str(self.unpack())}
+
+    def python(self, *arguments: str, timeout_s: float = 120) -> "subprocess.CompletedProcess[str]":
+        """Run Python with the release: `python("-m", "ringhold", "status")`, or `python("-c", program)`."""
+        inherited = {name: value for name, value in os.environ.items() if not name.startswith("RINGHOLD_")}
+        return subprocess.run(
+            [sys.executable, *arguments],
+            env=inherited | self.environment,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=timeout_s,
+            check=False,
+        )
+
+
+FORMAT_1 = Release("21e0793")
+FORMAT_2 = Release("8549a2d")
