@@ -82,10 +82,12 @@ class Checkpointer:
         self._log_pages_max = config.wal_bytes_max // PAGE_BYTES
         self._pages = 0
         self._pages_in_log = 0
+        self._pages_copied = 0
         self._connection_lock = threading.Lock()  # held while the connection is in use
         self._can_complete = False
         self._checkpoint: Future[None] | None = None
         self._connection = sqlite3.connect(writer.path, isolation_level=None, check_same_thread=False)
+        self._guard = SqliteReader(path=writer.path, cache_bytes=0, failure=failure)
         self._executor = ThreadPoolExecutor(1, thread_name_prefix="engine-checkpoint")
 
     def count_pages(self, pages: int) -> None:
@@ -109,6 +111,7 @@ class Checkpointer:
 
     def close(self) -> None:
         self._executor.shutdown()
+        self._guard.close()
         self._connection.close()
 
     def _run(self) -> None:
@@ -120,7 +123,9 @@ class Checkpointer:
 
     def _copy_most(self) -> None:
         """Copy twice while the writer continues. `complete` copies the rest; if the WAL is long, it is copied here."""
-        self._can_complete = self._copy() and self._copy()
+        self._copy()
+        first_pages = self._pages_in_log
+        self._can_complete = self._copy() or self._pages_copied >= first_pages  # otherwise a view retains pages
         if self._can_complete and self._pages_in_log >= 4 * self._pages_between:
             with self.write_lock:
                 self._can_complete = False
@@ -134,9 +139,20 @@ class Checkpointer:
                 self._writer.commit_no_op()
 
     def _copy(self) -> bool:
-        """Copy all pages that no view retains, without waiting for locks. Returns whether all pages were copied."""
-        _, in_log, copied = self._connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()[0]
-        self._pages_in_log = in_log
+        """Copy all pages that no view retains, without waiting for locks. Returns whether all pages were copied.
+
+        The read transaction avoids the "WAL-reset bug" of SQLite 3.7.0 to 3.51.2. If the writer restarts the WAL just
+        after a checkpoint has read its header, the checkpoint marks the old number of frames as copied, and the new
+        frames up to that number are lost. A reader holds one of two kinds of locks (wal.c), and each prevents one half
+        of this. With read lock 0 the checkpoint can't get this lock exclusively, and neither copies nor marks anything
+        (`walCheckpoint`). With any other, the writer can't restart the WAL (`walRestartLog`).
+        """
+        self._guard.begin()
+        try:
+            _, in_log, copied = self._connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()[0]
+        finally:
+            self._guard.end()
+        self._pages_in_log, self._pages_copied = in_log, copied
         self.is_log_too_long = in_log >= self._log_pages_max
         return bool(in_log == copied)
 

@@ -276,7 +276,7 @@ class SqliteReader:
     def begin(self) -> None:
         """Open a read transaction. The read pins the current version; BEGIN alone does not."""
         self._rows("BEGIN")
-        self.get(b"")
+        self._rows("PRAGMA user_version")
 
     def end(self) -> None:
         """End the read transaction. After a failure, the connection is only closed."""
