@@ -2,19 +2,16 @@
 
 import ast
 import re
-import shlex
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
-import typer.main
+from support.documented_commands import command_lines, problem_of
 from support.fake_server import fake_cluster
 
-from ringhold.node.cli.root import app
-
 ROOT = Path(__file__).resolve().parents[3]
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
+PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
+NO_COMMANDS = re.compile(r"`ringhold (= \.|gossip (request|answer)|stream (opened|accepted))`")
+"""A line of setup.cfg, and the labels in the signatures of the protocols."""
 
 
 def blocks(page: Path, language: str) -> list[str]:
@@ -22,32 +19,58 @@ def blocks(page: Path, language: str) -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```", page.read_text(), re.DOTALL | re.MULTILINE)
 
 
-def commands() -> Iterator[tuple[str, list[str]]]:
-    """The page and the arguments of each `ringhold …` line in a shell block."""
-    for page in PAGES:
-        for block in blocks(page, "sh"):
-            for line in block.replace("\\\n", " ").splitlines():
-                if line.startswith("ringhold "):
-                    yield page.name, arguments_of(shlex.split(line, comments=True))
-
-
-def arguments_of(words: list[str]) -> list[str]:
-    """The arguments of the command, without pipes, redirections and `&`."""
-    ends = [position for position, word in enumerate(words) if word in {"&", "|", ">", "<", "<<EOF", "&&"}]
-    return words[1 : min(ends, default=len(words))]
-
-
 def python_blocks() -> list[tuple[str, str]]:
     return [(page.name, block) for page in PAGES for block in blocks(page, "python")]
 
 
+def problems(markdown: str) -> list[str]:
+    checked = [(line, problem_of(line)) for line in command_lines(NO_COMMANDS.sub("", markdown))]
+    return [f"ringhold {' '.join(line.arguments)}: {problem}" for line, problem in checked if problem]
+
+
 def test_commands_are_valid() -> None:
-    """Each command line in the documentation uses existing commands and options."""
-    group: Any = typer.main.get_command(app)
-    for page, arguments in commands():
-        assert arguments[0].startswith("-") or arguments[0] in group.commands, page
-        if arguments[0] in group.commands:
-            group.commands[arguments[0]].make_context(arguments[0], arguments[1:])
+    """Each command line on each page uses existing commands and options."""
+    assert sum(1 for page in PAGES for _ in command_lines(page.read_text())) > 200
+    assert [f"{page.name}: {problem}" for page in PAGES for problem in problems(page.read_text())] == []
+
+
+@pytest.mark.parametrize(
+    "place",
+    [
+        "```sh\n{}  # a comment, isn't it\n```",
+        "1. Step\n   ```shell\n   {} &\n   ```",
+        "```\n{}\n```",
+        "```console\n$ echo a |\n  {}\nringhold prints this\n```",
+        "```sh\ncat file | {} 2>/dev/null | wc -l\n```",
+        "```sh\nringhold status && A=1 {}; echo done\n```",
+        '```sh\nTOKEN="$({})"\n```',
+        "```sh\nkubectl exec ringhold-0 -- \\\n  {}\n```",
+        "```sh\nringhold txn - <<'EOF'\nringhold isn't run\nEOF\npython -m {}\n```",
+        "Run `{}` first.",
+        "| task | `cat file \\| {}` |",
+    ],
+)
+def test_wrong_commands_are_found_everywhere(place: str) -> None:
+    """In blocks, running text, pipelines and continued lines, an unknown name is found and a known one accepted."""
+    assert problems(place.format("ringhold -o json node cordon node-1 --timeout 5")) == []
+    space = " \\\n  " if "```" in place else "\n"
+    for wrong, problem in {
+        "nonsense": "no command nonsense",
+        "node nonsense --bogus": "no command nonsense",
+        "-o json node nonsense": "no command nonsense",
+        "--bogus status": "no option --bogus",
+        "node cordon NAME --bogus=1": "no option --bogus",
+        f"serve --name a{space}--bogus": "no option --bogus",
+        "status nonsense": "no argument for nonsense",
+    }.items():
+        (found,) = problems(place.format(f"ringhold {wrong}"))
+        assert found.endswith(problem)
+
+
+@pytest.mark.parametrize("command", ["node cordon", "scan --limit many", "--endpoints a:1 dev"])
+def test_commands_in_blocks_are_whole(command: str) -> None:
+    """Readers copy them, so that a missing argument or a wrong value is an error, too."""
+    assert problems(f"```sh\nringhold {command}\n```")
 
 
 def test_example_of_index_values(capsys: pytest.CaptureFixture[str]) -> None:
