@@ -63,12 +63,11 @@ from .runtime.signals import stop_signals
 from .runtime.supervisor import ErrorHandler, Supervisor
 from .server.access_control import AccessControl
 from .server.calls import GrpcCalls
-from .server.completion_queue import TESTED_VERSIONS, is_tested
+from .server.grpc_choice import fastest_server
 from .server.http import ClusterChecks, application
 from .server.http_connections import serving_http
 from .server.listeners import AddressUnavailable, bind
 from .server.metrics import NodeCollector, registry
-from .server.queue_server import CompletionQueueServer
 from .server.rest.api import RestApi
 from .server.rest.browsers import BrowserPolicy
 from .server.services import handlers
@@ -488,11 +487,7 @@ def make_grpc_server(limits: Limits, implementation: GrpcImplementation) -> grpc
         # gRPC's clients send such pings when they measure the bandwidth while an answer takes long.
         ("grpc.http2.max_ping_strikes", 0),
     )
-    if implementation == "completion-queue":
-        if is_tested(grpc.__version__):
-            return CompletionQueueServer(options)
-        get_logger("node").warning("grpc_version_untested", grpcio=grpc.__version__, tested=TESTED_VERSIONS, uses="aio")
-    return grpc.aio.server(options=options)
+    return fastest_server(options) if implementation == "completion-queue" else grpc.aio.server(options=options)
 
 
 def bind_grpc(server: grpc.aio.Server, address: str, tls: NodeTls | None) -> None:

@@ -72,7 +72,8 @@ class OpeningLimit:
 class AcceptedWebSocket(web.WebSocketResponse):
     """A WebSocket on which a caller can send only OPENING_BYTES_MAX until `remove_opening_limit` is called.
 
-    The only class that uses private attributes of aiohttp, which has no interface for this.
+    The only class that uses private attributes of aiohttp, which has no interface for this. So setup.cfg allows only
+    the minor version that is tested.
     """
 
     async def prepare(self, request: web.BaseRequest) -> Any:
@@ -80,6 +81,8 @@ class AcceptedWebSocket(web.WebSocketResponse):
         writer = await super().prepare(request)
         if not was_prepared:
             self._connection: Any = request.protocol
+            # If aiohttp kept its parser elsewhere, the assignment would succeed and limit nothing.
+            assert self._connection._payload_parser is self._parser, "this aiohttp is not supported"  # noqa: SLF001
             self._connection._payload_parser = OpeningLimit(self._parser, self._reader)  # noqa: SLF001
         return writer
 

@@ -3,6 +3,7 @@
 It starts operations on the core and returns their events. Three mistakes make the core end or block the process:
 an operation on a queue that was shut down, a port that is added to a destroyed server, and destroying a server whose
 calls are open. `CompletionQueue` rules them out. See docs/decisions/0039-grpc-is-served-from-the-completion-queue.md.
+Whatever is used here, queue_self_test.py must try.
 """
 
 import re
@@ -12,9 +13,6 @@ from typing import Any, Protocol, TypeAlias
 
 import grpc
 from grpc._cython import cygrpc  # type: ignore[attr-defined] # it has no types
-
-TESTED_VERSIONS = ("1.86",)
-"""The versions of grpcio on which tests/unit/server/conformance has passed. Others may have changed this layer."""
 
 DEADLINE_S_MAX = 1e11
 """A call without a deadline has one far in the future, in the years after 5138."""
@@ -53,15 +51,6 @@ class CallEnded(grpc.aio.InternalError):
 
 class InvalidMetadata(ValueError):
     """gRPC cannot send this metadata."""
-
-
-def is_tested(version: str) -> bool:
-    """Whether this module is known to work with a version of grpcio.
-
-    >>> is_tested("1.86.1"), is_tested("1.8.6"), is_tested("2.0.0")
-    (True, False, False)
-    """
-    return ".".join(version.split(".")[:2]) in TESTED_VERSIONS
 
 
 class CompletionQueue:

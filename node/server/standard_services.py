@@ -6,7 +6,7 @@ import grpc
 from google.protobuf.descriptor import FileDescriptor
 from google.protobuf.descriptor_pool import Default, DescriptorPool
 from grpc_health.v1 import health_pb2, health_pb2_grpc
-from grpc_health.v1._async import HealthServicer
+from grpc_health.v1.health import aio
 from grpc_reflection.v1alpha import reflection
 
 from .services import SERVICES
@@ -14,7 +14,7 @@ from .services import SERVICES
 HEALTH = health_pb2.DESCRIPTOR.services_by_name["Health"].full_name
 
 
-class HealthService(HealthServicer):
+class HealthService(aio.HealthServicer):
     """grpc.health.v1.Health. All services of a node have the same status; "" stands for the whole node."""
 
     _status: int

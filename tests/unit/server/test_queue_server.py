@@ -1,6 +1,5 @@
 """What the completion queue's server does beyond grpc.aio, and the uses of the core that would end the process."""
 
-import asyncio
 import os
 import subprocess
 import sys
@@ -9,12 +8,8 @@ from typing import Any
 
 import grpc
 import pytest
-from structlog.testing import capture_logs
 from support.grpc_servers import Context, echo, serving
 
-from ringhold.api.limits import Limits
-from ringhold.node import process
-from ringhold.node.process import make_grpc_server
 from ringhold.node.runtime.library_logs import classify
 from ringhold.node.server.queue_server import CompletionQueueServer
 from ringhold.node.server.standard_services import add_standard_services
@@ -98,22 +93,6 @@ async def test_what_the_context_does_not_offer() -> None:
 
     async with serving(CompletionQueueServer, unary={"Rely": rely}) as served:
         assert await served.unary("Rely")(b"") == b"both"
-
-
-def test_unknown_grpcio_is_served_by_aio(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The node warns, because its calls cost more than expected."""
-
-    def make() -> grpc.aio.Server:
-        return make_grpc_server(Limits(), "completion-queue")
-
-    async def check() -> None:
-        assert isinstance(make(), CompletionQueueServer)
-        monkeypatch.setattr(process.grpc, "__version__", "1.999.0")  # type: ignore[attr-defined]
-        with capture_logs() as logs:
-            assert not isinstance(make(), CompletionQueueServer)
-        assert [(entry["log_level"], entry["event"]) for entry in logs] == [("warning", "grpc_version_untested")]
-
-    asyncio.run(check())
 
 
 PROGRAM = """
