@@ -230,23 +230,29 @@ image: ## Build the container image ringhold:VERSION (make image BASE_IMAGE=... 
 image-test: installed ## Build the image without Docker, run it and check it (Debian, as root; first make image-tools).
 	BASE_IMAGE="$(BASE_IMAGE)" $(PYTEST) --timeout=1500 tests/image/checks.py
 
+# Takes pairs COMMAND:PACKAGE, and installs Debian's package for each command that is missing.
+install_missing = @missing=$$(for pair in $(1); do \
+		PATH="$$PATH:/usr/sbin" command -v "$${pair%:*}" >/dev/null || echo "$${pair\#*:}"; done); \
+	if [ -n "$$missing" ]; then \
+		if [ "$$(id -u)" = 0 ]; then run=; else run="sudo -n"; fi; \
+		$$run apt-get update -qq && $$run env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq $$missing; fi
+
+.PHONY: test-tools
+test-tools: power-tools ## Install the programs without which tests are skipped (Debian, Ubuntu).
+	$(call install_missing,curl:curl etcd:etcd-server go:golang-go ip:iproute2 mount:mount npm:npm openssl:openssl \
+		unshare:util-linux valgrind:valgrind)
+
 .PHONY: system-tools
 system-tools: ## Install what only the benchmarks need (Debian, Ubuntu): h2load, valgrind; etcd and Redis to compare with.
-	@{ command -v h2load && command -v etcd && command -v redis-server && command -v valgrind; } >/dev/null || { \
-		if [ "$$(id -u)" = 0 ]; then run=; else run="sudo -n"; fi; \
-		$$run apt-get update -qq && $$run apt-get install -y -qq nghttp2-client etcd-server redis-server valgrind; }
+	$(call install_missing,h2load:nghttp2-client etcd:etcd-server redis-server:redis-server valgrind:valgrind)
 
 .PHONY: power-tools
 power-tools: ## Install what the tests of power cuts need (Debian, Ubuntu): a C compiler. Without, they are skipped.
-	@command -v cc >/dev/null || command -v gcc >/dev/null || command -v clang >/dev/null || { \
-		if [ "$$(id -u)" = 0 ]; then run=; else run="sudo -n"; fi; \
-		$$run apt-get update -qq && $$run apt-get install -y -qq gcc libc6-dev; }
+	$(call install_missing,cc:gcc cc:libc6-dev)
 
 .PHONY: image-tools
 image-tools: ## Install what make image-test needs (Debian): buildah, mmdebstrap.
-	@{ command -v buildah && command -v mmdebstrap; } >/dev/null || { \
-		if [ "$$(id -u)" = 0 ]; then run=; else run="sudo -n"; fi; \
-		$$run apt-get update -qq && $$run apt-get install -y -qq buildah mmdebstrap iproute2; }
+	$(call install_missing,buildah:buildah mmdebstrap:mmdebstrap ip:iproute2)
 
 .PHONY: clean
 clean: ## Remove environments, builds and caches.

@@ -373,6 +373,27 @@ def test_imported_distributions_are_required() -> None:
     assert sorted(name for name in foreign if not required.intersection(map(normalised, owners.get(name, [])))) == []
 
 
+INTERNALS = {
+    "node/cli/root.py": "typer",
+    "node/peers/raft_websocket.py": "aiohttp",
+    "node/process.py": "protobuf",
+    "node/server/http_connections.py": "aiohttp",
+    "node/storage/sqlite_connections.py": "sqlitedict",
+}
+"""Files that rely on private or undocumented parts of a dependency."""
+SELF_TESTED = {"node/server/completion_queue.py", "node/server/queue_self_test.py"}
+
+
+def test_internals_of_dependencies_are_bounded() -> None:
+    """setup.cfg has an upper bound for each dependency whose internals the product uses without a self-test."""
+    private = re.compile(
+        r"noqa:.*SLF001|__mro__|^\s*(from|import) (?!ringhold)\w[\w.]*(\._|\.internal\b| import _)", re.MULTILINE
+    )
+    assert {name_of(path) for path in PRODUCT if private.search(path.read_text())} <= INTERNALS.keys() | SELF_TESTED
+    bounded = re.findall(r"^ +([\w-]+)>=.*,<", (ROOT / "setup.cfg").read_text(), re.MULTILINE)
+    assert set(INTERNALS.values()) <= set(bounded)
+
+
 def heading_anchors(page: str) -> set[str]:
     headings = re.findall(r"^#+ +(.+)$", page, re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", heading.lower()).strip().replace(" ", "-") for heading in headings}
@@ -425,18 +446,29 @@ def product_modules() -> list[str]:
 @pytest.mark.parametrize("module", product_modules())
 def test_examples_of_docstrings_hold(module: str) -> None:
     """Every example in a docstring of the product gives what it says."""
-    assert doctest.testmod(importlib.import_module(module)).failed == 0
+    results = doctest.testmod(importlib.import_module(module))
+    assert results.attempted > 0
+    assert results.failed == 0
 
 
 def test_ci_runs_the_same_commands() -> None:
     """CI installs the tools of the tests, runs `make test` and `make test-long`, and nothing of its own."""
     script = ROOT / ".ci" / "run"
     assert [line for line in script.read_text().splitlines() if line.startswith("make")] == [
-        "make power-tools",
+        "make test-tools",
         "make test",
         "make test-long",
     ]
     assert os.access(script, os.X_OK)
+
+
+def test_ci_runs_the_test_command_of_the_readme() -> None:
+    """The README's first block has the demo and one test command, which CI runs as it stands there."""
+    first = (ROOT / "README.md").read_text().split("```")[1]
+    commands = [line.partition("#")[0].strip() for line in first.splitlines()]
+    (tests,) = [command for command in commands if "test" in command]
+    assert "make demo" in commands
+    assert tests in (ROOT / ".ci" / "run").read_text().splitlines()
 
 
 def test_an_allowed_skip_needs_a_reason() -> None:

@@ -199,7 +199,8 @@ def test_ringhold_answers_as_the_script_says(tmp_path: Path) -> None:
         check_script(Ringhold(client), 0)
 
 
-@pytest.mark.skipif(not etcd.is_installed(), reason="needs etcd: make system-tools")
+@pytest.mark.long
+@pytest.mark.skipif(not etcd.is_installed(), reason="needs etcd: make test-tools")
 def test_etcd_answers_as_the_script_says(tmp_path: Path) -> None:
     """With the last one."""
     with etcd.EtcdServers(tmp_path / "etcd") as servers, ExitStack() as stack:
