@@ -1,6 +1,7 @@
 """Engines behave like a dict for random batches, reads and views, and after damage to the end of the log."""
 
 import shutil
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
@@ -38,6 +39,11 @@ class OpenView:
     """Open a view. It is checked after all steps."""
 
 
+@dataclass
+class Reopen:
+    """Check everything, then close the engine and open it again."""
+
+
 STEPS = st.lists(
     st.one_of(
         st.builds(
@@ -48,6 +54,7 @@ STEPS = st.lists(
         ),
         st.builds(Read, KEYS, KEYS, st.integers(0, 5), st.booleans()),
         st.builds(OpenView),
+        st.builds(Reopen),
     ),
     max_size=25,
 )
@@ -58,18 +65,23 @@ class EngineAndModel:
     """An engine and the dict that it must match."""
 
     engine: Engine
+    reopen: Callable[[Engine], Engine]
     rows: dict[bytes, bytes] = field(default_factory=dict)
     views: list[tuple[EngineView, dict[bytes, bytes]]] = field(default_factory=list)
 
-    def take(self, step: Write | Read | OpenView) -> None:
+    def take(self, step: Write | Read | OpenView | Reopen) -> None:
         match step:
             case Write():
                 self.write(step)
             case Read(start, end, limit, reverse):
-                found = self.engine.scan(start, end, limit=limit, reverse=reverse)
-                assert found == expected(self.rows, start, end, limit, reverse)
+                for reader, rows in [(self.engine, self.rows), *self.views]:
+                    found = reader.scan(start, end, limit=limit, reverse=reverse)
+                    assert found == expected(rows, start, end, limit, reverse)
             case OpenView():
                 self.views.append((self.engine.snapshot(), self.rows.copy()))
+            case Reopen():
+                self.check()
+                self.engine = self.reopen(self.engine)
 
     def write(self, step: Write) -> None:
         batch = WriteBatch()
@@ -90,6 +102,7 @@ class EngineAndModel:
         for view, rows in self.views:
             assert view.scan_keys([(b"", b"\xff" * 3)], limit=1_000) == [sorted(rows)]
             view.close()
+        self.views.clear()
 
 
 def expected(rows: dict[bytes, bytes], start: bytes, end: bytes, limit: int, reverse: bool) -> list[Row]:
@@ -98,20 +111,23 @@ def expected(rows: dict[bytes, bytes], start: bytes, end: bytes, limit: int, rev
 
 @pytest.mark.parametrize("kind", ["memory", *ENGINES])
 def test_an_engine_is_an_ordered_map(kind: str, tmp_path: Path) -> None:
-    """All scans, reads and views return the rows of a sorted dict."""
+    """All scans, reads and views return the rows of a sorted dict, also after restarts."""
 
     @settings(max_examples=40)
     @given(STEPS)
-    def check(steps: list[Write | Read | OpenView]) -> None:
-        pair = EngineAndModel(engine)
-        pair.write(Write({}, {key for key, _ in engine.scan(b"", b"\xff" * 3, limit=1_000)}))
+    def check(steps: list[Write | Read | OpenView | Reopen]) -> None:
+        pair.write(Write({}, set(pair.rows)))
         for step in steps:
             pair.take(step)
         pair.check()
 
-    engine = MemoryEngine() if kind == "memory" else open_engine(kind, tmp_path)
+    def reopen(engine: Engine) -> Engine:
+        engine.close()
+        return engine.crash(Random(0)) if isinstance(engine, MemoryEngine) else open_engine(kind, tmp_path)
+
+    pair = EngineAndModel(MemoryEngine() if kind == "memory" else open_engine(kind, tmp_path), reopen)
     check()
-    engine.close()
+    pair.engine.close()
 
 
 @pytest.mark.parametrize("kind", ENGINES)

@@ -5,7 +5,6 @@ from pathlib import Path
 from random import Random
 
 import pytest
-import rocksdict
 from simulation.loop import simulate
 from support.groups_cluster import GroupsCluster, groups_cluster
 from support.rows import set_of
@@ -20,7 +19,8 @@ from ringhold.node.storage import keyspace
 from ringhold.node.storage.engine import Engine, WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.opening import ENGINES, open_engine
-from ringhold.node.storage.rocksdb import FILES, RocksdbConfig, options_of
+from ringhold.node.storage.rocksdb import RocksdbEngine
+from ringhold.node.storage.rocksdb_options import RocksdbConfig
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -144,11 +144,12 @@ def folder_bytes(folder: Path) -> int:
     return sum(file.stat().st_size for file in folder.rglob("*") if file.is_file())
 
 
-def compact(folder: Path) -> None:
-    """Run the compaction of RocksDB that otherwise happens in the background."""
-    database = rocksdict.Rdict(str(folder / FILES), options_of(RocksdbConfig()))
-    database.compact_range(None, None)
-    database.close()
+async def compact(folder: Path) -> None:
+    """Run the compaction of RocksDB that otherwise happens when the node is idle."""
+    engine = RocksdbEngine(folder, RocksdbConfig(idle_s=0))
+    while await engine.maintain():
+        pass
+    engine.close()
 
 
 @pytest.mark.parametrize("kind", ENGINES)
@@ -162,6 +163,6 @@ async def test_the_disk_does_not_grow_with_overwritten_values(kind: str, tmp_pat
         await eventually(lambda: all(log_bytes(engine, group) <= IDLE_LOG_BYTES_MAX for group in GROUPS))
     engine.close()
     if kind == "rocksdb":
-        compact(tmp_path)
+        await compact(tmp_path)
     written = len(GROUPS) * count * size
     assert folder_bytes(tmp_path) < written // 2

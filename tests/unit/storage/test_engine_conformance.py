@@ -20,6 +20,9 @@ CACHED = "cached sqlite"
 SEQUENCED = {"sequenced sqlite": "sqlite", "sequenced rocksdb": "rocksdb"}
 """As nodes use them: with sequence numbers, a file with the synced position, and a cache."""
 
+REOPENED = {f"reopened {kind}": kind for kind in ENGINES}
+"""Without rows, but with the files of earlier starts: libraries treat an existing store differently from a new one."""
+
 
 class Bench:
     """An engine under test, and the function that opens it again."""
@@ -55,9 +58,14 @@ def sequenced(kind: str, path: Path) -> Engine:
     return CachedEngine(SequencedEngine(open_engine(SEQUENCED[kind], path), PositionFile(position_file)))
 
 
-@pytest.fixture(params=["memory", CACHED, *SEQUENCED, *ENGINES])
+@pytest.fixture(params=["memory", CACHED, *SEQUENCED, *ENGINES, *REOPENED])
 def bench(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Bench]:
-    made = Bench(request.param, tmp_path / "engine")
+    made = Bench(REOPENED.get(request.param, request.param), tmp_path / "engine")
+    if request.param in REOPENED:
+        keys = [b"a", b"bb", b"k", b"101", b"\xff"]
+        for value in (b"of an earlier start", None):
+            made.engine.write(WriteBatch(dict.fromkeys(keys, value)))
+            made.reopen()
     yield made
     made.engine.close()
 
@@ -226,6 +234,19 @@ async def test_rows_survive_closing(bench: Bench) -> None:
     assert bench.reopen().scan(b"", b"z", limit=9) == [(b"a", b"1"), (b"b", b"2")]
 
 
+async def test_maintenance_changes_no_row(engine: Engine) -> None:
+    """It comes to an end, and views keep their rows."""
+    rows = [(b"%03d" % number, bytes(10_000)) for number in range(300)]
+    engine.write(batch_of(*rows))
+    view = engine.snapshot()
+    engine.write(batch_of(deletes=tuple(key for key, _ in rows[10:])))
+    while await engine.maintain():
+        pass
+    assert engine.scan(b"", b"z", limit=1_000) == rows[:10]
+    assert view.scan(b"", b"z", limit=1_000) == rows
+    view.close()
+
+
 async def test_stats_count_batches(engine: Engine) -> None:
     """A batch counts as written, and after the next sync as synced. Empty batches do not count."""
     engine.write(batch_of((b"a", b"1")))
@@ -286,8 +307,9 @@ async def test_closed_engine(engine: Engine) -> None:
     for call in CALLS:
         with pytest.raises(EngineFailed, match="closed"):
             call(engine)
-    with pytest.raises(EngineFailed, match="closed"):
-        await engine.sync()
+    for wait in (engine.sync, engine.maintain):
+        with pytest.raises(EngineFailed, match="closed"):
+            await wait()
     with pytest.raises((EngineFailed, ViewClosed)):
         view.get(b"a")
     view.close()

@@ -1,16 +1,21 @@
-"""The RocksDB engine: views, errors of rocksdict, missing files, and options."""
+"""The RocksDB engine: errors of rocksdict, missing files, and options."""
 
+import errno
 import os
 import re
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 import rocksdict
 from support.nodes import wait_until
+from support.releases import FORMAT_2
 
 from ringhold.node.storage.engine import EngineDamaged, EngineFailed, EngineFull, ViewClosed, WriteBatch
 from ringhold.node.storage.failure import StickyFailure
-from ringhold.node.storage.rocksdb import EngineCallGuard, RocksdbConfig, RocksdbEngine
+from ringhold.node.storage.rocksdb import FILES, RocksdbEngine
+from ringhold.node.storage.rocksdb_errors import EngineCallGuard
+from ringhold.node.storage.rocksdb_options import MIB, RocksdbConfig
 
 
 def test_view_survives_flush_and_compaction(tmp_path: Path) -> None:
@@ -106,6 +111,7 @@ def test_engine_closes_with_open_views(tmp_path: Path) -> None:
         (Exception("Corruption: block checksum mismatch"), EngineDamaged),
         (Exception("IO error: No such file or directory: While opening a file: MANIFEST-000005"), EngineDamaged),
         (Exception("IO error: Input/output error: While pread offset 0 len 4096: 000009.sst"), EngineFailed),
+        (OSError(errno.ENOSPC, "No space left on device"), EngineFull),
         (rocksdict.DbClosedError("DB instance already closed"), EngineFailed),
     ],
 )
@@ -141,15 +147,111 @@ def test_missing_table_file(tmp_path: Path) -> None:
         RocksdbEngine(tmp_path)
 
 
-def test_filters_and_indexes_are_partitioned(tmp_path: Path) -> None:
-    """A lookup reads only a part of a filter, so it stays fast when the filters do not fit into the cache.
-
-    With ten million rows, reading whole filters took 40 times as long as everything else.
-    """
+def test_missing_pointer_to_the_manifest(tmp_path: Path) -> None:
+    """The engine counts as damaged and keeps its tables, which a new database would delete."""
     engine = RocksdbEngine(tmp_path)
+    engine.write(WriteBatch({b"k": b"v"}))
     engine.close()
-    (stated,) = (tmp_path / "rows.rocksdb").glob("OPTIONS-*")
-    options = {line.strip() for line in stated.read_text().splitlines()}
+    for file in [*tmp_path.rglob("CURRENT"), *tmp_path.rglob("*.log")]:
+        file.unlink()
+    with pytest.raises(EngineDamaged, match="CURRENT is missing"):
+        RocksdbEngine(tmp_path)
+    assert list(tmp_path.rglob("*.sst"))
+
+
+@pytest.mark.parametrize("name", ["rocksdict-config.json", "garbage-estimate"])
+@pytest.mark.parametrize("content", [b"", b"\xff" * 16, b'{"raw_mode":false,"prefix_extractors":{}}'])
+def test_unsynced_files_may_contain_anything(tmp_path, name, content):
+    """The rows stay readable, and are never unpickled."""
+    engine = RocksdbEngine(tmp_path)
+    engine.write(WriteBatch({b"k": b"\x06v"}))
+    engine.close()
+    (file,) = tmp_path.rglob(name)
+    file.write_bytes(content)
+    with closing(RocksdbEngine(tmp_path)) as engine:
+        assert engine.scan(b"", b"z", limit=2) == [(b"k", b"\x06v")]
+
+
+def test_stats_while_a_file_disappears(tmp_path):
+    """A compaction may delete a file between the listing and the question for its size."""
+    with closing(RocksdbEngine(tmp_path)) as engine:
+        (tmp_path / FILES / "gone").symlink_to("nowhere")
+        assert engine.stats().disk_bytes > 0
+
+
+def stated_options(folder):
+    """The lines of the newest OPTIONS file, in which RocksDB states what is in effect."""
+    return {line.strip() for line in max((folder / FILES).glob("OPTIONS-*")).read_text().splitlines()}
+
+
+@pytest.mark.parametrize("openings", [1, 3])
+def test_filters_and_indexes_are_partitioned(tmp_path, openings):
+    """A lookup reads only a part of a filter, so it stays fast when the filters do not fit into the cache."""
+    for _ in range(openings):
+        RocksdbEngine(tmp_path).close()
+    options = stated_options(tmp_path)
     assert {"index_type=kTwoLevelIndexSearch", "partition_filters=true", "metadata_block_size=4096"} <= options
     assert {"cache_index_and_filter_blocks=true", "pin_top_level_index_and_filter=true"} <= options
     assert {"memtable_whole_key_filtering=true", "memtable_prefix_bloom_size_ratio=0.005000"} <= options
+
+
+def test_reopened_engine_has_the_options_of_a_new_one(tmp_path):
+    """Also if they have changed since the last start. Its tables get filters, and its cache has the right size."""
+    changed = RocksdbConfig(block_cache_bytes=3 * MIB, write_buffer_bytes=MIB, unsorted_files_max=50, table_bytes=MIB)
+    RocksdbEngine(tmp_path / "new", changed).close()
+    RocksdbEngine(tmp_path / "old").close()
+    with closing(RocksdbEngine(tmp_path / "old", changed)) as engine:
+        engine.write(WriteBatch({b"%05d" % number: b"" for number in range(10_000)}))
+        engine._database.flush()
+        assert filter_bytes(engine) >= 10_000 * changed.bloom_bits_per_key // 8
+        assert engine._database.property_int_value("rocksdb.block-cache-capacity") == 3 * MIB
+    assert stated_options(tmp_path / "old") == stated_options(tmp_path / "new")
+
+
+OF_THE_RELEASE = """
+import pathlib, sys
+from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.storage.rocksdb import RocksdbEngine
+engine = RocksdbEngine(pathlib.Path(sys.argv[1]))
+print(engine.scan(b"", b"z", limit=9))
+engine.write(WriteBatch({b"b": b"release"}))
+engine.close()
+"""
+
+
+async def test_the_last_release_opens_the_files(tmp_path):
+    """A node can go back after deletes and compactions, and come forward again."""
+    with closing(RocksdbEngine(tmp_path, RocksdbConfig(idle_s=0, garbage_bytes_min=1))) as engine:
+        engine.write(WriteBatch({b"a": b"main", b"deleted": b"v"}))
+        engine.write(WriteBatch({b"deleted": None}))
+        await engine.maintain()
+        assert filter_bytes(engine)
+    done = FORMAT_2.python("-c", OF_THE_RELEASE, str(tmp_path))
+    assert (done.stdout, done.stderr) == ("[(b'a', b'main')]\n", "")
+    with closing(RocksdbEngine(tmp_path)) as engine:
+        assert engine.scan(b"", b"z", limit=9) == [(b"a", b"main"), (b"b", b"release")]
+
+
+def filter_bytes(engine):
+    tables = engine._database.property_value("rocksdb.aggregated-table-properties")
+    return int(re.search(r"filter block size=(\d+)", tables)[1])
+
+
+async def test_tables_of_another_program_get_filters(tmp_path):
+    """Earlier releases open the database like this. Their tables are rewritten once, however few rows were deleted."""
+    config = RocksdbConfig(idle_s=0, garbage_bytes_min=1)
+    RocksdbEngine(tmp_path).close()
+    database = rocksdict.Rdict(str(tmp_path / FILES), rocksdict.Options(raw_mode=True))
+    for number in range(10_000):
+        database.put(b"%05d" % number, b"")
+    database.compact_range(None, None)
+    database.close()
+    with closing(RocksdbEngine(tmp_path, config)) as engine:
+        assert filter_bytes(engine) == 0
+    with closing(RocksdbEngine(tmp_path, config)) as engine:
+        await engine.maintain()
+        assert filter_bytes(engine) >= 10_000
+    tables = set(tmp_path.rglob("*.sst"))
+    with closing(RocksdbEngine(tmp_path, config)) as engine:
+        await engine.maintain()
+    assert set(tmp_path.rglob("*.sst")) == tables

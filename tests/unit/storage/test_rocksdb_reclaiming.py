@@ -1,0 +1,175 @@
+"""The RocksDB engine returns the space of deleted rows to the device when it is idle."""
+
+import asyncio
+import shutil
+from contextlib import closing
+from dataclasses import replace
+from random import Random
+
+import pytest
+from support.nodes import wait_until
+
+from ringhold.node.runtime.clock import BootClock
+from ringhold.node.storage import rocksdb_reclaiming
+from ringhold.node.storage.engine import EngineDamaged, WriteBatch
+from ringhold.node.storage.rocksdb import FILES, RocksdbEngine
+from ringhold.node.storage.rocksdb_garbage import Sampler
+from ringhold.node.storage.rocksdb_options import MIB, RocksdbConfig
+
+KIB = 1024
+CONFIG = RocksdbConfig(table_bytes=256 * KIB, idle_s=0, garbage_bytes_min=64 * KIB)
+KEYS = [b"%05d" % number for number in range(4_000)]
+
+
+def filled(folder, config=CONFIG, value_bytes=lambda number: KIB):
+    """An engine whose rows can't be compressed, and are in tables of the last level."""
+    engine, rng = RocksdbEngine(folder, config), Random(0)
+    for half in (0, 1):  # two tables that overlap, so that the compaction splits them
+        numbers = range(half, len(KEYS), 2)
+        engine.write(WriteBatch({KEYS[number]: rng.randbytes(value_bytes(number)) for number in numbers}))
+        engine._database.flush()
+    engine._database.compact_range(None, None)
+    return engine
+
+
+async def maintain(engine):
+    """Returns the number of calls."""
+    steps = 1
+    while await engine.maintain():
+        steps += 1
+    return steps
+
+
+def tables_of(engine):
+    return {table["name"]: table["size"] for table in engine._database.live_files()}
+
+
+def stored_bytes(folder):
+    return sum(file.stat().st_size for pattern in ("*.sst", "*.log") for file in folder.rglob(pattern))
+
+
+REMOVALS = {
+    "deletes": WriteBatch(dict.fromkeys(KEYS[400:])),
+    "scattered deletes": WriteBatch(dict.fromkeys(key for key in KEYS if not key.endswith(b"0"))),
+    "overwrites": WriteBatch(dict.fromkeys(KEYS[400:], b"")),
+    "one range": WriteBatch(range_deletes=[(KEYS[400], b"z")]),
+    "many ranges": WriteBatch(range_deletes=list(zip(KEYS[10::100], [*KEYS[100::100], b"z"], strict=True))),
+}
+
+
+@pytest.mark.parametrize("removal", REMOVALS)
+@pytest.mark.parametrize("start", ["same", "after close", "after kill"])
+async def test_space_returns(tmp_path, removal, start):
+    """In several steps, whichever way nine tenths of the rows were removed, and also in the next process."""
+    folder = tmp_path / "engine"
+    filled(folder).close()
+    engine = RocksdbEngine(folder, CONFIG)
+    engine.write(REMOVALS[removal])
+    rows = engine.scan(b"", b"z", limit=len(KEYS))
+    if start == "after kill":
+        folder = shutil.copytree(folder, tmp_path / "as a killed process leaves it")
+    if start != "same":
+        engine.close()
+        engine = RocksdbEngine(folder, CONFIG)
+    assert await maintain(engine) > 1
+    assert engine.scan(b"", b"z", limit=len(KEYS)) == rows
+    tables = tables_of(engine)
+    await maintain(engine)
+    assert tables_of(engine) == tables, "one pass is enough"
+    engine.close()
+    assert stored_bytes(folder) < 600 * KIB
+
+
+async def test_a_few_large_rows_among_many_small_ones(tmp_path):
+    """The size of the deleted rows counts, not their number."""
+    with closing(filled(tmp_path, value_bytes=lambda number: 50 if number % 1_000 else MIB)) as engine:
+        await engine.maintain()
+        engine.write(WriteBatch(dict.fromkeys(KEYS[::1_000])))
+        await maintain(engine)
+        assert sum(tables_of(engine).values()) < 400 * KIB
+
+
+async def test_rows_that_never_left_the_log(tmp_path):
+    """The WAL file goes too."""
+    with closing(RocksdbEngine(tmp_path, CONFIG)) as engine:
+        for value in (bytes(KIB), None):
+            engine.write(WriteBatch(dict.fromkeys(KEYS, value)))
+        logs = list(tmp_path.rglob("*.log"))
+        await maintain(engine)
+        assert tables_of(engine) == {}
+        wait_until(lambda: not any(log.exists() for log in logs), "the WAL file is deleted")
+
+
+async def test_a_few_deletes_rewrite_nothing(tmp_path):
+    """Below a tenth of the store, a pass would cost too much for what it returns."""
+    with closing(filled(tmp_path)) as engine:
+        tables = tables_of(engine)
+        engine.write(WriteBatch(dict.fromkeys(KEYS[::20])))
+        await maintain(engine)
+        assert tables_of(engine) == tables
+
+
+async def test_a_busy_engine_is_left_alone(tmp_path, monkeypatch):
+    """A pass begins after `idle_s` without much writing. The few writes of an idle node do not delay it."""
+    now = 0.0
+    monkeypatch.setattr(BootClock, "now", lambda _: now)
+    with closing(filled(tmp_path, replace(CONFIG, idle_s=30))) as engine:
+        engine.write(REMOVALS["deletes"])
+        steps = []
+        for written_bytes in [MIB // 2] * 9 + [100] * 4:
+            now += 10
+            engine.write(WriteBatch({b"other": bytes(written_bytes)}))
+            steps.append(await engine.maintain())
+        assert not any(steps[:9])
+        assert steps[-1]
+
+
+@pytest.mark.parametrize(("deleted", "fits"), [(KEYS[400:], True), (KEYS[::2], False)])
+async def test_a_nearly_full_device(tmp_path, monkeypatch, deleted, fits):
+    """A step needs room for the rows that remain, not for the deleted ones. Without it, the step waits."""
+    with closing(filled(tmp_path, replace(CONFIG, table_bytes=32 * MIB))) as engine:
+        tables = tables_of(engine)
+        engine.write(WriteBatch(dict.fromkeys(deleted)))
+        with monkeypatch.context() as patch:
+            usage = shutil.disk_usage(tmp_path)._replace(free=rocksdb_reclaiming.SPARE_BYTES + MIB)
+            patch.setattr(shutil, "disk_usage", lambda _: usage)
+            await maintain(engine)
+        assert (tables_of(engine) != tables) == fits
+        await maintain(engine)
+        assert sum(tables_of(engine).values()) < 0.6 * sum(tables.values())
+
+
+async def test_close_during_a_step(tmp_path):
+    """The step ends without an error, and the next process does the work."""
+    engine = filled(tmp_path)
+    engine.write(REMOVALS["scattered deletes"])
+    step = asyncio.ensure_future(engine.maintain())
+    await asyncio.sleep(0)
+    engine.close()
+    await step
+    with closing(RocksdbEngine(tmp_path, CONFIG)) as engine:
+        await maintain(engine)
+        assert len(engine.scan(b"", b"z", limit=len(KEYS))) == 400
+    assert stored_bytes(tmp_path) < 600 * KIB
+
+
+async def test_a_damaged_table_fails_the_step(tmp_path):
+    """rocksdict does not report the error of a compaction."""
+    with closing(filled(tmp_path, replace(CONFIG, table_bytes=32 * MIB))) as engine:
+        engine.write(WriteBatch(dict.fromkeys(KEYS[:1_000])))
+        (name,) = tables_of(engine)
+        with (tmp_path / FILES / name.lstrip("/")).open("r+b") as file:
+            file.seek(3 * MIB)
+            file.write(b"damage")
+        with pytest.raises(EngineDamaged, match="checksum"):
+            await maintain(engine)
+
+
+@pytest.mark.parametrize("batch_size", [1, 7, 100_000])
+def test_a_sample_stands_for_all_changes(batch_size):
+    """However they are divided into batches, and it is much smaller."""
+    sampler, changes = Sampler(256), range(100_000)
+    batches = [changes[first : first + batch_size] for first in changes[::batch_size]]
+    picked = [each for batch in batches for each in sampler.pick(batch, len(batch))]
+    assert len(picked) < 2_000
+    assert sum(weight for change, weight in picked if change >= 50_000) == pytest.approx(50_000, rel=0.02)
