@@ -1,4 +1,4 @@
-"""Configuration of all tests: the package under test, allowed skips in CI, simulation seeds, hypothesis profiles."""
+"""Configuration of all tests: the package under test, skips and reruns, simulation seeds, hypothesis profiles."""
 
 import os
 import signal
@@ -8,8 +8,10 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+from support import logged_failures
 from support.late_connections import close_late_connections
-from support.skips import allowed_patterns, unlisted
+from support.reruns import RerunPolicy
+from support.skips import SkipGuard
 
 import ringhold
 from ringhold.node.runtime.garbage_collector import collect_rarely, freeze_existing_objects
@@ -19,7 +21,6 @@ sys.path.append(str(Path(__file__).resolve().parent.parent))
 
 ALLOWED_SKIPS = Path(__file__).with_name("allowed_skips.txt")
 INSTALLED = "RINGHOLD_TEST_INSTALLED"
-SKIPPED = pytest.StashKey[dict[str, str]]()
 QUICK_GO_BUILDS = "'-gcflags=all=-N -l -dwarf=false' -ldflags=-w"
 """Tools in Go are built without optimisations and debug information, which saves a third of the time."""
 
@@ -44,7 +45,6 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.stash[SKIPPED] = {}
     # Tests connect to servers on this machine, whatever proxies are configured.
     os.environ["no_proxy"] = ",".join(filter(None, [os.environ.get("no_proxy"), "127.0.0.1", "localhost"]))
     # A shell's background jobs ignore Ctrl-C, and so would the commands that tests interrupt.
@@ -59,7 +59,8 @@ def pytest_configure(config: pytest.Config) -> None:
     if not config.getoption("numprocesses", None):
         # Worker processes need the variable. Where tests run, nodes would reject it as an unknown setting.
         os.environ.pop(INSTALLED, None)
-    config.pluginmanager.register(SkipGuard(config), "skip-guard")
+    for plugin in (logged_failures, RerunPolicy(Path(__file__).with_name("cluster")), SkipGuard(ALLOWED_SKIPS)):
+        config.pluginmanager.register(plugin)
 
 
 def pytest_collection_finish() -> None:
@@ -72,33 +73,3 @@ def require_installed(module: Path) -> None:
     site = Path(sysconfig.get_path("purelib")).resolve()
     if not module.resolve().is_relative_to(site):
         raise pytest.UsageError(f"the tests would run {module}, not the wheel installed in {site}")
-
-
-class SkipGuard:
-    """With CI=true, the run fails if a test is skipped that is not in the list."""
-
-    def __init__(self, config: pytest.Config) -> None:
-        self._skipped = config.stash[SKIPPED]
-        self._strict = os.environ.get("CI", "") not in {"", "0", "false"}
-
-    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        self._note(report)
-
-    def pytest_collectreport(self, report: pytest.CollectReport) -> None:
-        self._note(report)
-
-    def _note(self, report: pytest.TestReport | pytest.CollectReport) -> None:
-        if report.skipped and not hasattr(report, "wasxfail"):
-            self._skipped[report.nodeid] = str(report.longrepr)
-
-    def _forbidden(self) -> list[str]:
-        return unlisted(self._skipped, allowed_patterns(ALLOWED_SKIPS.read_text())) if self._strict else []
-
-    @pytest.hookimpl(trylast=True)
-    def pytest_sessionfinish(self, session: pytest.Session, exitstatus: int) -> None:
-        if self._forbidden() and exitstatus == pytest.ExitCode.OK:
-            session.exitstatus = pytest.ExitCode.TESTS_FAILED
-
-    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        for test_id in self._forbidden():
-            terminalreporter.write_line(f"SKIPPED in CI but not in {ALLOWED_SKIPS.name}: {test_id}", red=True)

@@ -2,6 +2,7 @@
 
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from signal import SIGCONT, SIGSTOP
@@ -80,13 +81,13 @@ def flap(cluster: Cluster) -> Iterator[None]:
             with isolate(cluster):
                 ended.wait(FLAP_S)
 
-    thread = threading.Thread(target=run)
-    thread.start()
-    try:
-        yield
-    finally:
-        ended.set()
-        thread.join()
+    with ThreadPoolExecutor(1) as thread:
+        flapping = thread.submit(run)
+        try:
+            yield
+        finally:
+            ended.set()
+        flapping.result()
 
 
 @contextmanager

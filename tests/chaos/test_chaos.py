@@ -8,6 +8,7 @@ import pytest
 from chaos import porcupine
 from chaos.network import why_unavailable
 from simulation.history import History, Read
+from support.skips import skip_without
 
 FAULTS = ("isolate", "cut-outgoing", "pause", "failing-sync", "full-disk")
 SECONDS = "2"
@@ -17,6 +18,7 @@ STRANGERS_S = "10"
 @pytest.mark.long
 def test_clients_are_served_through_faults_and_attacks() -> None:
     """Results stay correct through five faults. Strangers cause no failed request and stop no node."""
+    skip_without("cc")
     if reason := why_unavailable():
         pytest.skip(f"this user may not create network namespaces: {reason}")
     options = ["--faults", *FAULTS, "--seconds", SECONDS, "--strangers", STRANGERS_S, "--tls"]

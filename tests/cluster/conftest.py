@@ -1,8 +1,4 @@
-"""Fixtures of real nodes.
-
-A failing test with real processes runs once more. pyproject.toml allows two such reruns per run of pytest. The summary
-shows the cause of each failure, which must be investigated.
-"""
+"""Fixtures of real nodes."""
 
 from collections.abc import Generator, Iterator, Sequence
 from pathlib import Path
@@ -10,16 +6,8 @@ from pathlib import Path
 import pytest
 from support.nodes import NodeProcess, node_processes, running_nodes
 
-HERE = Path(__file__).parent
 LOG_LINES_MAX = 30
 """Log lines of each node in the report of a failed test."""
-
-
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark only the tests of this folder as flaky; pytest passes those of all folders."""
-    for item in items:
-        if item.path.is_relative_to(HERE):
-            item.add_marker(pytest.mark.flaky(reruns=1))
 
 
 @pytest.hookimpl(wrapper=True)

@@ -12,6 +12,7 @@ import pytest
 from support.gateways import gateway_client
 from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_until
 from support.ports import free_ports
+from support.skips import skip_without
 
 from ringhold import Client, Incomplete, Overloaded, RingholdError, Unavailable
 from ringhold.api.limits import MIB
@@ -227,6 +228,7 @@ def test_a_joining_node_is_a_gateway_at_once(three: Sequence[NodeProcess], tmp_p
 @contextmanager
 def small_disk(folder: Path, size: str) -> Iterator[Path]:
     """A small device, which a test may fill or make read-only."""
+    skip_without("mount")
     folder.mkdir()
     command = ["mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", str(folder)]
     mounted = subprocess.run(command, capture_output=True, check=False)

@@ -212,7 +212,7 @@ async def groups_cluster(
     await eventually(nodes.is_settled)
     await eventually(lambda: all(map(nodes["n1"].groups.is_leader, groups)) and nodes.is_settled())
     yield nodes
-    failures = [node.running.exception() for node in nodes.nodes.values() if node.running.done()]
-    assert failures == []
+    tasks = [task for node in nodes.nodes.values() for task in (node.running, *node.timers)]
+    assert [task.exception() for task in tasks if task.done() and not task.cancelled()] == []
     for node in nodes.nodes.values():
         node.halt()

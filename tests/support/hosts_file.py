@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from .skips import skip_without
+
 WITH_HOSTS_FILE = ("unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"')
 """The path of the hosts file and the command follow."""
 
@@ -17,6 +19,7 @@ def write_hosts(file: Path, hosts: Iterable[tuple[str, str]]) -> None:
 
 def skip_without_mounts(command_prefix: Sequence[str]) -> None:
     """Skip the test if this user may not mount a file."""
+    skip_without("mount", "unshare")
     tried = subprocess.run([*command_prefix, "true"], capture_output=True, check=False)
     if tried.returncode != 0:
         pytest.skip(f"this user may not mount a file: {tried.stderr.decode().strip()}")

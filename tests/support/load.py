@@ -67,6 +67,10 @@ class LoadClient:
     def start(self) -> None:
         self._thread.start()
 
+    @property
+    def has_failed(self) -> bool:
+        return not self._thread.is_alive() and not self._stopped.is_set()
+
     def stop(self) -> None:
         self._stopped.set()
 
@@ -212,5 +216,6 @@ def running_load(endpoints: Sequence[str], history: History, seed: int, tls: Tls
         worker.start()
     try:
         yield load
+        assert not any(worker.has_failed for worker in load.clients), "a client has raised an exception; see stderr"
     finally:
         load.stop()

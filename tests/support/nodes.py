@@ -18,18 +18,18 @@ from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.datadir.cluster_secret import SECRET_FILE, create_cluster_secret, read_cluster_secrets
 
 from .forked_processes import ForkedProcess
+from .polling import PAUSE_S, wait_for_progress
 from .ports import free_ports
 from .releases import FORMAT_1, Release
 
 READY_TIMEOUT_S = 120.0
 STOP_TIMEOUT_S = 60.0
-PAUSE_S = 0.02
 DEAD_PROXY = {"http_proxy": "http://127.0.0.1:1", "https_proxy": "http://127.0.0.1:1", "no_proxy": ""}
 """Added to the environment of every node, which must ignore proxies."""
 
 
 def wait_until(condition: Callable[[], object], what: str, timeout_s: float = READY_TIMEOUT_S) -> None:
-    """Poll until `condition` holds. Raises AssertionError after `timeout_s`."""
+    """Poll until `condition` holds. Raises AssertionError after `timeout_s`, for which no test is rerun."""
     deadline = time.monotonic() + timeout_s
     while not condition():
         assert time.monotonic() < deadline, f"not within {timeout_s} s: {what}"
@@ -55,6 +55,8 @@ class NodeProcess:
     """The earlier release that the next start runs, instead of the package under test."""
     process: "subprocess.Popen[bytes] | ForkedProcess | None" = None
     log: Path = field(init=False)
+    _awaited: object = field(default=None, init=False, repr=False)
+    """The process whose exit code the test has asked for."""
 
     def __post_init__(self) -> None:
         self.log = self.data_dir.parent / f"{self.name}.log"
@@ -81,6 +83,7 @@ class NodeProcess:
         return ClusterSecrets(read_cluster_secrets(self.secret_file))
 
     def start(self) -> None:
+        self.check_not_failed()
         create_cluster_secret(self.secret_file)
         shared = {"RINGHOLD_CLUSTER_SECRET_FILE": str(self.secret_file)}
         if self.release is not None:
@@ -131,6 +134,7 @@ class NodeProcess:
 
     def kill(self) -> None:
         """Kill the process by SIGKILL, and wait until it has ended."""
+        self.check_not_failed()
         self._end(signal.SIGKILL)
 
     def terminate(self) -> int:
@@ -140,7 +144,14 @@ class NodeProcess:
     def wait(self, timeout_s: float = STOP_TIMEOUT_S) -> int:
         """Wait until the node exits by itself. Returns its exit code."""
         assert self.process is not None
+        self._awaited = self.process
         return self.process.wait(timeout_s)
+
+    def check_not_failed(self) -> None:
+        """Raises AssertionError if the process has ended with an error that the test has not waited for."""
+        if self.process is not None and self.process is not self._awaited:
+            code = self.process.poll()
+            assert code in {None, 0, -signal.SIGKILL}, f"{self.name} ended unnoticed with {code}:\n{self.output}"
 
     def signal(self, number: int) -> None:
         assert self.process is not None
@@ -184,13 +195,20 @@ def node_processes(folder: Path, count: int, arguments: Sequence[str] = ()) -> l
 
 @contextmanager
 def running_nodes(nodes: Sequence[NodeProcess]) -> Iterator[Sequence[NodeProcess]]:
-    """Run the nodes during the block, which starts when all are ready. At the end they are killed."""
+    """Run the nodes during the block, which starts when all are ready. At the end they are killed.
+
+    Fails if a node has failed unnoticed, since the others may have served the test. A test expects an exit by `wait`.
+    """
+    # A node that does not become ready with earlier data may have lost some, so only a new cluster's start is rerun.
+    wait = wait_until if any(any(node.data_dir.glob("*")) for node in nodes) else wait_for_progress
     try:
         for node in nodes:
             node.start()
         for node in nodes:
-            node.wait_until_ready()
+            wait(node.is_ready, f"{node.name} is ready", READY_TIMEOUT_S)
         yield nodes
+        for node in nodes:
+            node.check_not_failed()
     finally:
         for node in nodes:
             if node.is_running:

@@ -8,7 +8,7 @@ from random import Random
 from support.events import ignore
 from support.raft_network import NodeTransport, RaftNetwork
 from support.rows import command_of
-from support.virtual_time import eventually
+from support.virtual_time import end_tasks, eventually
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ringhold.node.replication.groups import Groups, GroupsConfig, NodeProcess
@@ -65,9 +65,7 @@ async def leading_groups(
         await eventually(lambda: len(replicas.led_groups) == len(groups))
         yield replicas
     finally:
-        for each in running:
-            each.cancel()
-        await asyncio.gather(*running, return_exceptions=True)
+        await end_tasks(running)
 
 
 def propose(

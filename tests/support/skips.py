@@ -1,7 +1,53 @@
 """The skipped tests that CI accepts, from `allowed_skips.txt`."""
 
+import os
+import shutil
+import subprocess
 from collections.abc import Iterable
 from fnmatch import fnmatchcase
+from pathlib import Path
+
+import pytest
+
+NO_HISTORY = "the git history with the release"
+"""In the reason for which `Release.unpack` skips a test."""
+
+
+class SkipGuard:
+    """A plugin of pytest. With CI=true, a test that is not listed may neither be skipped nor be expected to fail."""
+
+    def __init__(self, allowed: Path) -> None:
+        self._allowed = allowed
+        self._forbidden: list[str] = []
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport | pytest.CollectReport) -> None:
+        if not report.skipped or os.environ.get("CI", "") in {"", "0", "false"}:
+            return
+        if NO_HISTORY not in str(report.longrepr) or has_whole_history(self._allowed.parent):
+            self._forbidden += unlisted([report.nodeid], allowed_patterns(self._allowed.read_text()))
+
+    pytest_collectreport = pytest_runtest_logreport
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_sessionfinish(self, session: pytest.Session, exitstatus: int) -> None:
+        if self._forbidden and exitstatus == pytest.ExitCode.OK:
+            session.exitstatus = pytest.ExitCode.TESTS_FAILED
+
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        for test_id in self._forbidden:
+            terminalreporter.write_line(f"SKIPPED in CI but not in {self._allowed.name}: {test_id}", red=True)
+
+
+def skip_without(*commands: str) -> None:
+    """Skip the test if one of the commands is not on the PATH."""
+    if missing := [command for command in commands if shutil.which(command) is None]:
+        pytest.skip(f"needs the command {missing[0]}: make test-tools")
+
+
+def has_whole_history(folder: Path) -> bool:
+    """False in a shallow clone, and outside of a clone."""
+    asked = ["git", "rev-parse", "--is-shallow-repository"]
+    return subprocess.run(asked, cwd=folder, capture_output=True, text=True, check=False).stdout.strip() == "false"
 
 
 def allowed_patterns(text: str) -> list[str]:

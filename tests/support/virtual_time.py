@@ -1,7 +1,7 @@
 """Runs asynchronous tests under virtual time: waiting takes no real time, and the order of events is deterministic."""
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from functools import wraps
 from typing import Any, ParamSpec
 
@@ -36,3 +36,12 @@ async def eventually(condition: Callable[[], object], seconds_max: float = 30.0)
 async def pass_time(seconds: float) -> None:
     """Advance virtual time."""
     await asyncio.sleep(seconds)
+
+
+async def end_tasks(tasks: Sequence[asyncio.Future[Any]]) -> None:
+    """Cancel tasks and wait for them. Raises the exception of one that has failed."""
+    for task in tasks:
+        task.cancel()
+    for result in await asyncio.gather(*tasks, return_exceptions=True):
+        if isinstance(result, Exception):
+            raise result

@@ -144,8 +144,8 @@ async def test_a_hanging_node_is_contacted_again(monkeypatch: pytest.MonkeyPatch
 async def answer_hello(stream: AcceptedStream, kind: Kind, node_id: str) -> None:
     """Accept any hello of node a, and answer as this node."""
     opening = await authenticator().receive_opening(stream, kind.__name__)
-    assert opening is not None
-    await opening.answer(stream, Hello(cluster_id="c1", node_id=node_id, target_node_id="a"))
+    if opening is not None:  # otherwise node a has stopped
+        await opening.answer(stream, Hello(cluster_id="c1", node_id=node_id, target_node_id="a"))
 
 
 class OtherNode:

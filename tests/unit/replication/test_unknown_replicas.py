@@ -8,7 +8,7 @@ from random import Random
 import pytest
 from support.events import ignore
 from support.groups_cluster import groups_cluster
-from support.virtual_time import eventually, pass_time, virtual_time
+from support.virtual_time import end_tasks, eventually, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftKind, RaftMessage
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
@@ -68,9 +68,7 @@ async def running_groups(
     try:
         yield groups, transport
     finally:
-        for each in loops:
-            each.cancel()
-        await asyncio.gather(*loops, return_exceptions=True)
+        await end_tasks(loops)
 
 
 def send(groups: Groups, replica_id: int, kind: RaftKind = SNAPSHOT_OFFER, loss_generation: int = 0) -> None:

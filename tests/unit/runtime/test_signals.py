@@ -11,6 +11,7 @@ from pathlib import Path
 import psutil
 import pytest
 from support.nodes import wait_until
+from support.skips import skip_without
 
 from ringhold.node.process import install_signal_handlers
 from ringhold.node.shutdown.shutdown import StopSignals
@@ -90,6 +91,7 @@ def test_node_stops_when_its_parent_ends(tmp_path: Path) -> None:
 @pytest.mark.parametrize(("command", "code"), [("serve --config", 0), ("import --key id --format csv", 128 + 15)])
 def test_process_1(command: str, code: int, tmp_path: Path) -> None:
     """In a container, SIGTERM ends a starting node and every other command."""
+    skip_without("unshare")
     tried = subprocess.run([*IN_A_CONTAINER, "true"], capture_output=True, check=False)
     if tried.returncode != 0:
         pytest.skip(f"this user may not make process namespaces: {tried.stderr.decode().strip()}")

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from support import engine_writer
 from support.engine_writer import ExpectedRows, all_rows, last_batch_number, small_engine
+from support.skips import skip_without
 
 from ringhold.node.datadir.folder import DataFolder
 from ringhold.node.storage.durable_files import FolderError
@@ -21,6 +22,7 @@ MIB = 1024 * 1024
 
 @contextmanager
 def mounted(path: Path, options: str) -> Iterator[Path]:
+    skip_without("mount")
     path.mkdir()
     mount = subprocess.run(["mount", "-t", "tmpfs", "-o", options, "tmpfs", path], capture_output=True, check=False)
     if mount.returncode != 0:
