@@ -378,6 +378,7 @@ INTERNALS = {
     "node/peers/raft_websocket.py": "aiohttp",
     "node/process.py": "protobuf",
     "node/server/http_connections.py": "aiohttp",
+    "node/storage/rocksdb_views.py": "rocksdict",
     "node/storage/sqlite_connections.py": "sqlitedict",
 }
 """Files that rely on private or undocumented parts of a dependency."""
