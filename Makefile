@@ -12,7 +12,7 @@ SHELL := bash
 unexport PYTHONDONTWRITEBYTECODE
 
 PYTHON ?= python3
-SEEDS ?= 50
+SEEDS ?= $(shell sed -n 's/^SEEDS_TO_MEET_ALL = //p' tests/simulation/report.py)
 CUTS ?= 2000
 ROUNDS ?= 200
 RUNS ?= 5

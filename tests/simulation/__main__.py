@@ -13,11 +13,8 @@ from .move_crashes import crashes, run_crash, variants, violations_of
 from .planted_bugs import ALL_BUGS
 from .planted_bugs import BUGS as PLANTED
 from .probes import FAULTS, RARE_PATHS
-from .report import Report
+from .report import SEEDS_TO_MEET_ALL, Report
 from .workers import WorkerPool, processes_for
-
-SEEDS_TO_MEET_ALL = 50
-"""This many seeds must meet every rare path. Fewer may miss some."""
 
 
 def main() -> int:

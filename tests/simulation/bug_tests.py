@@ -1,30 +1,43 @@
-"""Which planted bugs a test has time to find, and how it looks for them."""
+"""Which test detects which planted bug. Those that a script exposes are in script_tables.py."""
 
 from .bug_search import first_detection
 from .workers import WorkerPool
 
 TEST_SEEDS_MAX = 12
 
-TOO_RARE_FOR_TESTS = frozenset(
+RAFT_SCENARIOS = {
+    "old_term_committed": ("log_commit_of_earlier_term", "n1 commits up to 2"),
+    "own_unsynced_copy_counted": ("log_own_copy_before_sync", "APPEND_RESPONSE term=1 index=2\nn1 commits up to 2"),
+    "epoch_not_renewed": ("lease_new_epoch", "n1 answers r1 with its lease: index 1"),
+    "commit_beyond_last_new_entry": ("log_commit_index_of_long_log", "log 1-70/1 71-73/2, commit 71"),
+    "read_joins_earlier_round": ("read_joins_later_round", "n1 answers r1: index 1\nn1 answers r2: index 1"),
+    "late_answer_ends_support": ("lease_late_response", "n2 is follower in term 5"),
+    "following_of_old_epoch_counted": ("lease_new_epoch", "n1 answers r1 with its lease: index 1"),
+    "lease_not_checked": ("lease_expired", "n1 answers r2 with its lease: index 1"),
+    "lease_without_drift_margin": ("lease_expired", "n1 answers r2 with its lease: index 1"),
+    "lease_kept_after_transfer": ("lease_given_up_for_transfer", "n1 answers r1 with its lease: index 1"),
+    "restarted_replica_votes_at_once": ("election_restarted_voter", "n3 is leader in term 2"),
+    "vote_granted_while_supporting": ("election_supported_leader", "n3 is leader in term 2"),
+    "election_restriction_ignored": ("election_restriction_length", "n1 is leader in term 2"),
+    "conflicting_entries_kept": ("log_conflict_f", "log 1-3/1 4-6/2 7-11/3, commit 11"),
+    "read_without_confirmation": ("read_at_deposed_leader", "n1 answers r1: index 1"),
+    "read_before_first_commit": ("read_before_first_commit", "n1 answers r1: index 0"),
+}
+"""By planted bug: a file in tests/unit/raft/scenarios that detects it, and what is printed there only with the bug."""
+
+FOUND_BY_FEW_SEEDS = frozenset(
     [
-        "acknowledged_before_sync",
-        "bad_checksum_served",
-        "damaged_log_cut_off",
-        "deposed_leader_reports_not_applied",
-        "expired_request_applied_again",
-        "following_of_old_epoch_counted",
-        "lease_counted_from_receipt",
-        "lease_kept_after_transfer",
-        "log_dropped_before_install_ended",
-        "read_without_confirmation",
-        "voter_removed_before_replacement_votes",
-        "dead_nodes_removed_automatically",
-        "restarted_replica_votes_at_once",
-        "snapshot_from_two_views",
-        "two_voter_changes_at_once",
+        "dedupe_table_ignored",
+        "old_replica_id_accepted",
+        "quorum_too_small",
+        "replica_destroyed_before_commit",
+        "snapshot_without_dedupe_table",
+        "staleness_counted_from_receipt",
+        "sync_skipped",
+        "voter_added_without_learner_phase",
     ]
 )
-"""Found by more seeds than a test has time for: `make sim-bugs` hunts them."""
+"""Found by one of the first seeds: `make test` has time for them."""
 
 LONG_TESTS_ONLY = frozenset(
     [

@@ -67,6 +67,8 @@ class InvariantChecker:
         self._durable_state = DurableStateSafety()
         self._configurations = ConfigurationSafety()
         self._nodes: list[WatchedNode] = []
+        self._opened: set[tuple[int, str, int]] = set()
+        """The group, node id and replica id of every replica that has existed."""
         self._last_committing: dict[int, tuple[int, str]] = {}
         """By group, the latest term in which a leader has committed, and that leader."""
         self._visible_index: dict[int, int] = {}
@@ -105,16 +107,23 @@ class InvariantChecker:
         """Everything that the replica has written up to here is durable."""
         position = (writes.last_term, writes.last_index)
         self._durable_state.persisted(process_name(), replica.group, replica.replica_id, writes.term, position)
+        if (vote := writes.hard_state) is not None:
+            self._durable_state.vote_persisted(
+                process_name(), replica.group, replica.replica_id, vote.term, vote.voted_for
+            )
 
     def replica_opened(self, replica: Replica[Any]) -> None:
         """A replica was recovered from disk."""
         position = (replica.log.last_term, replica.log.last_index)
-        self._report(
-            self._durable_state.recovered(process_name(), replica.group, replica.replica_id, replica.term, position)
-        )
+        which = (process_name(), replica.group, replica.replica_id)
+        self._report(self._durable_state.recovered(*which, replica.term, position))
+        self._report(self._durable_state.vote_recovered(*which, replica.term, replica.voted_for))
+        self._opened.add((replica.group, replica.node_id, replica.replica_id))
 
     def learner_promoted(self, group: int, learner: ReplicaDescriptor) -> None:
         """A leader promotes a learner. It must be healthy and have nearly all entries."""
+        if (group, *learner[:2]) not in self._opened:
+            self._report(f"{learner} is promoted in group {group}, but its node has not created it")
         for node in self._nodes:
             replica = node.groups._replicas.get(group)
             if replica is None or node.process.has_exited or (replica.node_id, replica.replica_id) != learner[:2]:

@@ -49,6 +49,8 @@ class MembershipNemesis:
         self._rng = rng
         self._trace = trace
         self._is_decommissioning = False
+        self._told_to_leave: set[str] = set()
+        """The names of the nodes for which a decommission or a removal was sent."""
         self._kinds: Mapping[Callable[[], Coroutine[Any, Any, None]], int] = {
             self.join: 4,
             self.decommission_one: 6,
@@ -112,6 +114,8 @@ class MembershipNemesis:
     def retire_removed_machines(self) -> None:
         """Retire the machines whose nodes were removed. Their processes would exit by themselves."""
         for machine in [each for each in self._machines if self.is_removed(each)]:
+            if (machine.node_name or machine.name) not in self._told_to_leave:
+                self._report_violation(f"{machine.name} is removed without a command")
             self._trace.count("node removed")
             self._trace.record("nemesis", f"{machine.name} is removed")
             if machine.is_up:
@@ -133,6 +137,8 @@ class MembershipNemesis:
 
     async def change_topology(self, change: ClusterOperation) -> bool:
         """Repeat a change until it is accepted or refused. Whether it was accepted in time."""
+        if leaving := change.decommission or change.remove:
+            self._told_to_leave.add(leaving)
         loop = asyncio.get_running_loop()
         end = loop.time() + CHANGE_RETRIES_S_MAX
         while loop.time() < end:

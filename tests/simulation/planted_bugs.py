@@ -219,4 +219,4 @@ BUGS: dict[str, PlantedBug] = {
 ALL_BUGS: dict[str, PlantedBug] = BUGS | {
     bug.__name__: bug for bug in (*RARE_RAFT_BUGS, *RARE_STORAGE_BUGS, *RARE_REBALANCE_BUGS)
 }
-"""Also those that dozens of seeds do not detect. They are planted only if they are named."""
+"""Also those that dozens of seeds do not detect. Only scripts and scenarios of Raft detect them."""

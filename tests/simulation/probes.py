@@ -22,7 +22,7 @@ from .storage_probes import DESTROYED_BY, ROWS_DAMAGED_BY, STORAGE_PROBES
 RARE_PATHS = (
     *DESTROYED_BY.values(),
     *REBALANCE_PATHS,
-    *(path for path in ROWS_DAMAGED_BY.values() if path != "damaged row found by a snapshot"),
+    *ROWS_DAMAGED_BY.values(),
     "anchor refused",
     "attempt lost",
     "attempt not sent",
@@ -85,7 +85,7 @@ RARE_PATHS = (
     "snapshot restarted",
     "tombstone reported",
 )
-"""Every one of these must occur in fifty seeds."""
+"""Every one of these must occur in `SEEDS_TO_MEET_ALL` seeds (report.py), or in its script (script_tables.py)."""
 
 FAULTS = (
     "degraded network",

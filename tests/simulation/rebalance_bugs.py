@@ -259,4 +259,4 @@ RARE_REBALANCE_BUGS: Sequence[Callable[[], AbstractContextManager[None]]] = (
     former_replicas_not_asked,
     topology_changed_by_any_node,
 )
-"""Bugs that have an effect only together with others, because several checks protect against the same error."""
+"""Bugs that seeds do not detect, because other checks of the product hide them in nearly every run."""

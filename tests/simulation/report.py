@@ -4,7 +4,11 @@ from collections import Counter
 from collections.abc import Iterable
 
 from .probes import FAULTS, RARE_PATHS
+from .script_tables import PATH_SCRIPTS
 from .simulator import RunResult
+
+SEEDS_TO_MEET_ALL = 50
+"""This many seeds must meet every fault and rare path that has no script. The Makefile reads this line."""
 
 
 class Report:
@@ -23,9 +27,9 @@ class Report:
         return [result for result in self.results if result.violations]
 
     def never_met(self) -> list[str]:
-        """The rare paths and faults that occurred in none of the runs."""
+        """The rare paths and faults that occurred in none of the runs, and have no script."""
         expected = [*RARE_PATHS, *(f"fault: {kind}" for kind in FAULTS)]
-        return [kind for kind in expected if not self.counts[kind]]
+        return [kind for kind in expected if not self.counts[kind] and kind not in PATH_SCRIPTS]
 
     def lines(self) -> Iterable[str]:
         hours = sum(result.seconds for result in self.results) / 3600

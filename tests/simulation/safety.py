@@ -53,10 +53,11 @@ class VoteSafety:
 
 
 class DurableStateSafety:
-    """The durable state of a replica survives a restart: its term, and how up to date its log is (5.4.1)."""
+    """The durable state of a replica survives a restart: its term and vote, and how up to date its log is (5.4.1)."""
 
     def __init__(self) -> None:
         self._kept: dict[tuple[str, int, int], tuple[int, tuple[int, int]]] = {}
+        self._votes: dict[tuple[str, int, int], tuple[int, str]] = {}
 
     def persisted(self, machine: str, group: int, number: int, term: int, position: tuple[int, int]) -> None:
         """The replica has persisted its term and a log that ends at `position`, a (term, index)."""
@@ -72,9 +73,20 @@ class DurableStateSafety:
             f"it had term {kept_term} and a log up to {kept}"
         )
 
+    def vote_persisted(self, machine: str, group: int, number: int, term: int, candidate: str) -> None:
+        self._votes[machine, group, number] = (term, candidate)
+
+    def vote_recovered(self, machine: str, group: int, number: int, term: int, candidate: str) -> str | None:
+        """The replica has been recovered from disk with this vote. `candidate` is empty if it has none."""
+        kept_term, kept = self._votes.get((machine, group, number), (0, ""))
+        if term != kept_term or kept in ("", candidate):
+            return None
+        return f"replica {number} of group {group} on {machine} restarts in term {term} without its vote for {kept}"
+
     def engine_lost(self, machine: str) -> None:
         """The disk was damaged: its replicas must not continue, which `VoteSafety` checks."""
         self._kept = {key: kept for key, kept in self._kept.items() if key[0] != machine}
+        self._votes = {key: vote for key, vote in self._votes.items() if key[0] != machine}
 
 
 class CommittedEntry(NamedTuple):

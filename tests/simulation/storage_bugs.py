@@ -18,7 +18,7 @@ from ringhold.node.statemachine.dedupe import DedupeTable
 from ringhold.node.statemachine.encoding import ParsedCommand
 from ringhold.node.storage.checksums import HEADER_BYTES
 from ringhold.node.storage.engine import Row, WriteBatch
-from ringhold.node.storage.keyspace import Kind, kind_of, kind_range
+from ringhold.node.storage.keyspace import Kind, kind_of, kind_range, row_key
 from ringhold.node.storage.replica_records import GONE, INSTALLING, put_new_replica
 from ringhold.node.storage.sequenced import SequencedEngine
 
@@ -192,7 +192,9 @@ def rows_served_while_installing() -> Iterator[None]:
             now = self._clock.now()
             as_of = replica.staleness_bound.as_of(replica.applied_index)
             behind_ms = None if as_of is None else int((now - as_of) * 1000)
-            return ReadAnswer(self._read_rows(group, keys), replica.term, replica.log_time_ms(now), behind_ms)
+            stored = self._engine.get_many([row_key(group, key) for key in keys])
+            rows = [row and row[HEADER_BYTES:] for row in stored]
+            return ReadAnswer(rows, replica.term, replica.log_time_ms(now), behind_ms)
 
         return read_stale
 

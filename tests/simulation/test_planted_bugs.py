@@ -1,11 +1,27 @@
-"""The simulator detects planted bugs with its ordinary workload."""
+"""The simulator detects planted bugs with its ordinary workload, and every planted bug has a test."""
+
+import ast
+from pathlib import Path
 
 import pytest
-from simulation.bug_tests import LONG_TESTS_ONLY, TOO_RARE_FOR_TESTS, assert_found
-from simulation.planted_bugs import BUGS
+from simulation.bug_tests import FOUND_BY_FEW_SEEDS, LONG_TESTS_ONLY, RAFT_SCENARIOS, assert_found
+from simulation.planted_bugs import ALL_BUGS
+from simulation.script_tables import BUG_SCRIPTS
 
 
-@pytest.mark.parametrize("bug", [bug for bug in BUGS if bug not in TOO_RARE_FOR_TESTS | LONG_TESTS_ONLY])
+@pytest.mark.parametrize("bug", sorted(FOUND_BY_FEW_SEEDS))
 def test_a_planted_bug_is_detected(bug: str) -> None:
     """The first few seeds detect the bug."""
     assert_found(bug)
+
+
+def test_every_planted_bug_has_a_test() -> None:
+    """Each context manager in a file *_bugs.py is a known bug, and is in one of the tables that tests run."""
+    defined = {
+        node.name
+        for path in Path(__file__).parent.glob("*_bugs.py")
+        for node in ast.parse(path.read_text()).body
+        if isinstance(node, ast.FunctionDef) and "contextmanager" in map(ast.unparse, node.decorator_list)
+    }
+    assert defined == set(ALL_BUGS)
+    assert defined == {*FOUND_BY_FEW_SEEDS, *LONG_TESTS_ONLY, *BUG_SCRIPTS, *RAFT_SCENARIOS}

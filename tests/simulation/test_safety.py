@@ -82,6 +82,21 @@ def test_durable_state_survives_a_restart() -> None:
     assert durable_state.recovered("n1", 1, 0, 0, (0, 0)) is None
 
 
+def test_a_vote_survives_a_restart() -> None:
+    """A replica keeps its vote for as long as its term lasts, unless the disk was damaged."""
+    durable_state = DurableStateSafety()
+    durable_state.vote_persisted("n1", 1, 0, 4, "a")
+    assert durable_state.vote_recovered("n1", 1, 0, 4, "a") is None
+    assert durable_state.vote_recovered("n1", 1, 0, 5, "") is None
+    assert durable_state.vote_recovered("n1", 1, 0, 4, "") is not None
+    assert durable_state.vote_recovered("n1", 1, 0, 4, "b") is not None
+    durable_state.vote_persisted("n1", 1, 0, 5, "")
+    assert durable_state.vote_recovered("n1", 1, 0, 5, "b") is None
+    durable_state.vote_persisted("n1", 1, 0, 5, "b")
+    durable_state.engine_lost("n1")
+    assert durable_state.vote_recovered("n1", 1, 0, 5, "") is None
+
+
 def test_replicas_with_the_same_applied_index_are_equal() -> None:
     """Replicas with the same applied index have the same state, whether applied or installed."""
     logs = LogSafety()

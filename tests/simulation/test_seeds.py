@@ -3,8 +3,7 @@
 from collections.abc import Iterator
 
 import pytest
-from simulation.__main__ import SEEDS_TO_MEET_ALL
-from simulation.report import Report
+from simulation.report import SEEDS_TO_MEET_ALL, Report
 from simulation.simulator import RunResult
 from simulation.workers import WorkerPool, processes_for
 
@@ -41,7 +40,7 @@ def test_all_guarantees_hold(simulation_seed: int, results: Iterator[RunResult],
 
 
 def test_every_rare_path_is_met(report: Report) -> None:
-    """Fifty seeds meet every fault and every rare path, because a path that is never taken is untested."""
+    """Enough seeds meet every fault and rare path that has no script: a path that is never taken is untested."""
     print(*report.lines(), sep="\n")
     if len(report.results) >= SEEDS_TO_MEET_ALL:
         assert report.never_met() == []

@@ -141,8 +141,10 @@ class WorkloadClient:
         await self._resolve_unknown(mutation, outcome)
 
     async def _set_without_request_id(self) -> None:
+        await self._set_plainly(self._new_set(self._rng.choice(KEYS)))
+
+    async def _set_plainly(self, mutation: Mutation) -> None:
         """A Set from a simple client: no request id, one node, no retries."""
-        mutation = self._new_set(self._rng.choice(KEYS))
         entries = [kv_pb2.IndexEntry(name=name, value=value) for name, value in sorted(mutation.entries)]
         request = kv_pb2.SetRequest(key=mutation.key, value=mutation.value, indexes=entries)
         self._record_start("set plainly", mutation.key)
@@ -163,8 +165,11 @@ class WorkloadClient:
         self._record_read(key, outcome, invoked)
 
     async def _get_stale(self) -> None:
+        await self._read_stale(self._rng.choice(KEYS))
+
+    async def _read_stale(self, key: bytes) -> None:
         """A read from any replica, whose response states its staleness bound."""
-        key, invoked = self._rng.choice(KEYS), self._now
+        invoked = self._now
         outcome = await self._outcome(key, self._core.get(key, self._settings.timeout_s, "stale"))
         if isinstance(outcome, Record):
             found = (outcome.value, outcome.version, entries_of(outcome))
@@ -260,10 +265,16 @@ class WorkloadClient:
             return
         mutation = self._rng.choice(self._recent_mutations)
         if self._rng.random() < RESOLVE_LATE_CHANCE:
-            asked = (mutation.request_id, mutation.anchor, mutation.key, self._settings.timeout_s)
-            resolution = await self._outcome(mutation.key, self._core.resolve(None, *asked))
-            self._record_resolution(mutation, resolution, 0)
-            return
+            await self._resolve_late(mutation)
+        else:
+            await self._send_again(mutation)
+
+    async def _resolve_late(self, mutation: Mutation) -> None:
+        asked = (mutation.request_id, mutation.anchor, mutation.key, self._settings.timeout_s)
+        resolution = await self._outcome(mutation.key, self._core.resolve(None, *asked))
+        self._record_resolution(mutation, resolution, 0)
+
+    async def _send_again(self, mutation: Mutation) -> None:
         request_id, anchor, timeout_s = mutation.request_id, mutation.anchor, self._settings.timeout_s
         if mutation.value is None:
             call = self._core.delete(mutation.key, request_id, anchor, timeout_s)

@@ -1,0 +1,54 @@
+"""What each script is for: the planted bug that it exposes, or the rare path that it takes."""
+
+from collections.abc import Mapping
+
+from . import raft_scripts, rebalance_scripts, storage_scripts
+from .scripted import Script
+
+BUG_SCRIPTS: Mapping[str, tuple[Script, str]] = {
+    "acknowledged_before_sync": (raft_scripts.power_fails_before_a_follower_syncs, r"entry \d+ of group \d+ is"),
+    "deposed_leader_reports_not_applied": (
+        raft_scripts.leader_gives_up_with_an_entry_in_flight,
+        "the stored record is not the last acknowledged one",
+    ),
+    "expired_request_applied_again": (raft_scripts.request_is_retried_after_its_window, "was applied .* and again"),
+    "lease_counted_from_receipt": (raft_scripts.leader_gets_only_heartbeats, "has a lease .* has committed in term"),
+    "bad_checksum_served": (storage_scripts.damaged_row_is_read, "was read, but no Set wrote it"),
+    "copied_disk_accepted": (storage_scripts.node_starts_on_an_outdated_copy, "which runs on a copy of a disk"),
+    "damage_spread_by_snapshots": (storage_scripts.followers_are_rebuilt_from_a_damaged_leader, "got DataLoss"),
+    "damaged_log_cut_off": (storage_scripts.node_starts_with_a_damaged_entry, "restarts .* with a log up to"),
+    "damaged_vote_reset": (storage_scripts.node_starts_with_a_damaged_vote, "restarts .* without its vote"),
+    "log_dropped_before_install_ended": (
+        storage_scripts.node_crashes_during_an_installation,
+        "restarts .* with a log up to",
+    ),
+    "rows_served_while_installing": (
+        storage_scripts.stale_read_during_an_installation,
+        "a stale read returned what was not stored",
+    ),
+    "snapshot_from_two_views": (storage_scripts.snapshot_is_resumed_after_a_write, r"the state of group \d+ at index"),
+    "dead_nodes_removed_automatically": (rebalance_scripts.node_is_dead_for_a_while, "is removed without a command"),
+    "former_replicas_not_asked": (rebalance_scripts.new_node_serves_before_it_has_replicas, "fails: NO_QUORUM"),
+    "learner_promoted_before_catching_up": (rebalance_scripts.node_crashes_while_a_join_is_stuck, "is promoted"),
+    "topology_changed_by_any_node": (rebalance_scripts.change_is_sent_to_a_deposed_leader, "without a majority"),
+    "two_voter_changes_at_once": (rebalance_scripts.two_voters_leave_while_disks_are_slow, "which is not committed"),
+    "voter_removed_before_replacement_votes": (
+        rebalance_scripts.node_crashes_while_a_join_is_stuck,
+        "fails: NO_QUORUM",
+    ),
+}
+"""By planted bug: a script, and a pattern of the first violation that it has with the bug."""
+
+PATH_SCRIPTS: Mapping[str, Script] = {
+    "damage repaired from memory": storage_scripts.vote_is_damaged_while_the_node_runs,
+    "damaged row found by a query": storage_scripts.damaged_row_is_queried,
+    "damaged row found by a read": storage_scripts.damaged_row_is_read,
+    "damaged row found by a snapshot": storage_scripts.followers_are_rebuilt_from_a_damaged_leader,
+    "fault: lost disk": storage_scripts.disk_is_lost_permanently,
+    "outdated rebalancer refused": rebalance_scripts.topology_changes_during_a_round,
+    "replica destroyed: damaged log": storage_scripts.node_starts_with_a_damaged_entry,
+    "replica destroyed: damaged record": storage_scripts.node_starts_with_a_damaged_replica_record,
+    "replica destroyed: damaged vote": storage_scripts.node_starts_with_a_damaged_vote,
+    "resolved: unknown": raft_scripts.request_is_resolved_after_its_window,
+}
+"""The rare paths that fewer than one seed in six takes, so that `SEEDS_TO_MEET_ALL` seeds could miss them by chance."""

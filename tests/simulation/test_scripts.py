@@ -1,0 +1,28 @@
+"""Scripts keep all guarantees, take the rarest paths, and expose the planted bugs that seeds rarely detect."""
+
+import re
+
+import pytest
+from simulation.planted_bugs import ALL_BUGS
+from simulation.script_tables import BUG_SCRIPTS, PATH_SCRIPTS
+from simulation.scripted import run_script
+
+SCRIPTS = dict.fromkeys([*(script for script, _ in BUG_SCRIPTS.values()), *PATH_SCRIPTS.values()])
+
+
+@pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.__name__)
+def test_a_script_keeps_all_guarantees_and_takes_its_paths(script) -> None:
+    """Without a planted bug there is no violation, and the run takes each rare path that relies on this script."""
+    result = run_script(script)
+    assert not result.violations, "\n".join([result.tail, *result.violations])
+    assert [path for path, each in PATH_SCRIPTS.items() if each is script and not result.counts[path]] == []
+
+
+@pytest.mark.parametrize("bug", BUG_SCRIPTS)
+def test_a_script_exposes_a_planted_bug(bug: str) -> None:
+    """The first violation comes from the check that is meant to detect the bug."""
+    script, pattern = BUG_SCRIPTS[bug]
+    with ALL_BUGS[bug]():
+        result = run_script(script)
+    assert result.violations, result.tail
+    assert re.search(pattern, result.violations[0])
