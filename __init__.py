@@ -6,6 +6,8 @@ The client's names are loaded on first use, so that `python -m ringhold` pays on
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from .api import deprecated as _deprecated
+
 __version__ = "0.1.0"
 
 if TYPE_CHECKING:
@@ -93,6 +95,7 @@ if TYPE_CHECKING:
         decode_index_value,
         encode_index_value,
     )
+    from .api.deprecated import *  # noqa: F403
     from .api.errors import (
         AccessDenied,
         ChangeRefused,
@@ -224,3 +227,6 @@ def __getattr__(name: str) -> Any:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     errors = import_module(".api.errors", __name__)
     return getattr(errors if hasattr(errors, name) else import_module(".api.client", __name__), name)
+
+
+_deprecated.add_to_package(__name__)

@@ -8,6 +8,8 @@ from collections.abc import Mapping
 from enum import IntEnum
 from typing import ClassVar, Self
 
+from . import deprecated
+
 DOMAIN = "ringhold"
 KEY_SHOWN_BYTES_MAX = 200
 """The longest key that an error message shows completely."""
@@ -365,3 +367,6 @@ def error_for(
 def code_of(error: RingholdError) -> Code:
     """The gRPC code with which a node returns an error."""
     return CODE_BY_REASON.get(error.reason, error.code)
+
+
+deprecated.add_to_errors(__name__)

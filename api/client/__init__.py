@@ -1,6 +1,9 @@
 """The Python client: `Client` for threads, `AsyncClient` for asyncio. See docs/client.md."""
 
+from typing import TYPE_CHECKING
+
 from ...ring.access import DeleteAllUsers, DeleteRole, DeleteUser, Grant, RevokeToken, Right, Role, Token, User
+from .. import deprecated
 from .access import AccessChange, AccessList, AuthenticatedUser, TokenDescription
 from .async_recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
 from .async_view import AsyncView
@@ -53,6 +56,9 @@ from .results import (
 from .retry_groups import OperationResult
 from .tls import Tls
 from .value_codecs import Codec
+
+if TYPE_CHECKING:
+    from ..deprecated import *  # noqa: F403
 
 __all__ = [
     "AccessChange",
@@ -138,3 +144,5 @@ __all__ = [
     "decode_index_value",
     "encode_index_value",
 ]
+
+deprecated.add_to_client(__name__)
