@@ -4,6 +4,7 @@ Names end with their unit (`_seconds`, `_bytes`, `_ratio`). The client library a
 """
 
 from collections.abc import Iterable, Mapping
+from itertools import chain
 
 from prometheus_client import CollectorRegistry
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
@@ -15,6 +16,7 @@ from ..runtime.clock import Clock
 from ..storage.engine import Engine
 from ..storage.replica_records import DAMAGED, GONE, INSTALLING
 from .calls import CallCounters
+from .deprecated import with_old_metrics
 
 STATUS_NAMES: Mapping[int, str] = {DAMAGED: "damaged", INSTALLING: "installing", GONE: "gone"}
 
@@ -38,10 +40,7 @@ class NodeCollector(Collector):
         self._refused_callers = refused_callers
 
     def collect(self) -> Iterable[Metric]:
-        yield from self._requests()
-        yield from self._groups()
-        yield from self._gossip()
-        yield from self._storage()
+        return with_old_metrics(chain(self._requests(), self._groups(), self._gossip(), self._storage()))
 
     def _requests(self) -> Iterable[Metric]:
         finished = CounterMetricFamily(

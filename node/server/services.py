@@ -13,6 +13,7 @@ from ..admin.scrub_reports import ScrubReports
 from ..admin.status import ClusterStatusCollector
 from ..gateway.gateway import Gateway
 from ..rebalance.admin_commands import AdminCommands
+from . import deprecated
 from .calls import GrpcCalls
 
 KV = "ringhold.v1.KV"
@@ -51,7 +52,7 @@ def handlers(
                 "GetByIndex": (kv_pb2.GetByIndexRequest, gateway.get_by_index),
                 "Scan": (kv_pb2.ScanRequest, gateway.scan),
                 "Batch": (kv_pb2.BatchRequest, gateway.batch),
-                "Resolve": (kv_pb2.ResolveRequest, gateway.resolve),
+                "Resolve": (kv_pb2.ResolveRequest, deprecated.resolve(gateway.resolve)),
                 "DeleteRange": (kv_pb2.DeleteRangeRequest, gateway.delete_range),
                 "ListIndexes": (kv_pb2.ListIndexesRequest, gateway.list_indexes),
             },
@@ -61,14 +62,17 @@ def handlers(
             CLUSTER,
             {
                 "Topology": (cluster_pb2.TopologyRequest, lambda _, deadline: status_collector.topology(deadline)),
-                "Status": (cluster_pb2.StatusRequest, lambda _, deadline: status_collector.status(deadline)),
+                "Status": (
+                    cluster_pb2.StatusRequest,
+                    deprecated.status(lambda _, deadline: status_collector.status(deadline)),
+                ),
                 "Explain": (
                     cluster_pb2.ExplainRequest,
                     lambda request, deadline: key_explainer.explain(request.key, deadline),
                 ),
-                "Change": (cluster_pb2.ChangeRequest, admin_commands.execute),
+                "Change": (cluster_pb2.ChangeRequest, deprecated.change(admin_commands.execute)),
             },
-            streams={"Scrub": (cluster_pb2.ScrubRequest, scrub_reports.scrub)},
+            streams={"Scrub": (cluster_pb2.ScrubRequest, deprecated.scrub(scrub_reports.scrub))},
         ),
         calls.service(
             AUTH,

@@ -21,7 +21,7 @@ PageResponse: TypeAlias = kv_pb2.ScanResponse | kv_pb2.GetByIndexResponse
 
 ITEMS_PER_SLICE = 64
 
-FATES: Mapping[int, Literal["applied", "aborted", "unknown"]] = {
+OUTCOMES: Mapping[int, Literal["applied", "aborted", "unknown"]] = {
     kv_pb2.REQUEST_OUTCOME_APPLIED: "applied",
     kv_pb2.REQUEST_OUTCOME_ABORTED: "aborted",
     kv_pb2.REQUEST_OUTCOME_UNKNOWN: "unknown",
@@ -128,7 +128,8 @@ def resolution_json(key: bytes, response: kv_pb2.ResolveResponse) -> models.Reso
         else models.ResultJson(version=result.version, existed=result.existed, number=result.number)
         for result in response.results
     ]
-    answer = models.ResolutionJson(key=json_bytes(key), fate=FATES[response.outcome], changes=changes)
+    outcome = OUTCOMES[response.outcome]
+    answer = models.ResolutionJson(key=json_bytes(key), outcome=outcome, fate=outcome, changes=changes)
     if response.HasField("succeeded"):
         answer.succeeded = response.succeeded
     return answer

@@ -173,7 +173,11 @@ class ResolutionJson(AnswerModel, kw_only=True):
     """The final outcome of a request. If it was applied, `changes` are its results, without keys."""
 
     key: Written
-    fate: Literal["applied", "aborted", "unknown"]
+    outcome: Literal["applied", "aborted", "unknown"]
+    fate: Annotated[
+        Literal["applied", "aborted", "unknown"],
+        Meta(description="The old name of `outcome`.", extra_json_schema={"deprecated": True}),
+    ]
     changes: list[ResultJson]
     succeeded: bool | UnsetType = UNSET
 

@@ -246,7 +246,7 @@ def test_arguments_of_the_wrong_type_are_refused(
 
 def test_an_unknown_operation_is_invalid() -> None:
     """A newer client may send one. The whole change is refused."""
-    newer = cluster_pb2.ClusterOperation.FromString(b"\xa2\x06\x01x")
+    newer = cluster_pb2.ClusterOperation.FromString(b"\xc2\x0c\x01x")
     with pytest.raises(InvalidRequest, match="does not know"):
         check_change(cluster_pb2.ChangeRequest(operations=[cluster_pb2.ClusterOperation(recommission="a"), newer]))
 

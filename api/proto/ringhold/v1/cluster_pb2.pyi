@@ -131,7 +131,7 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class NodeStatus(_message.Message):
-    __slots__ = ("node", "reachable", "partitions_led", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "leadership_blockers", "unhealthy", "scrub_age_s", "damage_found", "unreachable", "certificate_expires_in_s", "insecure")
+    __slots__ = ("node", "reachable", "partitions_led", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "leadership_blockers", "unhealthy", "scrub_age_s", "damage_found", "unreachable", "certificate_expires_in_s", "insecure", "reluctant_for")
     NODE_FIELD_NUMBER: _ClassVar[int]
     REACHABLE_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_LED_FIELD_NUMBER: _ClassVar[int]
@@ -148,6 +148,7 @@ class NodeStatus(_message.Message):
     UNREACHABLE_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATE_EXPIRES_IN_S_FIELD_NUMBER: _ClassVar[int]
     INSECURE_FIELD_NUMBER: _ClassVar[int]
+    RELUCTANT_FOR_FIELD_NUMBER: _ClassVar[int]
     node: Node
     reachable: bool
     partitions_led: int
@@ -164,7 +165,8 @@ class NodeStatus(_message.Message):
     unreachable: _containers.RepeatedCompositeFieldContainer[UnreachableNode]
     certificate_expires_in_s: float
     insecure: bool
-    def __init__(self, node: _Optional[_Union[Node, _Mapping]] = ..., reachable: bool = ..., partitions_led: _Optional[int] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub_age_s: _Optional[float] = ..., damage_found: _Optional[int] = ..., unreachable: _Optional[_Iterable[_Union[UnreachableNode, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ...) -> None: ...
+    reluctant_for: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, node: _Optional[_Union[Node, _Mapping]] = ..., reachable: bool = ..., partitions_led: _Optional[int] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub_age_s: _Optional[float] = ..., damage_found: _Optional[int] = ..., unreachable: _Optional[_Iterable[_Union[UnreachableNode, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., reluctant_for: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class UnreachableNode(_message.Message):
     __slots__ = ("name", "address", "error")
@@ -239,15 +241,17 @@ class Move(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., adding: _Optional[_Iterable[str]] = ..., removing: _Optional[_Iterable[str]] = ..., step: _Optional[_Union[MoveStep, str]] = ..., bytes_done: _Optional[int] = ..., bytes_total: _Optional[int] = ...) -> None: ...
 
 class ChangeRequest(_message.Message):
-    __slots__ = ("operations", "dry_run")
+    __slots__ = ("operations", "dry_run", "changes")
     OPERATIONS_FIELD_NUMBER: _ClassVar[int]
     DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
     operations: _containers.RepeatedCompositeFieldContainer[ClusterOperation]
     dry_run: bool
-    def __init__(self, operations: _Optional[_Iterable[_Union[ClusterOperation, _Mapping]]] = ..., dry_run: bool = ...) -> None: ...
+    changes: _containers.RepeatedCompositeFieldContainer[ClusterOperation]
+    def __init__(self, operations: _Optional[_Iterable[_Union[ClusterOperation, _Mapping]]] = ..., dry_run: bool = ..., changes: _Optional[_Iterable[_Union[ClusterOperation, _Mapping]]] = ...) -> None: ...
 
 class ClusterOperation(_message.Message):
-    __slots__ = ("decommission", "recommission", "remove", "cordon", "uncordon", "replication_factor", "add_nodes")
+    __slots__ = ("decommission", "recommission", "remove", "cordon", "uncordon", "replication_factor", "add_nodes", "keep", "add")
     DECOMMISSION_FIELD_NUMBER: _ClassVar[int]
     RECOMMISSION_FIELD_NUMBER: _ClassVar[int]
     REMOVE_FIELD_NUMBER: _ClassVar[int]
@@ -255,6 +259,8 @@ class ClusterOperation(_message.Message):
     UNCORDON_FIELD_NUMBER: _ClassVar[int]
     REPLICATION_FACTOR_FIELD_NUMBER: _ClassVar[int]
     ADD_NODES_FIELD_NUMBER: _ClassVar[int]
+    KEEP_FIELD_NUMBER: _ClassVar[int]
+    ADD_FIELD_NUMBER: _ClassVar[int]
     decommission: str
     recommission: str
     remove: str
@@ -262,7 +268,9 @@ class ClusterOperation(_message.Message):
     uncordon: str
     replication_factor: int
     add_nodes: int
-    def __init__(self, decommission: _Optional[str] = ..., recommission: _Optional[str] = ..., remove: _Optional[str] = ..., cordon: _Optional[str] = ..., uncordon: _Optional[str] = ..., replication_factor: _Optional[int] = ..., add_nodes: _Optional[int] = ...) -> None: ...
+    keep: str
+    add: int
+    def __init__(self, decommission: _Optional[str] = ..., recommission: _Optional[str] = ..., remove: _Optional[str] = ..., cordon: _Optional[str] = ..., uncordon: _Optional[str] = ..., replication_factor: _Optional[int] = ..., add_nodes: _Optional[int] = ..., keep: _Optional[str] = ..., add: _Optional[int] = ...) -> None: ...
 
 class ChangeResponse(_message.Message):
     __slots__ = ("epoch", "moves", "loads", "bytes", "seconds", "warnings", "replication_factor", "effective_replication_factor")
@@ -327,7 +335,7 @@ class ScrubRequest(_message.Message):
     def __init__(self, node: _Optional[str] = ..., bytes_per_s: _Optional[int] = ...) -> None: ...
 
 class ScrubProgress(_message.Message):
-    __slots__ = ("node", "groups_done", "groups_total", "records", "bytes", "seconds", "damage", "is_done", "unhealthy", "groups_uncounted")
+    __slots__ = ("node", "groups_done", "groups_total", "records", "bytes", "seconds", "damage", "is_done", "unhealthy", "groups_uncounted", "groups", "groups_in_all", "uncounted")
     NODE_FIELD_NUMBER: _ClassVar[int]
     GROUPS_DONE_FIELD_NUMBER: _ClassVar[int]
     GROUPS_TOTAL_FIELD_NUMBER: _ClassVar[int]
@@ -338,6 +346,9 @@ class ScrubProgress(_message.Message):
     IS_DONE_FIELD_NUMBER: _ClassVar[int]
     UNHEALTHY_FIELD_NUMBER: _ClassVar[int]
     GROUPS_UNCOUNTED_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_IN_ALL_FIELD_NUMBER: _ClassVar[int]
+    UNCOUNTED_FIELD_NUMBER: _ClassVar[int]
     node: str
     groups_done: int
     groups_total: int
@@ -348,19 +359,28 @@ class ScrubProgress(_message.Message):
     is_done: bool
     unhealthy: _containers.RepeatedCompositeFieldContainer[UnhealthyReplica]
     groups_uncounted: int
-    def __init__(self, node: _Optional[str] = ..., groups_done: _Optional[int] = ..., groups_total: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ..., seconds: _Optional[float] = ..., damage: _Optional[_Iterable[_Union[Damage, _Mapping]]] = ..., is_done: bool = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., groups_uncounted: _Optional[int] = ...) -> None: ...
+    groups: int
+    groups_in_all: int
+    uncounted: int
+    def __init__(self, node: _Optional[str] = ..., groups_done: _Optional[int] = ..., groups_total: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ..., seconds: _Optional[float] = ..., damage: _Optional[_Iterable[_Union[Damage, _Mapping]]] = ..., is_done: bool = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., groups_uncounted: _Optional[int] = ..., groups: _Optional[int] = ..., groups_in_all: _Optional[int] = ..., uncounted: _Optional[int] = ...) -> None: ...
 
 class Damage(_message.Message):
-    __slots__ = ("partition", "is_node_record", "description", "action")
+    __slots__ = ("partition", "is_node_record", "description", "action", "is_of_node", "what", "done")
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     IS_NODE_RECORD_FIELD_NUMBER: _ClassVar[int]
     DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
     ACTION_FIELD_NUMBER: _ClassVar[int]
+    IS_OF_NODE_FIELD_NUMBER: _ClassVar[int]
+    WHAT_FIELD_NUMBER: _ClassVar[int]
+    DONE_FIELD_NUMBER: _ClassVar[int]
     partition: int
     is_node_record: bool
     description: str
     action: str
-    def __init__(self, partition: _Optional[int] = ..., is_node_record: bool = ..., description: _Optional[str] = ..., action: _Optional[str] = ...) -> None: ...
+    is_of_node: bool
+    what: str
+    done: str
+    def __init__(self, partition: _Optional[int] = ..., is_node_record: bool = ..., description: _Optional[str] = ..., action: _Optional[str] = ..., is_of_node: bool = ..., what: _Optional[str] = ..., done: _Optional[str] = ...) -> None: ...
 
 class ExplainRequest(_message.Message):
     __slots__ = ("key",)

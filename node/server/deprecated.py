@@ -1,0 +1,117 @@
+"""The old names of gRPC fields and of metrics, which a node serves next to the present ones. See docs/deprecated.md.
+
+A renamed field keeps its number, which is all that compiled stubs send. Its old name is a second field, for callers
+that go by names: grpcurl, and programs whose stubs are generated again.
+"""
+
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
+from contextlib import aclosing
+from typing import TypeAlias, TypeVar
+
+from prometheus_client.core import Metric
+
+from ...api.changes import change_invalid
+from ...api.proto.ringhold.v1 import cluster_pb2, kv_pb2
+
+Asked = TypeVar("Asked")
+Answer = TypeVar("Answer")
+Unary: TypeAlias = Callable[[Asked, float], Awaitable[Answer]]
+Scrub: TypeAlias = Callable[[cluster_pb2.ScrubRequest], AsyncGenerator[cluster_pb2.ScrubProgress, None]]
+
+OLD_METRICS = {
+    "ringhold_command_latency_baseline_p99_seconds": "ringhold_command_seconds_p99_at_rest",
+    "ringhold_command_latency_p99_seconds": "ringhold_command_seconds_p99",
+    "ringhold_commands_pending": "ringhold_commands_waiting",
+    "ringhold_commands_pending_bytes": "ringhold_command_bytes_waiting",
+    "ringhold_engine_bytes": "ringhold_disk_bytes",
+    "ringhold_gossip_health_score": "ringhold_health_score",
+    "ringhold_gossip_requests": "ringhold_gossip_exchanges",
+    "ringhold_gossip_requests_dropped": "ringhold_gossip_exchanges_refused",
+    "ringhold_gossip_requests_failed": "ringhold_gossip_exchanges_lost",
+    "ringhold_gossip_requests_malformed": "ringhold_gossip_malformed",
+    "ringhold_gossip_updates_refused": "ringhold_gossip_facts_refused",
+    "ringhold_leadership_blocked": "ringhold_reluctant",
+    "ringhold_log_entries_max": "ringhold_log_entries",
+    "ringhold_peer_frames_sent": "ringhold_frames_sent",
+    "ringhold_peer_requests_pending": "ringhold_peer_requests_waiting",
+    "ringhold_peer_sessions_aborted": "ringhold_sessions_given_up",
+    "ringhold_raft_send_queue_bytes": "ringhold_raft_bytes_waiting",
+    "ringhold_replicas_leaderless": "ringhold_leaderless",
+    "ringhold_scrub_read_bytes": "ringhold_scrub_bytes",
+    "ringhold_snapshot_rate_ratio": "ringhold_snapshot_pace",
+    "ringhold_snapshot_received_bytes": "ringhold_snapshot_bytes_received",
+    "ringhold_snapshot_sent_bytes": "ringhold_snapshot_bytes_sent",
+    "ringhold_snapshots_aborted": "ringhold_snapshots_given_up",
+    "ringhold_snapshots_queued": "ringhold_snapshots_waiting",
+    "ringhold_sync_max_seconds": "ringhold_sync_seconds_max",
+}
+"""The old name of a metric by its present one. Counters are without `_total`."""
+
+OLD_LABELS = {"stream": "of"}
+
+
+def with_old_metrics(metrics: Iterable[Metric]) -> Iterator[Metric]:
+    """The metrics, each renamed one followed by a copy under its old name."""
+    for metric in metrics:
+        yield metric
+        if name := OLD_METRICS.get(metric.name):
+            suffix = "_total" if metric.type == "counter" else ""
+            old = Metric(name, f"Deprecated: use {metric.name}{suffix}.", metric.type)
+            for sample in metric.samples:
+                labels = {OLD_LABELS.get(label, label): value for label, value in sample.labels.items()}
+                old.add_sample(name + suffix, labels, sample.value)
+            yield old
+
+
+def resolve(handler: Unary[Asked, kv_pb2.ResolveResponse]) -> Unary[Asked, kv_pb2.ResolveResponse]:
+    async def handle(request: Asked, deadline: float) -> kv_pb2.ResolveResponse:
+        response = await handler(request, deadline)
+        response.fate = response.outcome  # type: ignore[assignment] # both enumerations have the same numbers
+        for result in response.results:
+            response.outcomes.add(version=result.version, existed=result.existed)
+        return response
+
+    return handle
+
+
+def status(handler: Unary[Asked, cluster_pb2.StatusResponse]) -> Unary[Asked, cluster_pb2.StatusResponse]:
+    async def handle(request: Asked, deadline: float) -> cluster_pb2.StatusResponse:
+        response = await handler(request, deadline)
+        for node in response.nodes:
+            node.reluctant_for[:] = node.leadership_blockers
+        return response
+
+    return handle
+
+
+def change(handler: Unary[cluster_pb2.ChangeRequest, Answer]) -> Unary[cluster_pb2.ChangeRequest, Answer]:
+    """The old fields go no further than this node, because the leader may run a release that lacks them."""
+
+    async def handle(request: cluster_pb2.ChangeRequest, deadline: float) -> Answer:
+        if request.changes and request.operations:
+            raise change_invalid("`changes` is the old name of `operations`: give only one of them")
+        request.operations.extend(request.changes)
+        request.ClearField("changes")
+        for operation in request.operations:
+            match operation.WhichOneof("kind"):
+                case "keep":
+                    operation.recommission = operation.keep
+                case "add":
+                    operation.add_nodes = operation.add
+        return await handler(request, deadline)
+
+    return handle
+
+
+def scrub(handler: Scrub) -> Scrub:
+    async def handle(request: cluster_pb2.ScrubRequest) -> AsyncGenerator[cluster_pb2.ScrubProgress, None]:
+        async with aclosing(handler(request)) as messages:
+            async for progress in messages:
+                progress.groups, progress.groups_in_all = progress.groups_done, progress.groups_total
+                progress.uncounted = progress.groups_uncounted
+                for damage in progress.damage:
+                    damage.is_of_node, damage.what = damage.is_node_record, damage.description
+                    damage.done = damage.action
+                yield progress
+
+    return handle
