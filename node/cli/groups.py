@@ -8,6 +8,8 @@ from typing import Annotated, Any, NamedTuple
 import typer
 from typer.core import TyperCommand, TyperGroup
 
+from .deprecated import present_command
+
 PANEL = "Common options, also accepted after the command"
 
 
@@ -36,7 +38,7 @@ class CommandGroup(TyperGroup):
     """Passes its shared options to the subcommand, before the subcommand's own options, which take precedence."""
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
-        name, command, rest = super().resolve_command(ctx, args)
+        name, command, rest = super().resolve_command(ctx, [present_command(ctx.info_name, args[0]), *args[1:]])
         return name, command, [*shared_arguments(ctx.params), *rest]
 
 

@@ -1,7 +1,6 @@
 """Commands that accept a flag for each setting of a node. The flags are made from the fields of NodeConfig."""
 
 import inspect
-import re
 from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
@@ -9,6 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 from typer.core import TyperCommand
+
+from . import deprecated
 
 if TYPE_CHECKING:
     from .described_settings import Setting
@@ -26,8 +27,7 @@ class CommandWithSettings(TyperCommand):
         return [*setting_flags(), *super().get_params(ctx)]
 
     def parse_args(self, ctx: Any, args: list[str]) -> Any:
-        # The former name of --bootstrap-expect is accepted until the first release.
-        rest = super().parse_args(ctx, [re.sub("^--expect(?==|$)", "--bootstrap-expect", word) for word in args])
+        rest = super().parse_args(ctx, args)
         values = {flag.name: ctx.params.pop(flag.name) for flag in setting_flags()}
         ctx.obj = {name: str(value) for name, value in values.items() if value is not None}
         return rest
@@ -46,8 +46,11 @@ def setting_flags() -> list[Any]:
 
     def options() -> None: ...
 
-    flags = [setting for setting in described_settings().values() if setting.flag]
-    options.__signature__ = inspect.Signature([parameter_of(setting) for setting in flags])  # type: ignore[attr-defined]
+    flags = [parameter_of(setting) for setting in described_settings().values() if setting.flag]
+    hidden = typer.Option(None, hidden=True)
+    for name, present in deprecated.SETTINGS.items():
+        flags += [flag.replace(name=name, default=hidden) for flag in flags if flag.name == present]
+    options.__signature__ = inspect.Signature(flags)  # type: ignore[attr-defined]
     app = typer.Typer(add_completion=False)
     app.command()(options)
     return typer.main.get_command(app).params

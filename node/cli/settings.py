@@ -15,6 +15,7 @@ from typing import Any
 from pydantic import ValidationError
 
 from ..config import ConfigError, NodeConfig
+from . import deprecated
 from .described_settings import PREFIX, described_settings
 from .errors import CommandFailed, ExitCode
 
@@ -44,6 +45,8 @@ class Given:
     value: object
     source: str
     key: str = ""
+    old_name: str = ""
+    """The deprecated name of the setting, if the source uses it."""
 
     @property
     def origin(self) -> str:
@@ -51,22 +54,21 @@ class Given:
         return f"{self.source}: {self.key}" if self.key else self.source
 
 
-def load_config(flags: Mapping[str, str], file: Path | None) -> NodeConfig:
-    """The settings of a node. `flags` has the flags by the names of their settings. `file` overrides RINGHOLD_CONFIG.
-
-    Raises CommandFailed if a setting is invalid.
-    """
-    return make_config(given_settings(flags, file))
-
-
 def given_settings(flags: Mapping[str, str], file: Path | None) -> Mapping[str, Given]:
-    """The settings from all sources, by name. Raises CommandFailed if the file can't be read or a name is unknown."""
+    """The settings from all sources, by name. Raises CommandFailed if the file can't be read or a name is unknown.
+
+    `flags` has the flags by the names of their settings. `file` overrides RINGHOLD_CONFIG.
+    """
     environment = {name.upper(): value for name, value in os.environ.items() if value}
     file = file or (Path(environment["RINGHOLD_CONFIG"]) if "RINGHOLD_CONFIG" in environment else None)
     given = {
-        **(settings_in_file(file) if file else {}),
-        **settings_in_environment(environment),
-        **{name: Given(value, described_settings()[name].flag) for name, value in flags.items()},
+        name: setting
+        for source in (
+            settings_in_file(file) if file else {},
+            settings_in_environment(environment),
+            {name: Given(value, f"--{name.replace('_', '-')}") for name, value in flags.items()},
+        )
+        for name, setting in deprecated.with_present_names(source).items()
     }
     api = api_server_in(environment)
     if api and "on_sigterm" in given and given["on_sigterm"].value == "kubernetes":
@@ -88,7 +90,8 @@ def settings_in_file(file: Path) -> dict[str, Given]:
         raise usage_error(f"{file} is not TOML: {error}") from error
     given = {key: Given(value, f"{file}:{lines[key]}", key) for key, value in flattened(document)}
     for key, setting in given.items():
-        check_is_setting(key, setting.origin, described_settings())
+        if key not in deprecated.SETTINGS:
+            check_is_setting(key, setting.origin, described_settings())
     return given
 
 
@@ -128,12 +131,14 @@ def flattened(document: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
 
 def settings_in_environment(environment: Mapping[str, str]) -> dict[str, Given]:
     names = {setting.variable: setting.name for setting in described_settings().values()}
+    old_names = {PREFIX + name.upper(): name for name in deprecated.SETTINGS}
     given = {}
     for variable in sorted(environment):
         if variable in OTHER_VARIABLES or not variable.startswith(PREFIX) or SERVICE_LINK.fullmatch(variable):
             continue
-        check_is_setting(variable, variable, [*names, *OTHER_VARIABLES])
-        given[names[variable]] = Given(environment[variable], variable)
+        if variable not in old_names:
+            check_is_setting(variable, variable, [*names, *OTHER_VARIABLES])
+        given[(names | old_names)[variable]] = Given(environment[variable], variable)
     return given
 
 

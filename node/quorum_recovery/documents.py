@@ -1,13 +1,14 @@
 """The file format of reports and plans: readable JSON with a checksum, because operators copy these files by hand."""
 
 import json
+from collections.abc import Callable
 from typing import ClassVar, Protocol, TypeVar
 
 from pydantic import TypeAdapter
 from xxhash import xxh3_64_hexdigest
 
 FORMAT = 1
-DOCUMENT_BYTES_MAX = 256 * 1024 * 1024
+DOCUMENT_BYTES_MAX = 512 * 1024 * 1024
 
 
 class Document(Protocol):
@@ -29,9 +30,9 @@ def fingerprint(content: object) -> str:
     return xxh3_64_hexdigest(json.dumps(content, sort_keys=True, separators=(",", ":")).encode())
 
 
-def encode_document(content: Document) -> bytes:
-    """The content of a file."""
-    fields = TypeAdapter(type(content)).dump_python(content, mode="json")
+def encode_document(content: Document, extend: Callable[[object], object] = lambda fields: fields) -> bytes:
+    """The content of a file. `extend` may add keys, which the checksum covers and `decode_document` ignores."""
+    fields = extend(TypeAdapter(type(content)).dump_python(content, mode="json"))
     document = {"ringhold": content.KIND, "format": FORMAT, "content": fields, "checksum": fingerprint(fields)}
     return json.dumps(document, indent=1).encode() + b"\n"
 

@@ -7,8 +7,13 @@ import typer.main
 
 from ringhold.node.cli.root import app
 from ringhold.node.cli.setting_flags import given_flags
-from ringhold.node.cli.settings import load_config
+from ringhold.node.cli.settings import given_settings, make_config
 from ringhold.node.config import NodeConfig
+
+
+def load_config(flags, file):
+    """The settings from these flags, the environment and the file. Raises CommandFailed."""
+    return make_config(given_settings(flags, file))
 
 
 def node_config(command_line: Sequence[str]) -> NodeConfig:

@@ -4,6 +4,8 @@ import json
 
 import typer
 
+from .. import deprecated
+from ..errors import print_error
 from ..groups import CommandGroup, SharedOutput
 from ..options import Output, examples
 from ..output import OutputFormat, show
@@ -47,6 +49,8 @@ def show_settings(
     from ..views.config import config_view
 
     given = given_settings(given_flags(context), config)
+    for warning in deprecated.warnings_about(given):
+        print_error(f"warning: {warning}")
     show(output, config_view(make_config(given), {name: setting.source for name, setting in given.items()}))
 
 

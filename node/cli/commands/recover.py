@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from .. import deprecated
 from ..errors import CommandFailed, ExitCode
 from ..options import examples, open_input
 
@@ -99,7 +100,7 @@ def inspect_folder(data_dir: OneFolder) -> None:
     from ...quorum_recovery.inspection import inspect_node
 
     with locked_nodes([data_dir]) as [node]:
-        document = encode_document(inspect_node(node))
+        document = encode_document(inspect_node(node), deprecated.recovery_fields)
     sys.stdout.buffer.write(document)
 
 
@@ -123,7 +124,7 @@ def make_plan(
     plan = new_plan([read_document(NodeReport, path) for path in reports], restart_empty)
     print_plan(plan, to_stderr=True)
     require_unsafe(unsafe)
-    sys.stdout.buffer.write(encode_document(plan))
+    sys.stdout.buffer.write(encode_document(plan, deprecated.recovery_fields))
 
 
 @recovery.command("apply", epilog=examples("ringhold recover apply plan.json --data-dir /var/lib/ringhold"))

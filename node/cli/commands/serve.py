@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from .. import deprecated
 from ..errors import CommandFailed
 from ..options import examples
 from ..setting_flags import CommandWithSettings, ConfigFile, given_flags
@@ -52,15 +53,21 @@ def serve(
 def run_until_stopped(flags: Mapping[str, str], file: Path | None) -> None:
     import asyncio
 
-    from ..settings import load_config
+    from ..settings import given_settings, make_config
 
-    config = load_config(flags, file)  # before the slow imports, so that a wrong setting is reported at once
-    from ...logs import configure_logs
+    given = given_settings(flags, file)
+    config = make_config(given)  # before the slow imports, so that a wrong setting is reported at once
+    from ...logs import configure_logs, get_logger
     from ...process import StartupError, run_node
     from ...runtime.event_loop import NodeEventLoop
     from ...runtime.signals import exit_on_signals
 
     configure_logs(config.log_level, config.log_format)
+    for warning in deprecated.warnings_about(given):
+        get_logger("node").warning("setting_deprecated", reason=warning)
+    if secret := deprecated.secret_of_local_cluster(config, given):
+        get_logger("node").warning("setting_deprecated", reason=f"set --cluster-secret-file; the node uses {secret}")
+        config = config.model_copy(update={"cluster_secret_file": secret})
     try:
         with asyncio.Runner(loop_factory=NodeEventLoop) as runner:
             code = runner.run(run_node(config))

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict, replace
 from typing import TYPE_CHECKING
 
+from .. import deprecated
 from ..index_values import index_value_text
 from ..output import (
     Json,
@@ -87,7 +88,7 @@ def sorted_by_name(status: "ClusterStatus") -> "ClusterStatus":
 
 def node_json(status: "NodeStatus") -> Json:
     """The fields of the node and its figures in one object."""
-    figures = asdict(status)
+    figures = deprecated.with_old_keys(asdict(status), deprecated.NODE_STATUS)
     return {**figures.pop("node"), **figures}
 
 

@@ -6,6 +6,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from ....api.json_forms import index_value_json
+from .. import deprecated
 from ..index_values import index_value_text
 from ..output import (
     Json,
@@ -110,20 +111,19 @@ def ttl_text(ttl_s: float) -> str:
 
 
 def resolution_view(key: bytes, resolution: "Resolution") -> OutputView:
-    fate, changes = resolution.outcome.value, resolution.results
+    outcome, changes = resolution.outcome.value, resolution.results
     what = {
         "applied": f"applied: the write to {printable(key)} has {', '.join(map(mutation_text, changes))}",
         "aborted": f"not applied: the write to {printable(key)} was not applied and never will be",
         "unknown": f"unknown: it is too late to determine whether the write to {printable(key)} was applied",
     }
     return OutputView(
-        table=lambda: styled(what[fate]),
-        json=lambda: {
-            "key": key,
-            "fate": fate,
-            "changes": [mutation_json(change) for change in changes],
-        },
-        plain=lambda: b" ".join([fate.encode(), *(b"%d" % change.version for change in changes)]) + b"\n",
+        table=lambda: styled(what[outcome]),
+        json=lambda: deprecated.with_old_keys(
+            {"key": key, "outcome": outcome, "changes": [mutation_json(change) for change in changes]},
+            deprecated.RESOLUTION,
+        ),
+        plain=lambda: b" ".join([outcome.encode(), *(b"%d" % change.version for change in changes)]) + b"\n",
     )
 
 

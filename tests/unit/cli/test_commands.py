@@ -311,7 +311,12 @@ def test_resolve(ringhold: RunCommand, cluster: FakeCluster) -> None:
     arguments[1:1] = ["-o", "plain"]
     assert ringhold(*arguments) == CommandResult(0, b"applied 1\n", "")
     other = ["resolve", "k", "--request-id", "00ff", "--anchor", str(cluster.store.log_time_ms)]
-    assert json.loads(ringhold(*other, "-o", "json").out) == {"key": "k", "fate": "aborted", "changes": []}
+    assert json.loads(ringhold(*other, "-o", "json").out) == {
+        "key": "k",
+        "outcome": "aborted",
+        "fate": "aborted",
+        "changes": [],
+    }
     assert ringhold(*other).out == b"not applied: the write to k was not applied and never will be\n"
     old = ringhold("resolve", "k", "--request-id", "00ff", "--anchor", "1", "-o", "plain")
     assert old == CommandResult(5, b"unknown\n", "")

@@ -2,6 +2,7 @@
 
 import asyncio
 import io
+import json
 import sys
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -103,6 +104,18 @@ def test_the_three_steps(ringhold: Ringhold, survivor: Path, tmp_path: Path) -> 
     planned = ringhold("plan", "--unsafe", str(report))
     assert planned.code == 0
     assert "may be lost" in planned.err
+    content = json.loads(planned.out)["content"]
+    assert content["dead"] == content["removed_nodes"] != []
+    assert content["groups"][0].keys() >= {
+        "fate",
+        "best",
+        "position",
+        "missing",
+        "ahead",
+        "began",
+        "began_term",
+        "copies",
+    }
     plan.write_text(planned.out)
     for _ in range(2):
         applied = ringhold("apply", str(plan), "--yes", "--data-dir", str(survivor))

@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 import structlog
 from msgspec import convert
-from support.serve_settings import node_config
+from support.serve_settings import load_config, node_config
 
 from ringhold.api.limits import Limits
 from ringhold.node.cli.described_settings import described_settings
 from ringhold.node.cli.errors import CommandFailed
-from ringhold.node.cli.settings import load_config, settings_in_environment, settings_in_file
+from ringhold.node.cli.settings import settings_in_environment, settings_in_file
 from ringhold.node.config import NodeConfig
 from ringhold.node.logs import configure_logs, get_logger
 from ringhold.ring.node import NodeDescriptor
