@@ -214,6 +214,10 @@ settings: installed ## Write the tables of docs/configuration.md from the settin
 openapi: installed ## Write api/openapi.json from the routes and models in node/server/rest.
 	$(CHECKS)/python -m scripts.openapi
 
+.PHONY: surface
+surface: installed ## Record what a release offers to programs, in tests/surface/releases (make surface RELEASE=8549a2d).
+	cd tests && ../$(CHECKS)/python -m surface $(RELEASE)
+
 .PHONY: openapi-check
 openapi-check: installed ## Test a node against api/openapi.json with all checks of schemathesis, for ten minutes.
 	$(PYTEST) -m long --capture=no --timeout=1200 --schemathesis-seconds=600 tests/cluster/test_openapi.py

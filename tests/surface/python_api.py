@@ -1,0 +1,99 @@
+"""The Python names, attributes and arguments of the `ringhold` that is imported."""
+
+import dataclasses
+import inspect
+import re
+import warnings
+from enum import Enum
+
+import ringhold
+import ringhold.api.client
+from ringhold.api import errors, limits
+
+KINDS = ("module", "class", "call", "reason")
+PROTOCOLS = "enter exit aenter aexit iter next aiter anext len contains getitem setitem delitem".split()  # noqa: SIM905
+OWN_ATTRIBUTE = re.compile(r"self\.([a-z]\w*)(?:: [^=]+)? = ")
+
+
+def python_surface(release):
+    """Aliases are in no list of names, so each name that `release` has is tried."""
+    surface = {}
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+        for module in (ringhold, ringhold.api.client, errors, limits):
+            subject = f"module {module.__name__}"
+            names = {*public_names(module), *release.get(subject, ())}
+            surface[subject] = {name for name in names if hasattr(module, name)}
+            for name in surface[subject]:
+                member = getattr(module, name)
+                if inspect.isclass(member):
+                    surface |= class_surface(name, member)
+                elif inspect.isfunction(member):
+                    surface[f"call {name}"] = parameter_words(member, skipped=0)
+        for reason in getattr(errors, "CLASS_BY_REASON", None) or errors.REASONS:
+            error = errors.error_for(reason, "")
+            surface[f"reason {reason}"] = {errors.code_of(error).name, *base_names(type(error))}
+    return surface
+
+
+def public_names(module):
+    """`__all__`, or what the module itself defines."""
+    defined = re.findall(r"^(?:class |def )?([A-Za-z]\w*)(?:\(|:| = )", inspect.getsource(module), re.MULTILINE)
+    return getattr(module, "__all__", defined)
+
+
+def base_names(kind):
+    """The classes by which a program can catch an exception."""
+    return {base.__name__ for base in kind.__mro__ if base not in Exception.__mro__}
+
+
+def class_surface(name, kind):
+    if issubclass(kind, Enum):
+        return {f"class {name}": {f"{key}={member.value!r}" for key, member in kind.__members__.items()}}
+    own = [base for base in kind.__mro__ if base.__module__.startswith("ringhold")]
+    members = {member for base in own for member in vars(base) if not member.startswith("_")}
+    surface = {
+        f"call {name}.{member}": parameter_words(method, skipped=1)
+        for member in members
+        if inspect.isfunction(method := method_of(kind, member))
+    }
+    members |= {f"__{each}__" for each in PROTOCOLS if hasattr(kind, f"__{each}__")}
+    if dataclasses.is_dataclass(kind):
+        members |= {field.name for field in dataclasses.fields(kind)}
+    else:
+        sources = [inspect.getsource(base.__init__) for base in own if is_written(vars(base).get("__init__"))]
+        members |= set(OWN_ATTRIBUTE.findall("".join(sources)))
+    if issubclass(kind, Exception):
+        members |= {f"is:{base}" for base in base_names(kind) - {name}}
+    if dataclasses.is_dataclass(kind) or issubclass(kind, Exception) or name.endswith("Client"):
+        surface[f"call {name}"] = parameter_words(kind.__init__, skipped=1)  # programs create no other objects
+    return surface | {f"class {name}": members}
+
+
+def is_written(function):
+    return inspect.isfunction(function) and not inspect.unwrap(function).__code__.co_filename.startswith("<")
+
+
+def method_of(kind, member):
+    """The function behind a name. The alias of a method is a property that reads the present name."""
+    found = inspect.getattr_static(kind, member)
+    if isinstance(found, property) and (present := inspect.getclosurevars(found.fget).nonlocals.get("new")):
+        return inspect.getattr_static(kind, present, None)
+    return found
+
+
+def parameter_words(function, skipped):
+    """`2:value` can be given second or by name, `limit=None` has a default, `!2` and `!limit` are required."""
+    words = {"async"} if inspect.iscoroutinefunction(function) else set()
+    old_keywords = getattr(function, "old_keywords", {})
+    for position, parameter in enumerate([*inspect.signature(function).parameters.values()][skipped:], 1):
+        if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
+            words.add("*" if parameter.kind is parameter.VAR_POSITIONAL else "**")
+            continue
+        is_positional = parameter.kind is not parameter.KEYWORD_ONLY
+        if parameter.default is parameter.empty:
+            words.add(f"!{position if is_positional else parameter.name}")
+        for name in (parameter.name, *(old for old, new in old_keywords.items() if new == parameter.name)):
+            words.add(f"{position}:{name}" if is_positional else name)
+            if parameter.default is not parameter.empty:
+                words.add(f"{name}={parameter.default!r}".replace(" ", ""))
+    return {word for word in words if not any(other.startswith(f"{word}=") for other in words)}

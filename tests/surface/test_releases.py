@@ -1,0 +1,202 @@
+"""Everything that a release offered to programs is still there. releases/ has what each one offered."""
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+from support.nodes import node_processes, running_nodes
+from surface import commands, contracts, facts, outputs, python_api
+
+import ringhold
+from ringhold.api import errors
+from ringhold.api.proto.api import distributed_storage_engine_pb2
+from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
+from ringhold.node.cli import deprecated as cli_aliases
+from ringhold.node.cli.errors import ExitCode
+
+PACKAGE = Path(ringhold.__file__).parent
+TEXTS = {file.stem: file.read_text() for file in sorted(facts.RELEASES.glob("*.txt"))}
+RELEASES = {commit: facts.parse(text) for commit, text in TEXTS.items()}
+STUBS = {"kv": kv_pb2, "cluster": cluster_pb2, "auth": auth_pb2}
+STUBS["distributed_storage_engine"] = distributed_storage_engine_pb2
+
+each_release = pytest.mark.parametrize("commit", RELEASES)
+
+EXCUSED = {
+    "21e0793": (
+        # They contradict 8549a2d; see docs/deprecated.md.
+        r"setting partitions: default=64",
+        r"call ClientConfig: 1\d:\w+",
+        r"call Limits: 1[1-9]:\w+",
+        # One name has two constructors, which no signature shows; see test_deprecated.py.
+        r"(call|class) Change: .*",
+        # No node has ever sent it.
+        r"reason VERSION_MISMATCH",
+    ),
+}
+"""The only breaks that are accepted. A new one needs a reason why no alias can avoid it."""
+
+RENAMED_TYPES = {
+    "21e0793": {"Change": "ClusterOperation", "Fate": "RequestOutcome", "MutationOutcome": "MutationResult"}
+}
+"""The names of types are not on the wire, but buf compares them."""
+
+
+def breaks(commit, kinds, present):
+    found = facts.breaks(facts.of_kinds(RELEASES[commit], *kinds), present)
+    return {each for each in found if not any(re.fullmatch(pattern, each) for pattern in EXCUSED.get(commit, ()))}
+
+
+def python_breaks(commit):
+    return breaks(commit, python_api.KINDS, python_api.python_surface(RELEASES[commit]))
+
+
+def command_breaks(commit):
+    return breaks(commit, commands.KINDS, commands.command_surface(RELEASES[commit]))
+
+
+def setting_breaks(commit):
+    return breaks(commit, ["setting"], commands.accepted_settings(facts.of_kinds(RELEASES[commit], "setting")))
+
+
+def openapi_breaks(commit, document):
+    return breaks(commit, ["route", "schema"], contracts.openapi_surface(document))
+
+
+def wire_breaks(commit, present_lines, folder):
+    release = contracts.write_protos(
+        contracts.renamed(TEXTS[commit], RENAMED_TYPES.get(commit, {})), folder / "release"
+    )
+    return contracts.wire_breaks(release, contracts.write_protos(present_lines, folder / "present"))
+
+
+def openapi_document():
+    return json.loads((PACKAGE / "api" / "openapi.json").read_text())
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory):
+    """What commands print and a node serves today."""
+    folder = tmp_path_factory.mktemp("surface")
+    with running_nodes(node_processes(folder, 1, ["--partitions", "2"])) as (node,):
+        surface = outputs.output_surface(node.grpc, folder) | outputs.http_surface(node.http)
+        node.terminate()
+    return surface | outputs.stopped_surface(node.data_dir)
+
+
+@each_release
+def test_python_names_and_arguments(commit):
+    """Modules, classes, attributes, parameters with positions and defaults, and the classes that catch each error."""
+    assert python_breaks(commit) == set()
+
+
+@each_release
+def test_commands_and_exit_codes(commit):
+    """Commands keep their arguments, options, defaults and variables, and demand no new ones."""
+    assert command_breaks(commit) == set()
+
+
+@each_release
+def test_settings(commit):
+    """Each setting is read from the file and from a variable, and keeps its default."""
+    assert setting_breaks(commit) == set()
+
+
+@each_release
+def test_openapi(commit):
+    """Routes keep their parameters and statuses, and schemas their properties."""
+    assert openapi_breaks(commit, openapi_document()) == set()
+
+
+@each_release
+def test_the_wire(commit, tmp_path):
+    """Stubs that were compiled for the release can call today's nodes."""
+    assert wire_breaks(commit, contracts.proto_lines(PACKAGE), tmp_path) == []
+
+
+@each_release
+def test_names_in_stubs(commit, tmp_path):
+    """Programs that name messages and fields still find them."""
+    assert contracts.lost_stub_names(contracts.write_protos(TEXTS[commit], tmp_path), STUBS) == set()
+
+
+@each_release
+def test_output_and_metrics(commit, served):
+    """Commands keep their exit codes, JSON keys and plain columns. Metrics keep their names, types and labels."""
+    assert breaks(commit, outputs.KINDS, served) == set()
+
+
+def test_every_kind_of_subject_is_checked():
+    """No line of a release's file is ignored."""
+    checked = {*python_api.KINDS, *commands.KINDS, *outputs.KINDS, "setting", "route", "schema"}
+    assert {subject.split()[0] for release in RELEASES.values() for subject in release} == checked
+
+
+def test_a_lost_python_name_is_found(monkeypatch):
+    """An alias, an attribute, a parameter, a default and the class of an error; and a new required parameter."""
+    monkeypatch.setattr(ringhold.Client, "status", lambda self, node, *, timeout=5: None)
+    monkeypatch.delattr(ringhold.NodeStatus, "reluctant_for")
+    monkeypatch.setattr(errors, "code_of", lambda failure: failure.code)
+    monkeypatch.delattr(errors, "in_doubt")
+    monkeypatch.setitem(errors.CLASS_BY_REASON, "TIMED_OUT", errors.InDoubt)
+    assert python_breaks("21e0793") >= {
+        "call Client.status: timeout_s=None",
+        "call Client.status: !1",
+        "call code_of: 1:error",
+        "class NodeStatus: reluctant_for",
+        "module ringhold.api.errors: in_doubt",
+        "reason TIMED_OUT: Unavailable",
+    }
+
+
+def test_a_lost_command_setting_or_exit_code_is_found(monkeypatch):
+    """The aliases are taken away, and an exit code gets another number."""
+    monkeypatch.setattr(cli_aliases, "COMMANDS", {})
+    monkeypatch.setattr(cli_aliases, "SETTINGS", {})
+    monkeypatch.setattr(ExitCode.NOT_FOUND, "_value_", 7)
+    assert command_breaks("21e0793") >= {"command ringhold node keep", "exit codes: NOT_FOUND=3"}
+    assert setting_breaks("21e0793") == {"setting expect"}
+
+
+def test_a_lost_route_or_property_is_found():
+    """And a property that a request newly requires."""
+    document = openapi_document()
+    del document["paths"]["/v1/batch"]
+    del document["components"]["schemas"]["Resolution"]["properties"]["fate"]
+    document["components"]["schemas"]["Transaction"]["required"] = ["then"]
+    assert openapi_breaks("8549a2d", document) >= {
+        "route POST /v1/batch",
+        "schema Resolution: fate=applied",
+        "schema Transaction: !then",
+    }
+
+
+def test_a_break_of_the_wire_is_found(tmp_path):
+    """A field with another number and a renamed RPC; and, in the stubs, a renamed field."""
+    lines = (
+        contracts.proto_lines(PACKAGE)
+        .replace("bool dry_run = 2;", "bool dry_run = 9;")
+        .replace("rpc Explain(", "rpc Why(")
+    )
+    found = "\n".join(wire_breaks("21e0793", lines, tmp_path))
+    assert 'field "2" with name "dry_run" on message "ChangeRequest" was deleted' in found
+    assert 'RPC "Explain" on service "Cluster" was deleted' in found
+    release = contracts.write_protos(TEXTS["21e0793"].replace("reluctant_for", "unwilling"), tmp_path / "other")
+    assert contracts.lost_stub_names(release, STUBS) == {"NodeStatus.unwilling"}
+
+
+def test_a_lost_key_column_or_metric_is_found(served):
+    """Each of them is in the release's file, so its loss is reported."""
+    present = {subject: set(words) for subject, words in served.items() if subject != "metric ringhold_leaderless"}
+    present["json status"].remove(".nodes[].reluctant_for")
+    present["json get absent"] = {"exit=1"}
+    present["plain ring"].remove("3")
+    present["metric ringhold_frames_sent"].remove("of=requests")
+    assert breaks("21e0793", outputs.KINDS, present) == {
+        "json status: .nodes[].reluctant_for",
+        "json get absent: exit=3",
+        "plain ring: 3",
+        "metric ringhold_leaderless",
+        "metric ringhold_frames_sent: of=requests",
+    }
