@@ -13,6 +13,7 @@ the size. Whatever else makes RocksDB flush (a checkpoint, a manual compaction, 
 
 import asyncio
 import errno
+import shutil
 import threading
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -30,6 +31,7 @@ from .rocksdb_errors import EngineCallGuard, ErrorTranslator, ExpectedStatus
 from .rocksdb_garbage import GarbageEstimate, newest_options_number
 from .rocksdb_options import RocksdbConfig, open_database
 from .rocksdb_reclaiming import Reclaimer
+from .rocksdb_room import CompactionRoom, number_of
 from .rocksdb_views import RocksdbView, scan_forward
 from .sync_thread import SyncThread
 
@@ -57,17 +59,22 @@ class RocksdbEngine:
                 raise EngineDamaged(f"the storage engine in {path} is damaged: {FILES}/CURRENT is missing")
             with self._guard:
                 last_opening = newest_options_number(path / FILES)
-                self._database = open_database(path / FILES, self._config)
+                # Compactions would start at once, before the room for them is checked.
+                is_suspended = shutil.disk_usage(path).free < 2 * self.stats().disk_bytes
+                self._database = open_database(path / FILES, self._config, is_suspended=is_suspended)
                 opened.callback(self._close_database)
                 self._garbage = GarbageEstimate(
                     database=self._database, path=path / GARBAGE_FILE, last_opening=last_opening
                 )
                 opened.callback(self._garbage.close)
                 sync_folder(path)
+                self._room = CompactionRoom(database=self._database, config=self._config, is_suspended=is_suspended)
+                self._check_room()
             self._reclaimer = Reclaimer(
                 database=self._database,
                 config=self._config,
                 garbage=self._garbage,
+                room=self._room,
                 write_lock=self._write_lock,
                 clock=BootClock(),
             )
@@ -120,7 +127,7 @@ class RocksdbEngine:
 
     def stats(self) -> EngineStats:
         disk_bytes = 0
-        for file in (self._folder / FILES).iterdir():
+        for file in (self._folder / FILES).glob("*"):
             with suppress(FileNotFoundError):  # a compaction has just deleted it
                 disk_bytes += file.stat().st_size
         return EngineStats(disk_bytes, self._syncs.written, self._syncs.synced)
@@ -132,11 +139,12 @@ class RocksdbEngine:
     def compaction_backlog(self) -> float:
         """The number of files that are not compacted yet, in relation to the number at which RocksDB delays writes."""
         with self._guard:
+            if self._room.is_suspended:
+                return 0.0  # RocksDB delays nothing then, and deletes must get through
             if self._database.property_int_value("rocksdb.actual-delayed-write-rate"):
                 return 1.0
-            files = self._database.property_value("rocksdb.num-files-at-level0")
-        assert files is not None, "every RocksDB has this property"
-        return min(1.0, int(files) / (self._config.unsorted_files_max // 2))
+            files = number_of(self._database, "num-files-at-level0")
+        return min(1.0, files / (self._config.unsorted_files_max // 2))
 
     def allow_format(self, version: int) -> None:
         """All formats have the same layout."""
@@ -144,6 +152,9 @@ class RocksdbEngine:
     async def maintain(self) -> bool:
         with self._guard:
             self._garbage.renew_samples()
+            if self._room.needs_switch():
+                with self._write_lock:
+                    self._check_room()
             if not self._reclaimer.is_due():
                 return False
         return await asyncio.get_running_loop().run_in_executor(self._background, self._reclaim)
@@ -183,14 +194,21 @@ class RocksdbEngine:
         """Runs in the sync thread."""
         with self._guard:
             self._database.flush_wal(True)
-            if self._memtable_bytes() >= self._config.write_buffer_bytes:
+            if self._memtable_bytes() >= self._room.memtable_bytes_max():
                 with self._write_lock:
                     self._rotate_log()
 
     def _rotate_log(self) -> None:
         """Sync the WAL and start a new WAL file by flushing the memtable in the background. Requires the write lock."""
         self._database.flush_wal(True)
+        self._check_room()  # a flush is what starts compactions
         self._database.flush(wait=False)
+
+    def _check_room(self) -> None:
+        """Requires the write lock."""
+        if self._room.needs_switch():
+            self._room.switch()
+            self._garbage.note_options()
 
     def _memtable_bytes(self) -> int:
         size = self._database.property_int_value("rocksdb.cur-size-active-mem-table")

@@ -22,7 +22,7 @@ from .rocksdb_views import scan_forward
 Change = TypeVar("Change")
 
 RECORD = struct.Struct(">QQ")
-"""The number of RocksDB's OPTIONS file at the last opening, and the estimate."""
+"""The number of RocksDB's newest OPTIONS file, and the estimate."""
 
 UNSAVED_BYTES_MAX = MIB // 4
 EXACT_KEYS = 256
@@ -69,18 +69,22 @@ class GarbageEstimate:
 
     def __init__(self, *, database: Rdict, path: Path, last_opening: int) -> None:
         self._database = database
-        self._opening = newest_options_number(Path(database.path()))
         stored = path.read_bytes() if path.exists() else b""
         opening, estimate = RECORD.unpack(stored) if len(stored) == RECORD.size else (None, 0)
         self.bytes: int = estimate if opening == last_opening else self._table_bytes(b"", None)
         self.renew_samples()
         self._file = os.open(path, os.O_WRONLY | os.O_CREAT, 0o644)
         try:
-            self._save()
+            self.note_options()
             os.fsync(self._file)
         except OSError:
             os.close(self._file)
             raise
+
+    def note_options(self) -> None:
+        """Record that the newest OPTIONS file is one of this process."""
+        self._opening = newest_options_number(Path(self._database.path()))
+        self._save()
 
     def renew_samples(self) -> None:
         """Measure the next changes exactly again."""

@@ -55,9 +55,13 @@ class RocksdbConfig:
         return 4 * self.table_bytes
 
 
-def open_database(folder: Path, config: RocksdbConfig) -> Rdict:
-    """Open or create the database in `folder`. Raises the errors of rocksdict, and OSError."""
+def open_database(folder: Path, config: RocksdbConfig, *, is_suspended: bool) -> Rdict:
+    """Open or create the database in `folder`. Raises the errors of rocksdict, and OSError.
+
+    If `is_suspended`, RocksDB starts no compactions.
+    """
     options = _options_of(config)
+    options.set_disable_auto_compactions(is_suspended)
     # A new WAL file reserves space on the device, by default 35 MB, which a flush on a small device may then lack. With
     # one column family, this option limits that reservation and does nothing else.
     device_bytes = shutil.disk_usage(folder.parent).total

@@ -5,7 +5,6 @@ store from its first key to its last, a few tables in each step. It begins when 
 writes at most about ten bytes for each deleted one. See docs/storage-format.md.
 """
 
-import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass
@@ -17,13 +16,11 @@ from rocksdict import WriteBatch as NativeBatch
 from ..runtime.clock import Clock
 from .rocksdb_garbage import GarbageEstimate
 from .rocksdb_options import MIB, RocksdbConfig
+from .rocksdb_room import CompactionRoom, number_of
 
 GARBAGE_SHARE_MIN = 0.1
 IDLE_BYTES_MAX = MIB
 """The engine is idle if less than this is written within `idle_s`. A node without clients still writes a little."""
-
-SPARE_BYTES = 2 * MIB
-"""A step leaves this much of the device free, for the WAL."""
 
 ROW_OVERHEAD_BYTES = 16
 TOMBSTONE_BYTES = 32
@@ -52,6 +49,7 @@ class Reclaimer:
         database: Rdict,
         config: RocksdbConfig,
         garbage: GarbageEstimate,
+        room: CompactionRoom,
         write_lock: threading.Lock,
         clock: Clock,
     ) -> None:
@@ -60,6 +58,7 @@ class Reclaimer:
         self._database = database
         self._config = config
         self._garbage = garbage
+        self._room = room
         self._write_lock = write_lock
         self._clock = clock
         self._pass: Pass | None = None
@@ -74,7 +73,9 @@ class Reclaimer:
             self.written_bytes, self._counting_since = 0, now
         if now - self._waiting_since < self._config.idle_s:
             return False
-        worthwhile = max(self._config.garbage_bytes_min, GARBAGE_SHARE_MIN * self._number("live-sst-files-size"))
+        worthwhile = max(
+            self._config.garbage_bytes_min, GARBAGE_SHARE_MIN * number_of(self._database, "live-sst-files-size")
+        )
         return self._pass is not None or self._garbage.bytes >= worthwhile
 
     def step(self) -> bool:
@@ -113,22 +114,19 @@ class Reclaimer:
         return False
 
     def _is_busy(self) -> bool:
-        """With many files that wait for a compaction, a flush would wait too, and keep the write lock meanwhile."""
-        unsorted_files = int(self._database.property_value("rocksdb.num-files-at-level0") or 0)
-        return unsorted_files > self._config.unsorted_files_max // 4
+        """Just before RocksDB delays writes, a flush waits for compactions, and would keep the write lock."""
+        unsorted_files = number_of(self._database, "num-files-at-level0")
+        return not self._room.is_suspended and unsorted_files >= self._config.unsorted_files_max // 2 - 2
 
     def _has_room(self, tables: list[dict[str, Any]]) -> bool:
         """Whether the device can hold what a compaction writes, before it deletes what it has read."""
-        room = shutil.disk_usage(self._database.path()).free - SPARE_BYTES
-        unsorted = self._number("cur-size-all-mem-tables") + sum(each["size"] for each in tables if not each["level"])
-        ordered = sum(table["size"] for table in tables if table["level"])
-        if unsorted + min(ordered, self._config.compaction_bytes + self._config.table_bytes) <= room:
+        if self._room.is_enough():
             return True
         # What is deleted needs no room, so count what is not. Tombstones are copied until they reach the last level.
-        tombstones = self._number("num-deletes-active-mem-table")
+        tombstones = number_of(self._database, "num-deletes-active-mem-table")
         if any(0 < table["level"] < LAST_LEVEL for table in tables):
             tombstones += sum(table["num_deletions"] for table in tables)
-        room -= tombstones * TOMBSTONE_BYTES
+        room = self._room.free_bytes() - tombstones * TOMBSTONE_BYTES
         rows = self._database.iter()
         rows.seek_to_first()
         while room >= 0 and not self.is_stopped and (key := rows.key()) is not None:
@@ -144,7 +142,7 @@ class Reclaimer:
         So the old file is synced first, and writes wait until the flush has begun. A write of such a key makes sure
         that there is a flush to wait for.
         """
-        errors = self._number("background-errors")
+        errors = number_of(self._database, "background-errors")
         self._database.flush_wal(True)  # most of it, while writes continue
         with ThreadPoolExecutor(1, thread_name_prefix="engine-compaction") as thread:
             with self._write_lock:
@@ -153,12 +151,12 @@ class Reclaimer:
                 self._rewrite(start)
                 self._database.flush_wal(True)
                 compaction = thread.submit(self._database.compact_range, start, last, options)
-                while self._number("num-entries-active-mem-table") and not compaction.done():
+                while number_of(self._database, "num-entries-active-mem-table") and not compaction.done():
                     wait([compaction], FLUSH_POLL_S)
                 # The first write makes the new WAL file reserve space, before the compaction reserves what is left.
                 self._database.write(NativeBatch(raw_mode=True))
             compaction.result()
-        if self._number("background-errors") == errors:
+        if number_of(self._database, "background-errors") == errors:
             return not self.is_stopped
         with self._write_lock:  # rocksdict drops the error of a compaction, but a write raises it if it is serious
             self._database.write(NativeBatch(raw_mode=True))
@@ -171,8 +169,3 @@ class Reclaimer:
             self._database.delete(key)
         else:
             self._database.put(key, value)
-
-    def _number(self, name: str) -> int:
-        number = self._database.property_int_value(f"rocksdb.{name}")
-        assert number is not None, "every RocksDB has this property"
-        return number

@@ -9,23 +9,24 @@ bounds hard to use (docs/decisions/0037-how-the-storage-libraries-are-used.md):
 """
 
 import ctypes
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from rocksdict import Rdict, RdictIter, ReadOptions
 
 from .engine import KeyRange, Row, ViewClosed
 from .rocksdb_errors import EngineCallGuard, ExpectedStatus
 
-BOUND_BYTES = 16 * 1024
+BOUND_BYTES = 8 * 1024
 """More than the longest key of a node. Longer keys are read without a bound."""
 
 NO_BOUND = b"\xff" * BOUND_BYTES
+BOUND_POINTER = ctypes.POINTER(ctypes.c_char * BOUND_BYTES)
 BOUND_END = bytes(16)
 """Follows a key in a bound, so that the rest of an earlier bound has next to no effect."""
 
 SKIPPED_MAX = 64
-"""A backward scan skips this many tombstones in a row before it checks whether its range has further rows. Lowering
-it: more scans need the check, which costs a seek and walks over the tombstones at the start of the range."""
+"""An iterator without a bound gives up after this many tombstones in a row. Lowering it: more reads need a second seek,
+and backward scans then walk over the tombstones at the start of their own range."""
 
 
 def scan_forward(database: Rdict, start: bytes, end: bytes, limit: int) -> list[Row]:
@@ -46,10 +47,8 @@ class BoundedCursor:
     """
 
     def __init__(self, database: Rdict) -> None:
-        self._bound = bytes(bytearray(NO_BOUND))  # a new object, which nothing else may see
-        address = ctypes.cast(ctypes.c_char_p(self._bound), ctypes.c_void_p).value
-        assert address is not None, "an object has an address"
-        self._writable = (ctypes.c_char * BOUND_BYTES).from_address(address)
+        self._bound = b"\xff" * BOUND_BYTES  # a new object, which nothing else may see
+        self._writable = BOUND_POINTER.from_buffer_copy(ctypes.c_char_p(self._bound)).contents
         options = _view_options()
         options.set_iterate_upper_bound(self._bound)
         self._rows = database.iter(options)
@@ -62,13 +61,12 @@ class BoundedCursor:
 
 
 class RocksdbView:
-    """Two iterators, which see the state at their creation."""
+    """Two iterators, which see the state at their creation: one with a bound, and an *impatient* one without."""
 
     def __init__(self, *, database: Rdict, guard: EngineCallGuard, views: "dict[RocksdbView, None]") -> None:
         options = _view_options()
         options.set_max_skippable_internal_keys(SKIPPED_MAX)
-        self._impatient: RdictIter | None = database.iter(options)
-        self._cursor: BoundedCursor | None = BoundedCursor(database)
+        self._iterators: tuple[BoundedCursor, RdictIter] | None = BoundedCursor(database), database.iter(options)
         self._guard = guard
         self._views = views
         views[self] = None
@@ -77,21 +75,22 @@ class RocksdbView:
         return self.get_many((key,))[0]
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        up_to = self._open_cursor().up_to
+        cursor, impatient = self._open_iterators()
         found: list[bytes | None] = []
         with self._guard:
             for key in keys:
-                rows = up_to(key)
+                rows = impatient  # most keys exist, and need no bound
                 rows.seek(key)
-                if rows.key() == key:
-                    found.append(rows.value())
-                else:
+                if (next_key := rows.key()) is None:
+                    rows = cursor.up_to(key)
+                    rows.seek(key)
+                    next_key = rows.key()
                     rows.status()
-                    found.append(None)
+                found.append(rows.value() if next_key == key else None)
         return found
 
     def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> list[Row]:
-        cursor = self._open_cursor()
+        cursor, _ = self._open_iterators()
         values: list[bytes] = []
         with self._guard:
             if reverse:
@@ -101,20 +100,20 @@ class RocksdbView:
         return list(zip(keys, values, strict=True))
 
     def scan_keys(self, ranges: Sequence[KeyRange], *, limit: int, reverse: bool = False) -> list[list[bytes]]:
-        up_to = self._open_cursor().up_to
+        cursor, _ = self._open_iterators()
         with self._guard:
             if reverse:
                 return [self._backward(start, end, limit, None) for start, end in ranges]
-            return [_forward(up_to(end), start, end, limit, None) for start, end in ranges]
+            return [_forward(cursor.up_to(end), start, end, limit, None) for start, end in ranges]
 
     def close(self) -> None:
-        self._cursor = self._impatient = None
+        self._iterators = None
         self._views.pop(self, None)
 
-    def _open_cursor(self) -> BoundedCursor:
-        if self._cursor is None:
+    def _open_iterators(self) -> tuple[BoundedCursor, RdictIter]:
+        if self._iterators is None:
             raise ViewClosed("the view is closed")
-        return self._cursor
+        return self._iterators
 
     def _backward(self, start: bytes, end: bytes, limit: int, values: list[bytes] | None) -> list[bytes]:
         """Like `_forward`, from the end of the range.
@@ -122,14 +121,16 @@ class RocksdbView:
         The impatient iterator gives up in a long run of tombstones, and does not tell where. The scan then looks for
         the first row of the range, forwards, and continues down to that row and no further.
         """
-        assert self._impatient is not None, "the view is open"
-        keys = _down_to(self._impatient, start, end, limit, values)
+        cursor, impatient = self._open_iterators()
+        keys = _down_to(impatient, start, end, limit, values)
+        if len(keys) == limit or impatient.valid():
+            return keys
         with ExpectedStatus("Result incomplete"):
-            self._impatient.status()
+            impatient.status()
             return keys
         end = keys[-1] if keys else end
-        rows = self._open_cursor().up_to(end)
-        if len(keys) < limit and (first := _forward(rows, start, end, 1, None)):
+        rows = cursor.up_to(end)
+        if first := _forward(rows, start, end, 1, None):
             keys += _down_to(rows, first[0], end, limit - len(keys), values)
             rows.status()
         return keys
@@ -150,16 +151,14 @@ def _forward(rows: RdictIter, start: bytes, end: bytes, limit: int, values: list
     if start >= end or limit <= 0:
         return keys
     rows.seek(start)
-    current: Callable[[], bytes | None] = rows.key
-    step = rows.next
-    while (key := current()) is not None and key < end:
+    while (key := rows.key()) is not None and key < end:
         keys.append(key)
         if values is not None:
             values.append(rows.value())
         limit -= 1
         if not limit:
             return keys
-        step()
+        rows.next()
     rows.status()
     return keys
 
@@ -170,16 +169,14 @@ def _down_to(rows: RdictIter, start: bytes, end: bytes, limit: int, values: list
     if start >= end or limit <= 0:
         return keys
     rows.seek_for_prev(end)
-    current: Callable[[], bytes | None] = rows.key
-    step = rows.prev
-    if current() == end:
-        step()
-    while (key := current()) is not None and key >= start:
+    if rows.key() == end:
+        rows.prev()
+    while (key := rows.key()) is not None and key >= start:
         keys.append(key)
         if values is not None:
             values.append(rows.value())
         limit -= 1
         if not limit or key == start:
             break
-        step()
+        rows.prev()
     return keys

@@ -10,11 +10,11 @@ import pytest
 from support.nodes import wait_until
 
 from ringhold.node.runtime.clock import BootClock
-from ringhold.node.storage import rocksdb_reclaiming
 from ringhold.node.storage.engine import EngineDamaged, WriteBatch
 from ringhold.node.storage.rocksdb import FILES, RocksdbEngine
 from ringhold.node.storage.rocksdb_garbage import Sampler
 from ringhold.node.storage.rocksdb_options import MIB, RocksdbConfig
+from ringhold.node.storage.rocksdb_room import SPARE_BYTES
 
 KIB = 1024
 CONFIG = RocksdbConfig(table_bytes=256 * KIB, idle_s=0, garbage_bytes_min=64 * KIB)
@@ -131,12 +131,42 @@ async def test_a_nearly_full_device(tmp_path, monkeypatch, deleted, fits):
         tables = tables_of(engine)
         engine.write(WriteBatch(dict.fromkeys(deleted)))
         with monkeypatch.context() as patch:
-            usage = shutil.disk_usage(tmp_path)._replace(free=rocksdb_reclaiming.SPARE_BYTES + MIB)
+            usage = shutil.disk_usage(tmp_path)._replace(free=SPARE_BYTES + MIB)
             patch.setattr(shutil, "disk_usage", lambda _: usage)
             await maintain(engine)
         assert (tables_of(engine) != tables) == fits
         await maintain(engine)
         assert sum(tables_of(engine).values()) < 0.6 * sum(tables.values())
+
+
+async def test_rocksdb_starts_no_compaction_without_room(tmp_path, monkeypatch):
+    """It would fill the device and stop the node. This holds after a restart too, until there is room again."""
+    config, rng = RocksdbConfig(write_buffer_bytes=64 * KIB), Random(0)
+    with monkeypatch.context() as patch:
+        usage = shutil.disk_usage(tmp_path)._replace(free=256 * KIB)
+        patch.setattr(shutil, "disk_usage", lambda _: usage)
+        for start in (1, 2):
+            with closing(RocksdbEngine(tmp_path, config)) as engine:
+                for _ in range(6):
+                    engine.write(WriteBatch({b"a": b"", b"z": rng.randbytes(100 * KIB)}))
+                    await engine.sync()
+                    engine._database.flush()  # waits, so that each batch gets a table
+                assert engine.compaction_backlog() == 0
+            assert len(list(tmp_path.rglob("*.sst"))) == 6 * start
+        engine = RocksdbEngine(tmp_path, config)
+    with closing(engine):
+        await engine.maintain()
+        wait_until(lambda: len(tables_of(engine)) == 1, "the tables are compacted")
+
+
+async def test_the_memtable_is_flushed_while_its_table_fits(tmp_path, monkeypatch):
+    """The disk reserve of a small device is less than a whole memtable."""
+    usage = shutil.disk_usage(tmp_path)._replace(free=4 * MIB)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
+    with closing(RocksdbEngine(tmp_path)) as engine:
+        engine.write(WriteBatch({b"k": bytes(MIB)}))
+        await engine.sync()
+        wait_until(lambda: tables_of(engine), "the memtable is flushed")
 
 
 async def test_close_during_a_step(tmp_path):
