@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from .api import deprecated as _deprecated
 
-__version__ = "0.1.0"
+__version__ = "0.2.0"
 
 if TYPE_CHECKING:
     from .api.client import (
