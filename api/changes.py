@@ -31,6 +31,8 @@ def check_change(request: ChangeRequest) -> None:
         raise change_invalid(f"a change has at most {OPERATIONS_MAX} operations, not {len(request.operations)}")
     for operation in request.operations:
         _check_operation(operation, request.dry_run)
+        if operation.raise_feature_level and len(request.operations) > 1:
+            raise change_invalid("a change that raises the feature level has no other operations")
     _check_compatible(request.operations)
 
 
@@ -69,6 +71,9 @@ def _check_operation(operation: ClusterOperation, dry_run: bool) -> None:
             check_added_nodes(operation.add_nodes)
             if not dry_run:
                 raise change_invalid("nodes can be added only in a dry run: a real node joins when it is started")
+        case "raise_feature_level":
+            if not operation.raise_feature_level:
+                raise change_invalid("raise_feature_level must be true: the level can't be lowered")
         case kind:
             check_node_name(getattr(operation, kind))
 
@@ -83,7 +88,7 @@ def _check_compatible(operations: Iterable[ClusterOperation]) -> None:
             kinds_by_node.setdefault(getattr(operation, kind), set()).add(kind)
         elif kind == "add_nodes":
             additions += 1
-        else:
+        elif kind == "replication_factor":
             replication_factors.add(operation.replication_factor)
     for name, kinds in kinds_by_node.items():
         for exclusive in EXCLUSIVE_OPERATIONS:

@@ -202,7 +202,7 @@ class AccessDenied(RingholdError):
 
 
 class Unsupported(RingholdError):
-    """The endpoint does not know the call. It has another version, or is not a Ringhold node."""
+    """The endpoint has another version or is not a Ringhold node, or the feature level of the cluster is too low."""
 
     code = Code.UNIMPLEMENTED
 
@@ -320,6 +320,7 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     "UNAUTHENTICATED": AccessDenied,
     "PERMISSION_DENIED": AccessDenied,
     "UNIMPLEMENTED": Unsupported,
+    "FEATURE_NOT_ENABLED": Unsupported,
 }
 """The exception class of each reason."""
 

@@ -396,6 +396,7 @@ def create_node(
         progress=engine,
         device=FakeDevice(),
         persist_cluster=remember,
+        pin_level=lambda _: asyncio.sleep(0),
         make_transport=transport,
         gossip_exchange=FakeGossipTransport(
             handlers=exchange_handlers, origin=settings.node.http_address, cut=lambda source, target: False

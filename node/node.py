@@ -26,6 +26,7 @@ from .admin.explanation import KeyExplainer
 from .admin.node_description import ConnectionSecurity, describe_node
 from .admin.status import ClusterStatusCollector, DescriptionCollector
 from .datadir.disk_space import Device, DiskSpaceChanged, DiskSpaceMonitor
+from .datadir.folder import format_of_level
 from .gateway.change_feed import ChangeFeed
 from .gateway.gateway import Gateway
 from .gateway.index_query import IndexQueries
@@ -41,6 +42,7 @@ from .local.known_members import KnownMembers, load_known_members
 from .local.reported_positions import ReportedPositions
 from .local.topology_store import SaveCluster, TopologyReplaced, TopologyStore
 from .membership.bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE, Bootstrap
+from .membership.feature_levels import PIN_ROUTE, FeatureLevels, PinLevel
 from .membership.identity import NodeSettings, own_member
 from .membership.identity_conflict import conflict_with_member, conflict_with_reported_position
 from .membership.refusal_log import RefusalLog
@@ -54,6 +56,7 @@ from .peers.sessions import PeerSessions
 from .peers.transport import PeerAddress, Transport
 from .raft.states import ReplicaConfig
 from .rebalance.admin_commands import AdminCommands
+from .rebalance.cluster_upgrade import ClusterUpgrade
 from .rebalance.decommission import Decommission
 from .rebalance.node_admission import NodeAdmission
 from .rebalance.placements import PlacementService
@@ -102,8 +105,8 @@ class NodeParts:
     """What a node gets from its environment: real in a process, simulated in tests.
 
     `device` is the disk that the engine is stored on. `persist_cluster` stores the joined cluster outside of the
-    engine. `on_failure(part, error)` is called once if the node can't continue, and must stop it.
-    `on_request_error(request, error)` is called for each unexpected error of a request.
+    engine, and `pin_level` the feature level. `on_failure(part, error)` is called once if the node can't continue, and
+    must stop it. `on_request_error(request, error)` is called for each unexpected error of a request.
     `report_ready` is called with the new value whenever `RunningNode.is_ready` changes. `security` describes how the
     connections are protected.
     """
@@ -112,6 +115,7 @@ class NodeParts:
     progress: EngineProgress
     device: Device
     persist_cluster: SaveCluster
+    pin_level: PinLevel
     make_transport: TransportFactory
     gossip_exchange: GossipExchange
     clock: Clock
@@ -148,6 +152,7 @@ class RunningNode:
             engine=parts.engine,
             publish=self._handle_event,
             save_cluster=parts.persist_cluster,
+            pin_level=lambda level: parts.pin_level(min(level, settings.feature_level_max)),
         )
         self._compose_membership(parts)
         self._compose_connections(parts)
@@ -186,6 +191,12 @@ class RunningNode:
         )
         self.topology_follower = TopologyFollower(
             store=self.topology_store, bootstrap=self.bootstrap, members=self.gossip.members, clock=parts.clock
+        )
+        self._feature_levels = FeatureLevels(
+            node_id=self.settings.node.id,
+            level_max=self.settings.feature_level_max,
+            pin_level=parts.pin_level,
+            transport=parts.gossip_exchange,
         )
 
     def _compose_connections(self, parts: NodeParts) -> None:
@@ -325,6 +336,13 @@ class RunningNode:
         self.admin_commands = AdminCommands(
             topology_changes=topology_changes,
             placement_collector=self._placement_collector,
+            cluster_upgrade=ClusterUpgrade(
+                topology_store=self.topology_store,
+                topology_changes=topology_changes,
+                feature_levels=self._feature_levels,
+                members=self.gossip.members,
+                clock=clock,
+            ),
             router=self.router,
             member=self.gossip.member,
             run_in_thread=parts.run_in_thread,
@@ -340,6 +358,7 @@ class RunningNode:
         self.node_admission = NodeAdmission(
             topology_store=self.topology_store,
             topology_changes=topology_changes,
+            feature_levels=self._feature_levels,
             members=self.gossip.members,
             clock=clock,
             log=log,
@@ -471,6 +490,8 @@ class RunningNode:
             return encode(self.bootstrap.own_state())
         if route == TOPOLOGY_ROUTE:
             return self.bootstrap.handle_topology_request(body)
+        if route == PIN_ROUTE:
+            return await self._feature_levels.handle_pin_request(body)
         return await self.gossip.handle_request(route, body)
 
     def describe(self) -> DescribeReply:
@@ -621,6 +642,7 @@ class RunningNode:
         self.groups.set_disk_full(is_short)
 
     def _apply_topology(self, topology: Topology) -> None:
+        self._engine.allow_format(format_of_level(min(topology.feature_level, self.settings.feature_level_max)))
         self.leader_cache.update_topology(topology)
         self.groups.set_cluster_groups(topology.groups)
         self.groups.set_preferred_leaders(topology.preferred_leaders)

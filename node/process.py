@@ -26,6 +26,7 @@ from ..gossip.cluster_secrets import ClusterSecrets
 from ..gossip.config import lan, local
 from ..gossip.http import ClusterGuard, HttpGossipTransport
 from ..ring.node import NodeDescriptor
+from ..ring.topology import FEATURE_LEVEL
 from .admin.node_description import ConnectionSecurity
 from .admin.scrub_reports import ScrubReports
 from .config import GrpcImplementation, NodeConfig
@@ -275,6 +276,9 @@ def make_node(
         await asyncio.to_thread(opened.folder.save_cluster, cluster_id, formed=formed)
         checks.guard.join(cluster_id)
 
+    async def pin_level(feature_level: int) -> None:
+        await asyncio.to_thread(opened.folder.pin_level, feature_level)
+
     def make_transport(
         cluster_id: Callable[[], str], incarnations: Incarnations, supervisor: Supervisor, dial_log: DialLog
     ) -> Transport:
@@ -295,6 +299,7 @@ def make_node(
         progress=opened.progress,
         device=FolderDevice(config.data_dir, config.disk_reserve_bytes),
         persist_cluster=persist_cluster,
+        pin_level=pin_level,
         make_transport=make_transport,
         gossip_exchange=exchange,
         clock=BootClock(),
@@ -459,7 +464,8 @@ def complete_adoption(folder: DataFolder, engine: Engine) -> Identity | None:
     topology = stored_topology(engine, TOPOLOGY_KEY)
     if topology is None:
         return folder.identity()
-    return folder.save_cluster(topology.cluster_id, formed=engine.get(FORMED_KEY) is not None)
+    folder.save_cluster(topology.cluster_id, formed=engine.get(FORMED_KEY) is not None)
+    return folder.pin_level(min(topology.feature_level, FEATURE_LEVEL))  # `ringhold recover` also stores topologies
 
 
 def log_storage_warning(event: str, /, **figures: object) -> None:

@@ -9,6 +9,8 @@ from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import Literal
 
+from msgspec import UNSET, UnsetType
+
 from .access import AccessOperation, AccessRules
 from .node import NodeDescriptor
 from .placement import ELIGIBLE_STATES, place, place_system_voters
@@ -46,6 +48,8 @@ class TopologyChange:
     access: AccessRules | None = None
     version: Literal[1] = 1
     """The version of this format, which is stored in the log. A node stops at a version that it does not know."""
+    feature_level: int | UnsetType = UNSET
+    """Encoded only if it changes, because the releases of level 1 reject a command with this field."""
 
     @staticmethod
     def between(before: Topology, after: Topology) -> "TopologyChange":
@@ -60,6 +64,7 @@ class TopologyChange:
             after.system_voters,
             after.moving,
             after.access if after.access != before.access else None,
+            feature_level=UNSET if after.feature_level == before.feature_level else after.feature_level,
         )
 
     def applied_to(self, topology: Topology) -> Topology:
@@ -76,9 +81,13 @@ class TopologyChange:
             if not 0 <= partition < topology.partitions:
                 raise InvalidTopology(f"there is no partition {partition}")
             targets[partition] = ids
+        feature_level = topology.feature_level if self.feature_level is UNSET else self.feature_level
+        if feature_level < topology.feature_level:
+            raise InvalidTopology(f"the feature level can't fall from {topology.feature_level} to {feature_level}")
         return replace(
             topology,
             epoch=topology.epoch + 1,
+            feature_level=feature_level,
             replication_factor=self.replication_factor,
             nodes=tuple(sorted(nodes.values(), key=attrgetter("id"))),
             targets=tuple(targets),
@@ -144,6 +153,13 @@ def with_replication_factor(topology: Topology, replication_factor: int) -> Topo
     if replication_factor == topology.replication_factor:
         return topology
     return _with_placement(topology, [], replication_factor=replication_factor)
+
+
+def with_feature_level(topology: Topology, feature_level: int) -> Topology:
+    """Raises the feature level. Does nothing if the topology has this level or a higher one."""
+    if feature_level <= topology.feature_level:
+        return topology
+    return replace(topology, epoch=topology.epoch + 1, feature_level=feature_level)
 
 
 def change_access(topology: Topology, operations: Iterable[AccessOperation]) -> Topology:

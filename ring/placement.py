@@ -52,7 +52,12 @@ def place(
 
 
 def initial_topology(
-    cluster_name: str, cluster_id: str, partitions: int, replication_factor: int, nodes: Sequence[NodeDescriptor]
+    cluster_name: str,
+    cluster_id: str,
+    partitions: int,
+    replication_factor: int,
+    nodes: Sequence[NodeDescriptor],
+    feature_level: int = FEATURE_LEVEL,
 ) -> Topology:
     """Returns the first epoch of a new cluster. All nodes become NORMAL. Raises InvalidTopology."""
     members = tuple(sorted((NodeRecord.of(node, NodeState.NORMAL) for node in nodes), key=attrgetter("id")))
@@ -60,7 +65,7 @@ def initial_topology(
         cluster_name=cluster_name,
         cluster_id=cluster_id,
         epoch=1,
-        feature_level=FEATURE_LEVEL,
+        feature_level=feature_level,
         partitions=partitions,
         replication_factor=replication_factor,
         nodes=members,

@@ -18,8 +18,8 @@ from .hashing import check_partition_count
 from .node import NodeDescriptor
 
 SYSTEM_GROUP = 0
-FEATURE_LEVEL = 1
-"""The highest feature level that this release supports. New clusters start with it."""
+FEATURE_LEVEL = 2
+"""The highest feature level that this release supports. docs/upgrade.md lists what each level enables."""
 
 SYSTEM_VOTER_COUNTS = (1, 3, 5)
 EPOCH_MAX = 2**63 - 1

@@ -57,4 +57,12 @@ class AddNodes:
     number: int
 
 
-ClusterOperation: TypeAlias = NodeOperation | SetReplicationFactor | AddNodes
+@dataclass(frozen=True, slots=True)
+class RaiseFeatureLevel:
+    """Raises the feature level to the highest one that all nodes support. It is the only operation of its change.
+
+    Afterwards no node can go back to a release without that level. See docs/upgrade.md.
+    """
+
+
+ClusterOperation: TypeAlias = NodeOperation | SetReplicationFactor | AddNodes | RaiseFeatureLevel

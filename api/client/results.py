@@ -242,7 +242,8 @@ class NodeStatus:
     why the node does not accept leaderships, such as "disk full". `scrub_age_s` is the time since the last complete
     scrub, None if there was none since the process started; `damage_found` counts the damaged records since then.
     `unreachable` has the nodes that this node is not connected to. `certificate_expires_in_s` is None without TLS;
-    `insecure` is true if other machines can connect without TLS.
+    `insecure` is true if other machines can connect without TLS. `feature_level_max` is the highest feature level that
+    its release supports, 0 if the node that was asked does not report levels.
     """
 
     node: Node
@@ -261,6 +262,7 @@ class NodeStatus:
     unreachable: tuple[UnreachableNode, ...] = ()
     certificate_expires_in_s: float | None = None
     insecure: bool = False
+    feature_level_max: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -299,6 +301,7 @@ class ClusterStatus:
     `health` is HEALTHY, DEGRADED (all keys can be read and written, but the cluster tolerates fewer failures than
     configured), NOT_SERVING (some keys can't be read or written) or UNSPECIFIED. `problems` has the reasons, the most
     severe first. `effective_replication_factor` is the number of working replicas of the partition that has the fewest.
+    `feature_level` determines which features the cluster uses; 0 if the node that was asked does not report it.
     """
 
     cluster_name: str
@@ -313,6 +316,7 @@ class ClusterStatus:
     health: str = "UNSPECIFIED"
     problems: tuple[HealthProblem, ...] = ()
     effective_replication_factor: int = 0
+    feature_level: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -350,7 +354,7 @@ class ClusterChange:
     `epoch` is that of the changed topology; in a dry run, the current one. `bytes` are copied in total, which takes at
     least `seconds` at the configured snapshot rate (0 if it is unlimited). `warnings` are for people: goals that the
     new topology does not reach. `effective_replication_factor` is the number of replicas of the partition that has the
-    fewest after the change.
+    fewest after the change, and `feature_level` the level after it.
     """
 
     epoch: int
@@ -361,6 +365,7 @@ class ClusterChange:
     warnings: tuple[str, ...]
     replication_factor: int = 0
     effective_replication_factor: int = 0
+    feature_level: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,7 +22,7 @@ from .arguments import (
     to_ttl_ms,
     wrong_type,
 )
-from .cluster_operations import AddNodes, ClusterOperation, NodeOperation, SetReplicationFactor
+from .cluster_operations import AddNodes, ClusterOperation, NodeOperation, RaiseFeatureLevel, SetReplicationFactor
 from .index_values import INDEX_VALUE, INDEX_VALUE_TYPES, encode_index_range, encode_index_value
 from .operations import (
     Between,
@@ -279,6 +279,8 @@ def operation_of(operation: ClusterOperation) -> cluster_pb2.ClusterOperation:
         case AddNodes(number):
             check_added_nodes(check_int("the number of nodes to add", number))
             return cluster_pb2.ClusterOperation(add_nodes=number)
+        case RaiseFeatureLevel():
+            return cluster_pb2.ClusterOperation(raise_feature_level=True)
         case _:
             raise TypeError(f"a change takes operations such as CordonNode, not {type(operation).__name__}")
 

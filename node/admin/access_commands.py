@@ -14,15 +14,11 @@ from ...ring import changes
 from ...ring.access import AccessOperation, AccessRules
 from ...ring.topology import SYSTEM_GROUP
 from ..gateway.router import Router, to_failure
+from ..membership.topology_follower import wait_until_adopted
 from ..peers.exchange import Respond
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
 from ..replication.pending import NotLeader
 from ..runtime.clock import Clock
-
-CONFIRMATION_S_MAX = 2.0
-"""How long a change waits until all reachable nodes have the new rules."""
-
-CONFIRMATION_INTERVAL_S = 0.02
 
 
 class AccessCommands:
@@ -61,7 +57,7 @@ class AccessCommands:
             return (await self._router.request(leader, SYSTEM_GROUP, forwarded, timeout_s)).change_access.epoch
 
         epoch = await self._router.call_leader(SYSTEM_GROUP, deadline, partial(self._commit, operations), forward)
-        unconfirmed = await self._wait_for(epoch, min(deadline, self._clock.now() + CONFIRMATION_S_MAX))
+        unconfirmed = await wait_until_adopted(epoch, self._members, self._clock, deadline)
         return auth_pb2.ChangeAccessResponse(epoch=epoch, unconfirmed_nodes=unconfirmed)
 
     async def serve_forwarded(self, request: Request, respond: Respond) -> None:
@@ -80,11 +76,3 @@ class AccessCommands:
         with errors_for_clients():
             _, after = await self._topology_changes.commit(partial(changes.change_access, operations=operations))
         return after.epoch
-
-    async def _wait_for(self, epoch: int, deadline: float) -> list[str]:
-        """Wait until all reachable nodes have adopted a topology epoch. Return the names of those that have not."""
-        while True:
-            late = [each.node.name for each in self._members() if each.is_reachable and each.topology_epoch < epoch]
-            if not late or self._clock.now() >= deadline:
-                return sorted(late)
-            await self._clock.sleep(CONFIRMATION_INTERVAL_S)

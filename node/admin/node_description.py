@@ -47,6 +47,7 @@ def describe_node(
         bytes=sum(state.bytes for state in states),
         engine=settings.engine,
         version=__version__,
+        feature_level_max=settings.feature_level_max,
         uptime_s=uptime_s,
         topology_epoch=topology.epoch if topology else 0,
         leadership_blockers=groups.leadership_blockers,

@@ -160,6 +160,7 @@ class ClusterStatusCollector:
             health=health,
             problems=problems,
             effective_replication_factor=min(report.working_replicas),
+            feature_level=topology.feature_level,
         )
 
     def _check_still_member(self, report: ClusterReport) -> None:
@@ -201,6 +202,7 @@ def encode_node_status(
         bytes=described.bytes,
         engine=described.engine,
         version=described.version,
+        feature_level_max=described.feature_level_max or 1,
         uptime_s=described.uptime_s,
         leadership_blockers=described.leadership_blockers,
         unhealthy=encode_unhealthy_replicas(described.unhealthy_replicas),

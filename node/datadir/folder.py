@@ -5,6 +5,7 @@ See docs/storage-format.md.
 
 import json
 import secrets
+import threading
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
@@ -14,10 +15,12 @@ import msgspec
 from xxhash import xxh3_64_hexdigest
 
 from ...gossip.core.member import GENERATION_MAX
+from ...ring.topology import FEATURE_LEVEL
 from ..storage.durable_files import FolderError, FolderLock, folder_error, write_durably
 
-FORMAT = 2
-"""The version of the storage format: that of everything in the folder."""
+FORMAT_MIN = 2
+FORMAT = FEATURE_LEVEL + 1
+"""The storage formats that this release opens. Each feature level has one, see `format_of_level`."""
 LOCK_FILE = "node.lock"
 IDENTITY_FILE = "identity.json"
 
@@ -48,10 +51,17 @@ class Identity:
 
     Such a node joins a cluster, and never creates one.
     """
+    format: int = FORMAT_MIN
+    """The storage format of everything in the folder. Releases refuse a format that they don't know."""
 
 
 OPTIONAL_FIELDS = frozenset({"cluster_id", "formed", "left", "former"})
 """Fields that are missing in files of earlier versions."""
+
+
+def format_of_level(feature_level: int) -> int:
+    """The storage format that only releases with this feature level open."""
+    return feature_level + 1
 
 
 def random_node_id() -> str:
@@ -68,6 +78,7 @@ class DataFolder:
     def __init__(self, path: Path) -> None:
         self.path = path
         self._lock = FolderLock(path, LOCK_FILE)
+        self._changing = threading.Lock()  # a running node changes the identity from several threads
 
     @property
     def engine_path(self) -> Path:
@@ -84,8 +95,13 @@ class DataFolder:
         except OSError as error:
             raise folder_error(self.path, error) from error
         except OtherFormat as error:
+            if error.args[0] > FORMAT:
+                raise FolderError(
+                    f"the data folder {self.path} has storage format {error}, and this release knows formats up to "
+                    f"{FORMAT}: after `ringhold cluster upgrade` a node can't go back. Start it with the newer release"
+                ) from error
             raise FolderError(
-                f"the data folder {self.path} has storage format {error}, but this version reads only format {FORMAT}: "
+                f"the data folder {self.path} has storage format {error}, but this version needs format {FORMAT_MIN}: "
                 "use the version that wrote it, or start a new cluster with empty folders"
             ) from error
         except (ValueError, RecursionError) as error:
@@ -126,12 +142,22 @@ class DataFolder:
         Also called at each start with what the engine contains, in case a crash came before this call. Raises
         FolderError if the node belongs to another cluster.
         """
-        stored = self.identity()
-        assert stored is not None, "call open_identity first"
-        if stored.cluster_id not in ("", cluster_id):
-            raise cluster_id_mismatch(self.path, stored.cluster_id, cluster_id)
-        saved = replace(stored, cluster_id=cluster_id, formed=formed or stored.formed)
-        return stored if saved == stored else self._store(saved)
+        with self._changing:
+            stored = self.identity()
+            assert stored is not None, "call open_identity first"
+            if stored.cluster_id not in ("", cluster_id):
+                raise cluster_id_mismatch(self.path, stored.cluster_id, cluster_id)
+            saved = replace(stored, cluster_id=cluster_id, formed=formed or stored.formed)
+            return stored if saved == stored else self._store(saved)
+
+    def pin_level(self, feature_level: int) -> Identity:
+        """Raise the format, so that releases without this feature level refuse the folder. Durable on return."""
+        assert feature_level <= FEATURE_LEVEL, "this release could not open the folder again"
+        with self._changing:
+            stored = self.identity()
+            assert stored is not None, "call open_identity first"
+            wanted = format_of_level(feature_level)
+            return stored if stored.format >= wanted else self._store(replace(stored, format=wanted))
 
     def change_cluster(self, previous_id: str, cluster_id: str) -> Identity:
         """Replace the cluster id after a recovery from a lost quorum. Idempotent. Durable on return.
@@ -147,9 +173,10 @@ class DataFolder:
 
     def mark_left(self) -> Identity:
         """Record that the cluster has removed this node. Idempotent. Durable on return."""
-        stored = self.identity()
-        assert stored is not None, "call open_identity first"
-        return stored if stored.left else self._store(replace(stored, left=True))
+        with self._changing:
+            stored = self.identity()
+            assert stored is not None, "call open_identity first"
+            return stored if stored.left else self._store(replace(stored, left=True))
 
     def replace_removed_node(
         self, *, name: str, cluster: str, engine: str, new_node_id: Callable[[], str] = random_node_id
@@ -205,9 +232,8 @@ class OtherFormat(ValueError):
 def format_identity(identity: Identity) -> bytes:
     """The content of the identity file: readable JSON with a checksum."""
     content = asdict(identity)
-    return (
-        json.dumps({"format": FORMAT, "identity": content, "checksum": _checksum(content)}, indent=2).encode() + b"\n"
-    )
+    document = {"format": content.pop("format"), "identity": content, "checksum": _checksum(content)}
+    return json.dumps(document, indent=2).encode() + b"\n"
 
 
 def parse_identity(text: bytes) -> Identity:
@@ -218,12 +244,12 @@ def parse_identity(text: bytes) -> Identity:
     content = document.get("identity")
     if not isinstance(content, dict) or document.get("checksum") != _checksum(content):
         raise ValueError("its checksum is wrong")
-    if document["format"] != FORMAT:
+    if not FORMAT_MIN <= document["format"] <= FORMAT:
         raise OtherFormat(document["format"])
-    if content.keys() | OPTIONAL_FIELDS != {field.name for field in fields(Identity)}:
+    if content.keys() | OPTIONAL_FIELDS != {field.name for field in fields(Identity)} - {"format"}:
         raise ValueError("its fields are unknown")
     try:
-        return msgspec.convert(content, Identity)
+        return msgspec.convert(content | {"format": document["format"]}, Identity)
     except msgspec.ValidationError as error:
         raise ValueError(str(error)) from error
 

@@ -33,6 +33,7 @@ from ..statemachine.encoding import (
     key_of,
     kind_of,
 )
+from ..statemachine.levels import check_enabled
 from .counts import Counts
 from .delete_range import RangeDeletes
 from .index_query import IndexQueries, fill_record, is_stale
@@ -193,7 +194,8 @@ class Gateway:
     async def _sort_operations(self, request: kv_pb2.BatchRequest, batch: "BatchInProgress") -> None:
         """Group the operations by partition. Mutations without a request_id use the one of the batch."""
         shared_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
-        partitions = self._topology().partitions
+        topology = self._topology()
+        partitions = topology.partitions
         for position, operation in enumerate(request.operations):
             if position % OPERATIONS_PER_SLICE == 0 and batch.is_large:
                 await next_slice()
@@ -211,7 +213,9 @@ class Gateway:
                         batch_command = batch.command_for(partition_of(mutation.key, partitions), mutation, shared_id)
                         if getattr(mutation, "return_previous", False):
                             raise previous_not_allowed()
-                        batch_command.add(position, operation_of(mutation, self._limits), grows=kind != "delete")
+                        encoded = operation_of(mutation, self._limits)
+                        check_enabled(encoded, topology.feature_level)
+                        batch_command.add(position, encoded, grows=kind != "delete")
             except RingholdError as error:
                 batch.fail((position,), error)
 
@@ -285,6 +289,7 @@ class Gateway:
         grows = not isinstance(request, kv_pb2.DeleteRequest)
         command = Command(request_id, request.anchor, operation_of(request, self._limits), 1, grows)
         topology = self._topology()
+        check_enabled(command.operations, topology.feature_level)
         partition = partition_of(request.key, topology.partitions)
         applied = await self._router.propose(group_of_partition(partition), command, deadline)
         result = applied_outcome(applied, changes=1).results[0]
@@ -320,6 +325,7 @@ class Gateway:
     ) -> tuple[Outcome, kv_pb2.Header]:
         """Execute an encoded transaction on `keys`, with the request_id and the anchor of `request`."""
         topology = self._topology()
+        check_enabled(transaction, topology.feature_level)
         partition = only_partition(keys, topology.partitions)
         request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
         command = Command(request_id, request.anchor, transaction, len(keys), grows=True)

@@ -39,7 +39,7 @@ class TopologyStore:
     """The newest topology that this node has adopted, and the first one (epoch 1) of its cluster.
 
     A topology takes effect only when it is durable. `save_cluster` is called at the first adoption, and when the
-    cluster is formed.
+    cluster is formed. `pin_level` is called with the feature level of a topology before it is stored, if it is new.
     """
 
     def __init__(
@@ -49,11 +49,13 @@ class TopologyStore:
         engine: Engine,
         publish: Callable[[TopologyReplaced], None],
         save_cluster: SaveCluster | None = None,
+        pin_level: Callable[[int], Awaitable[None]] | None = None,
     ) -> None:
         self._node_id = node_id
         self._engine = engine
         self._publish = publish
         self._save_cluster = save_cluster
+        self._pin_level = pin_level
         self._adoption = asyncio.Lock()
         self._current = stored_topology(engine, TOPOLOGY_KEY)
         self._first_topology = stored_topology(engine, FIRST_TOPOLOGY_KEY)
@@ -163,6 +165,9 @@ class TopologyStore:
         return True
 
     async def _store(self, topology: Topology, batch: WriteBatch) -> None:
+        level = self._current.feature_level if self._current else 1
+        if self._pin_level is not None and topology.feature_level > level:
+            await self._pin_level(topology.feature_level)
         batch.put(TOPOLOGY_KEY, add_checksum(topology.to_json()))
         self._engine.write(batch)
         await self._engine.sync()

@@ -136,11 +136,12 @@ class Bootstrap:
             case Wait(reason):
                 self._wait_for(reason)
 
-    async def _create_cluster(self, nodes: Iterable[FormationState]) -> None:
+    async def _create_cluster(self, nodes: Sequence[FormationState]) -> None:
         own = self.own_state()
         cluster_id = self._rng.randbytes(8).hex()
         founders = [state.node for state in nodes]
-        topology = initial_topology(own.cluster, cluster_id, own.partitions, own.replication_factor, founders)
+        level = min(state.feature_level_max for state in nodes)
+        topology = initial_topology(own.cluster, cluster_id, own.partitions, own.replication_factor, founders, level)
         await self._store.adopt(topology)
         self._log("cluster_created", cluster=own.cluster, cluster_id=cluster_id, nodes=len(topology.nodes))
 
@@ -248,6 +249,8 @@ def reason_not_to_join(own: FormationState, topology: Topology) -> str:
         return f"the seeds belong to cluster {name}, this node to {own.cluster}"
     node = topology.node(own.node.id)
     if node is None:
+        if topology.feature_level > own.feature_level_max:
+            return f"the cluster {name} has feature level {topology.feature_level}: this node needs a newer release"
         namesake = topology.node_by_name(own.node.name)
         if namesake is None:
             return f"the cluster {name} has not admitted this node yet"

@@ -7,9 +7,12 @@ the same settings. So a node that has lost its disk never creates a second clust
 import hashlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import TypeAlias
+from typing import Annotated, TypeAlias
+
+from msgspec import Meta
 
 from ...ring.node import NodeDescriptor
+from ...ring.topology import FEATURE_LEVEL_MAX
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,6 +20,7 @@ class FormationState:
     """What a node reports about itself to nodes that are looking for a cluster.
 
     `cluster_id` is empty and `epoch` is 0 if the node belongs to no cluster. `seeds` is the hash of its list of seeds.
+    `feature_level_max` is the highest level that its release supports; the releases of level 1 don't send it.
     """
 
     node: NodeDescriptor
@@ -27,6 +31,7 @@ class FormationState:
     partitions: int
     replication_factor: int
     seeds: str
+    feature_level_max: Annotated[int, Meta(ge=1, le=FEATURE_LEVEL_MAX)] = 1
 
     def differing_flags(self, other: "FormationState") -> list[str]:
         """The flags whose values differ between the two nodes, of those that must be equal on all founding nodes."""

@@ -6,6 +6,7 @@ from ...api.limits import Limits
 from ...gossip.config import GossipConfig
 from ...gossip.core.member import Member, MemberState
 from ...ring.node import NodeDescriptor
+from ...ring.topology import FEATURE_LEVEL
 from ..local.topology_store import TopologyStore
 from ..peers.incarnations import ProcessIncarnation
 from .formation import FormationState, hash_of_seeds
@@ -29,6 +30,8 @@ class NodeSettings:
     limits: Limits
     gossip: GossipConfig
     scrub_bytes_per_s: int = 0
+    feature_level_max: int = FEATURE_LEVEL
+    """Lower only in the simulator, where it stands for an earlier release."""
 
 
 def formation_state(settings: NodeSettings, store: TopologyStore) -> FormationState:
@@ -42,6 +45,7 @@ def formation_state(settings: NodeSettings, store: TopologyStore) -> FormationSt
         partitions=settings.partitions,
         replication_factor=settings.replication_factor,
         seeds=hash_of_seeds(settings.seeds),
+        feature_level_max=settings.feature_level_max,
     )
 
 

@@ -1,6 +1,7 @@
 """Keeps this node's topology up to date: fetches it from members that gossip a higher epoch."""
 
 import asyncio
+import math
 from collections.abc import Callable, Sequence
 
 from ...gossip.core.member import Member
@@ -9,6 +10,11 @@ from ..runtime.clock import Clock
 from .bootstrap import Bootstrap
 
 RETRY_S = 0.2
+
+ADOPTION_S_MAX = 2.0
+"""How long a change waits until all reachable nodes have its topology."""
+
+ADOPTION_POLL_S = 0.02
 
 
 class TopologyFollower:
@@ -45,3 +51,15 @@ class TopologyFollower:
             if await self._bootstrap.adopt_newer_topology(member.node.http_address):
                 return
         await self._clock.sleep(RETRY_S)
+
+
+async def wait_until_adopted(
+    epoch: int, members: Callable[[], Sequence[Member]], clock: Clock, deadline: float = math.inf
+) -> list[str]:
+    """Wait until all reachable nodes have adopted a topology epoch. Return the names of those that have not."""
+    deadline = min(deadline, clock.now() + ADOPTION_S_MAX)
+    while True:
+        late = [each.node.name for each in members() if each.is_reachable and each.topology_epoch < epoch]
+        if not late or clock.now() >= deadline:
+            return sorted(late)
+        await clock.sleep(ADOPTION_POLL_S)

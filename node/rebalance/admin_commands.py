@@ -20,6 +20,7 @@ from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, part
 from ..gateway.router import Router, to_failure
 from ..peers.exchange import Respond
 from ..replication.pending import NotLeader
+from .cluster_upgrade import ClusterUpgrade
 from .moves import node_names
 from .rebalancer import PlacementCollector
 from .topology_changes import RunInThread, TopologyChanges, errors_for_clients
@@ -37,6 +38,7 @@ class AdminCommands:
         *,
         topology_changes: TopologyChanges,
         placement_collector: PlacementCollector,
+        cluster_upgrade: ClusterUpgrade,
         router: Router,
         member: Callable[[str], Member | None],
         run_in_thread: RunInThread,
@@ -44,6 +46,7 @@ class AdminCommands:
     ) -> None:
         self._topology_changes = topology_changes
         self._placement_collector = placement_collector
+        self._cluster_upgrade = cluster_upgrade
         self._router = router
         self._member = member
         self._run_in_thread = run_in_thread
@@ -52,6 +55,8 @@ class AdminCommands:
     async def execute(self, request: cluster_pb2.ChangeRequest, deadline: float) -> cluster_pb2.ChangeResponse:
         """Have the leader of the system group execute a request. Raises InvalidRequest, ChangeRefused, Unavailable."""
         check_change(request)
+        if request.operations[0].raise_feature_level:
+            await self._cluster_upgrade.next_level()  # a leader with an earlier release could not say what is wrong
 
         async def forward(leader: str, timeout_s: float) -> cluster_pb2.ChangeResponse:
             forwarded = Request(change_topology=ChangeTopologyRequest(change=request.SerializeToString()))
@@ -80,11 +85,13 @@ class AdminCommands:
 
     async def _execute_at_leader(self, request: cluster_pb2.ChangeRequest) -> cluster_pb2.ChangeResponse:
         with errors_for_clients():
-            if request.dry_run:
+            if request.operations[0].raise_feature_level:
+                before, after = await self._cluster_upgrade.raise_level(is_dry_run=request.dry_run)
+            elif request.dry_run:
                 before, after = await self._topology_changes.dry_run(partial(self._apply_operations, request))
-                return await self._response(before, after, before.epoch)
-            before, after = await self._topology_changes.commit(partial(self._apply_operations, request))
-        return await self._response(before, after, after.epoch)
+            else:
+                before, after = await self._topology_changes.commit(partial(self._apply_operations, request))
+        return await self._response(before, after, before.epoch if request.dry_run else after.epoch)
 
     async def _response(self, before: Topology, after: Topology, epoch: int) -> cluster_pb2.ChangeResponse:
         placements = await self._placement_collector.collect(before)
@@ -162,6 +169,7 @@ def change_response(topology_plan: TopologyPlan, after: Topology, epoch: int) ->
         warnings=topology_plan.warnings,
         replication_factor=after.replication_factor,
         effective_replication_factor=min(map(len, after.targets)),
+        feature_level=after.feature_level,
         moves=[
             cluster_pb2.PlannedMove(
                 partition=None if move.group == SYSTEM_GROUP else partition_of_group(move.group),

@@ -12,6 +12,7 @@ from ...gossip.core.member import Member, MemberState
 from ...ring.changes import TopologyChangeRefused, admit, is_node_current, update_nodes
 from ...ring.topology import InvalidTopology, Topology
 from ..local.topology_store import TopologyStore
+from ..membership.feature_levels import FeatureLevels
 from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
@@ -29,7 +30,8 @@ MEMBERS_PER_CHANGE_MAX = 64
 class NodeAdmission:
     """Compares the members that gossip reports with the topology, and commits the differences.
 
-    A member that no valid topology can contain is logged once and ignored until its process restarts.
+    A member that no valid topology can contain, or whose release lacks the feature level of the cluster, is logged once
+    and ignored until its process restarts.
     """
 
     def __init__(
@@ -37,6 +39,7 @@ class NodeAdmission:
         *,
         topology_store: TopologyStore,
         topology_changes: TopologyChanges,
+        feature_levels: FeatureLevels,
         members: Callable[[], tuple[Member, ...]],
         clock: Clock,
         log: EventLog,
@@ -45,6 +48,7 @@ class NodeAdmission:
         """`replace_after_s` is how long a node must be DEAD or LEFT before a new one with its name replaces it."""
         self._store = topology_store
         self._topology_changes = topology_changes
+        self._feature_levels = feature_levels
         self._members = members
         self._clock = clock
         self._log = log
@@ -84,9 +88,26 @@ class NodeAdmission:
             different = [member for member in members if self._differs(topology, member)]
             if not different:
                 return not any(self._is_waiting_for_name(topology, member) for member in members)
-            if not self._topology_changes.is_leader or not await self._commit(different[:MEMBERS_PER_CHANGE_MAX]):
+            if not self._topology_changes.is_leader:
+                return False
+            pinned = await self._pin_new_members(topology, different[:MEMBERS_PER_CHANGE_MAX])
+            if not pinned or not await self._commit(pinned, topology.feature_level):
                 return False
         return True
+
+    async def _pin_new_members(self, topology: Topology, members: Sequence[Member]) -> list[Member]:
+        """Pin new members to the level of the cluster. Returns the members, except new ones that are not pinned."""
+        level = topology.feature_level
+        new = [member.node for member in members if topology.node(member.node.id) is None]
+        if level == 1 or not new:  # every release has level 1
+            return list(members)
+        pinned = await self._feature_levels.pin(new, level)
+        unpinned = {node.id: node for node in new if node.id not in pinned}
+        supported = await self._feature_levels.supported(list(unpinned.values()))
+        for member in members:
+            if supported.get(member.node.id, level) < level:
+                self._refuse(member, f"the cluster has feature level {level}: the node needs a newer release")
+        return [member for member in members if member.node.id not in unpinned]
 
     def _observe_ended_members(self) -> None:
         now = self._clock.now()
@@ -120,23 +141,26 @@ class NodeAdmission:
         namesake = topology.node_by_name(member.node.name)
         return namesake is not None and namesake.id != member.node.id and namesake.id in self._ended_since
 
-    async def _commit(self, members: Sequence[Member]) -> bool:
+    async def _commit(self, members: Sequence[Member], level: int) -> bool:
         """Commit at least one of the members, or refuse one that can't be committed. False if the caller must retry."""
         try:
-            await self._topology_changes.commit(partial(self._apply_members, members))
+            await self._topology_changes.commit(partial(self._apply_members, members, level))
         except (InvalidTopology, TopologyChangeRefused) as error:
             if len(members) > 1:  # halve the list until the invalid member is found
-                return await self._commit(members[: len(members) // 2])
-            refused = members[0]
-            self._refused[refused.node.id] = refused.process_incarnation
-            address = refused.node.grpc_address
-            self._log("node_admission_refused", name=refused.node.name, address=address, reason=str(error))
+                return await self._commit(members[: len(members) // 2], level)
+            self._refuse(members[0], str(error))
         except (NotLeader, AnchorOutOfRange, LeadershipLost, Overloaded, Unavailable, TimeoutError):
             return False
         return True
 
-    def _apply_members(self, members: Sequence[Member], topology: Topology) -> Topology:
+    def _refuse(self, member: Member, reason: str) -> None:
+        self._refused[member.node.id] = member.process_incarnation
+        self._log("node_admission_refused", name=member.node.name, address=member.node.grpc_address, reason=reason)
+
+    def _apply_members(self, members: Sequence[Member], level: int, topology: Topology) -> Topology:
         """The topology with the members that still differ from it. Raises InvalidTopology, ChangeRefused."""
+        if topology.feature_level != level:  # raised after the new members were pinned; the next round pins them again
+            return topology
         nodes = {member.node.name: member.node for member in members if self._differs(topology, member)}
         described = update_nodes(topology, nodes.values())
         new = [node for node in nodes.values() if not topology.node(node.id)]

@@ -16,6 +16,7 @@ from ...gossip.cluster_secrets import ClusterSecrets
 from ...gossip.core.wire import ROUTES
 from ...gossip.http import PATH_PREFIX, ClusterGuard, routes
 from ..membership.bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE
+from ..membership.feature_levels import PIN_ROUTE
 from ..membership.refusal_log import RefusalLog
 from ..node import RunningNode
 from ..peers.raft_websocket import RAFT_PATH, RaftWebSocket, raft_route
@@ -59,7 +60,7 @@ def application(
     app = web.Application(middlewares=middlewares)
     gossip_routes = routes(
         node.handle_exchange,
-        (*ROUTES, FORMATION_ROUTE, TOPOLOGY_ROUTE),
+        (*ROUTES, FORMATION_ROUTE, TOPOLOGY_ROUTE, PIN_ROUTE),
         guard=checks.guard,
         receiver=RequestReceiver(checks.secrets),
         report_refusal=checks.refused_callers.record,

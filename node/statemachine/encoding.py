@@ -43,7 +43,9 @@ READ = 8
 TRANSACT = 9
 DELETE_RANGE = 10
 KEEP_HISTORY = 11
-"""The kinds of operations. Never reuse a value. Those from TRANSACT on act only as the first one of a command."""
+"""The kinds of operations. Never reuse a value. Those from TRANSACT on act only as the first one of a command.
+
+Each has a feature level in levels.py."""
 
 CONDITIONAL = 0x80
 """Added to the kind of an operation that has a condition."""
@@ -189,7 +191,7 @@ def parse_command(encoded: bytes) -> ParsedCommand:
     try:
         kind, anchor_ms, size = _COMMAND_HEAD.unpack_from(encoded)
         start = _COMMAND_HEAD.size + size
-        operations = _parse_operations(encoded, start)
+        operations = parse_operations(encoded, start)
     except error as problem:
         raise UnknownCommand(f"{len(encoded)} bytes are not a valid command") from problem
     if kind not in (MUTATE, RESOLVE) or (kind == RESOLVE and operations):
@@ -198,7 +200,8 @@ def parse_command(encoded: bytes) -> ParsedCommand:
     return ParsedCommand(request_id, anchor_ms, operations, xxh3_64_digest(encoded[start:]), kind == RESOLVE)
 
 
-def _parse_operations(encoded: bytes, start: int) -> list[Operation]:
+def parse_operations(encoded: bytes, start: int = 0) -> list[Operation]:
+    """The operations that are encoded from `start` on. Raises UnknownCommand and struct.error."""
     operations: list[Operation] = []
     end = len(encoded)
     while start != end:
@@ -216,7 +219,7 @@ def _parse_operations(encoded: bytes, start: int) -> list[Operation]:
 
 def changed_keys(operations: bytes) -> list[bytes]:
     """The keys of encoded operations, in their order."""
-    return [key for _, key, _ in _parse_operations(operations, 0)]
+    return [key for _, key, _ in parse_operations(operations)]
 
 
 def is_valid_operation(kind: int, content: bytes) -> bool:

@@ -490,7 +490,7 @@ def posted(http: str, route: str, body: bytes, headers: dict[str, str]) -> tuple
             return error.code, error.read()
 
 
-ROUTES = ("ping", "ping-req", "push-pull", "push", "formation", "topology")
+ROUTES = ("ping", "ping-req", "push-pull", "push", "formation", "topology", "pin-level")
 OURS = {"Ringhold-Cluster": "ringhold"}
 
 

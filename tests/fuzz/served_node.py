@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import grpc
+from support.events import ignore_level
 from support.small_cluster import SmallCluster, small_cluster
 
 from ringhold.api.limits import Limits
@@ -16,14 +17,16 @@ from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.admin.access_commands import AccessCommands
 from ringhold.node.admin.explanation import KeyExplainer
 from ringhold.node.gateway.watches import Watches
+from ringhold.node.membership.feature_levels import FeatureLevels
 from ringhold.node.rebalance.admin_commands import AdminCommands
+from ringhold.node.rebalance.cluster_upgrade import ClusterUpgrade
 from ringhold.node.rebalance.topology_changes import run_inline
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.server.access_control import AccessControl
 from ringhold.node.server.calls import GrpcCalls
 from ringhold.node.server.services import handlers
 from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User
-from ringhold.ring.topology import Topology
+from ringhold.ring.topology import FEATURE_LEVEL, Topology
 
 NO_USERS = AccessRules()
 ROLE = Role("some", (Grant(Right.READ, b"k"), Grant(Right.WRITE, b"k"), Grant(Right.QUERY, b"")))
@@ -159,6 +162,15 @@ def services_of(cluster: SmallCluster, rules: AccessRules, errors: list[BaseExce
         admin_commands=AdminCommands(
             topology_changes=changes,
             placement_collector=changes,
+            cluster_upgrade=ClusterUpgrade(
+                topology_store=changes,
+                topology_changes=changes,
+                feature_levels=FeatureLevels(
+                    node_id="a", level_max=FEATURE_LEVEL, pin_level=ignore_level, transport=None
+                ),
+                members=lambda: (),
+                clock=clock,
+            ),
             router=changes,
             member=lambda _: None,
             run_in_thread=run_inline,

@@ -33,6 +33,7 @@ from ringhold.node.storage.synced_position import (
     new_engine_id,
 )
 from ringhold.ring.node import NodeDescriptor
+from ringhold.ring.topology import FEATURE_LEVEL
 
 from .clocks import SimulatedClock
 from .loop import Process, SimulationLoop, wait_until
@@ -59,6 +60,13 @@ SCRUB_BYTES_PER_S = 128 * 1024
 """High enough for a few complete scrubs in a run."""
 
 
+@dataclass(slots=True)
+class Releases:
+    """`choose` returns the highest feature level of the release that a machine starts with."""
+
+    choose: "Callable[[Machine], int]" = lambda machine: FEATURE_LEVEL
+
+
 @dataclass(frozen=True, slots=True)
 class Environment:
     """What all machines of a simulation share."""
@@ -72,6 +80,7 @@ class Environment:
     on_failure: "Callable[[Machine, str, BaseException], None]"
     on_engine_lost: "Callable[[Machine], None]" = lambda machine: None
     """Called if a node has lost its engine, and with it the votes and logs of its replicas."""
+    releases: Releases = field(default_factory=Releases)
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +129,8 @@ class Machine:
     """The cluster id in the identity file."""
     is_formed: bool = False
     """Whether the identity file says that the cluster is formed."""
+    pinned_level: int = 1
+    """The feature level that a release needs to open the data directory."""
     takes_over_engine: bool = False
     """Whether the next start replaces the engine's id, because other nodes know a later generation of this node."""
     engine: MemoryEngine = field(init=False)
@@ -279,6 +290,7 @@ class Machine:
             progress=engine,
             device=self.device,
             persist_cluster=self._remember_cluster,
+            pin_level=self._pin_level,
             make_transport=transport,
             gossip_exchange=SimulatedGossip(environment.gossip_network, self.name),
             clock=self.clock,
@@ -321,12 +333,18 @@ class Machine:
             scrub_bytes_per_s=SCRUB_BYTES_PER_S,
             limits=self.environment.limits,
             gossip=local(),
+            feature_level_max=self.environment.releases.choose(self),
         )
 
     async def _remember_cluster(self, cluster_id: str, formed: bool) -> None:
         if not formed:
             await self._sync_disk()
         self.cluster_id, self.is_formed = cluster_id, self.is_formed or formed
+
+    async def _pin_level(self, level: int) -> None:
+        if self.cluster_id and level > self.pinned_level:
+            await self._sync_disk()
+        self.pinned_level = max(self.pinned_level, level)
 
     async def _sync_disk(self) -> None:
         stuck_s, self.stuck_sync_s = self.stuck_sync_s, 0.0

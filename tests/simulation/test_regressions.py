@@ -138,6 +138,7 @@ def test_a_committed_admission_is_published_after_a_restart() -> None:
         admission = NodeAdmission(
             topology_store=store,
             topology_changes=TopologyChanges(groups=groups, store=store, run_in_thread=run_inline),
+            feature_levels=None,  # no member is new
             members=tuple,
             clock=clock,
             log=ignore_event,

@@ -4,6 +4,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from ....api.errors import InvalidRequest, error_for
 from ..errors import CommandFailed, ExitCode
 from ..escaping import escaped
 from ..groups import CommandGroup, accept_shared_options
@@ -27,7 +28,7 @@ cluster = typer.Typer(
     name="cluster",
     cls=CommandGroup,
     callback=accept_shared_options,
-    help="Show or change cluster-wide settings.",
+    help="Show or change cluster-wide settings, or complete an upgrade.",
     epilog=examples("ringhold cluster get", "ringhold cluster set rf=5"),
     no_args_is_help=True,
 )
@@ -172,6 +173,33 @@ def get_settings(options: ClientOptions) -> None:
     with options.connect() as client:
         status = client.status()
     options.show(settings_view(status))
+
+
+@cluster.command("upgrade", epilog=examples("ringhold cluster upgrade --dry-run", "ringhold cluster upgrade"))
+@with_client_options
+def upgrade_cluster(
+    options: ClientOptions,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check whether the level can be raised.")] = False,
+) -> None:
+    """Enable the features of a new release, after all nodes were restarted with it.
+
+    Raises the feature level of the cluster to the highest one that all nodes support. Until then a node can go back to
+    the previous release; afterwards it can't. Rejected while a node does not answer.
+    """
+    from ....api.client import RaiseFeatureLevel
+    from ..views.changes import upgrade_view
+
+    with options.connect() as client:
+        level = client.status().feature_level or 1  # only the releases of level 1 don't report it
+        try:
+            change = client.change(RaiseFeatureLevel(), dry_run=dry_run)
+        except InvalidRequest as error:
+            if error.reason != "CHANGE_INVALID":
+                raise
+            # The request is valid, so the node that got it does not know the operation.
+            refusal = "a node runs a release without feature level 2: restart all nodes with the new release first"
+            raise error_for("CHANGE_REFUSED", refusal) from error
+    options.show(upgrade_view(level, change, is_dry_run=dry_run))
 
 
 @app.command(

@@ -39,6 +39,21 @@ def change_view(what: str, change: "ClusterChange") -> OutputView:
     )
 
 
+def upgrade_view(level_before: int, change: "ClusterChange", *, is_dry_run: bool) -> OutputView:
+    level = change.feature_level
+    if level == level_before:
+        text = f"the feature level is already {level}, the highest that the nodes support"
+    elif is_dry_run:
+        text = f"all nodes support feature level {level}; the cluster has {level_before}. Nothing was changed."
+    else:
+        text = f"the feature level was raised from {level_before} to {level}"
+    return OutputView(
+        table=lambda: styled(text),
+        json=lambda: {"epoch": change.epoch, "feature_level_before": level_before, "feature_level": level},
+        plain=lambda: tab_separated([[level]]),
+    )
+
+
 def plan_view(plan: "ClusterChange") -> OutputView:
     return OutputView(
         table=lambda: plan_table(plan),

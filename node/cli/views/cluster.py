@@ -125,9 +125,28 @@ def notes(status: "ClusterStatus") -> "Iterator[Text]":
         if each.leadership_blockers:
             blockers = ", ".join(each.leadership_blockers)
             yield styled(f"{each.node.name} does not accept leadership: {blockers}", "yellow")
+    yield from version_lines(status)
     yield from unreachable_lines(status)
     yield from health_lines(status)
     yield from security_lines(status)
+
+
+def version_lines(status: "ClusterStatus") -> "Iterator[Text]":
+    """The releases of the nodes that answered, the feature level, and whether it can be raised."""
+    nodes = [each for each in status.nodes if each.node.state != "REMOVED"]
+    names: dict[str, list[str]] = {}
+    for each in nodes:
+        if each.reachable:
+            names.setdefault(each.version, []).append(each.node.name)
+    level = f"feature level {status.feature_level or 1}"  # only releases of level 1 don't report it
+    if len(names) > 1:
+        versions = (f"{version} on {', '.join(names[version])}" for version in sorted(names, key=natural_order))
+        yield styled(f"{level}; versions: {'; '.join(versions)}", "yellow")
+    elif names:
+        yield styled(f"{level}; version {next(iter(names))}", "dim")
+    supported = min((each.feature_level_max for each in nodes), default=0)
+    if supported > status.feature_level:
+        yield styled(f"all nodes support feature level {supported}; to enable it: ringhold cluster upgrade", "yellow")
 
 
 def unreachable_lines(status: "ClusterStatus") -> "Iterator[Text]":

@@ -1,11 +1,14 @@
-"""What a node that looks for a cluster receives from others: their formation states and the topology of a cluster."""
+"""What a node that looks for a cluster receives from others: their formation states, and a request to pin a level."""
 
+import asyncio
 import json
+from contextlib import suppress
 
 from fuzz.choices import Choices
 from support.gossip import member
 
 from ringhold.gossip.core.wire import WireError, decode, encode
+from ringhold.node.membership.feature_levels import FeatureLevels
 from ringhold.node.membership.formation import FormationState, decide, decide_after_engine_loss
 
 
@@ -17,8 +20,15 @@ OWN = state("a")
 OTHER = json.loads(encode(state("b")))
 
 
+async def pin_level(level: int) -> None:
+    assert level in (1, 2), "a node must be able to open its own data directory"
+
+
+LEVELS = FeatureLevels(node_id="a", level_max=2, pin_level=pin_level, transport=None)
+
+
 def check(data: bytes) -> None:
-    """Each state is refused with WireError, or a decision follows."""
+    """Each state is refused with WireError, or a decision follows. Only a supported level is pinned."""
     choices = Choices(data)
     answers = {"a.example:50052": OWN}
     try:
@@ -28,3 +38,5 @@ def check(data: bytes) -> None:
     for own in (OWN, answers["b.example:50052"]):
         decide(own, "a.example:50052", answers)
         decide_after_engine_loss("c1", answers)
+    with suppress(WireError):
+        asyncio.run(LEVELS.handle_pin_request(choices.json_text({"node_id": "a", "level": 2})))

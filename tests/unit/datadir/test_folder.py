@@ -87,7 +87,7 @@ def test_an_engine_without_an_identity_is_rejected(folder: DataFolder) -> None:
 def test_identities_of_earlier_versions_are_accepted(folder: DataFolder) -> None:
     """Missing fields get their defaults."""
     first = make(folder)
-    optional = {"cluster_id", "left", "former"}
+    optional = {"cluster_id", "left", "former", "format"}
     content = {name: value for name, value in asdict(first).items() if name not in optional}
     text = json.dumps({"format": 2, "identity": content, "checksum": _checksum(content)})
     assert parse_identity(text.encode()) == first
@@ -222,6 +222,20 @@ def test_a_folder_of_another_format_is_refused(tmp_path: Path) -> None:
     """It is not reported as damaged."""
     (tmp_path / "identity.json").write_text(json.dumps({"format": 1, "identity": {}, "checksum": _checksum({})}))
     folder = DataFolder(tmp_path)
-    with pytest.raises(FolderError, match="has storage format 1, but this version reads only format 2"):
+    with pytest.raises(FolderError, match="has storage format 1, but this version needs format 2"):
         folder.identity()
     folder.close()
+
+
+def test_a_pinned_level_raises_the_format_for_good(folder: DataFolder) -> None:
+    """Later changes of the identity keep the format, and a format above this release's is refused by name."""
+    assert (make(folder).format, folder.pin_level(1).format, folder.pin_level(2).format) == (2, 2, 3)
+    folder.pin_level(1)
+    folder.start_generation()
+    folder.save_cluster("c1", formed=True)
+    path = folder.path / "identity.json"
+    document = json.loads(path.read_text())
+    assert document["format"] == 3
+    path.write_text(json.dumps(document | {"format": 4}))
+    with pytest.raises(FolderError, match=r"has storage format 4.*Start it with the newer release"):
+        folder.identity()

@@ -7,6 +7,7 @@ from random import Random
 from typing import Any
 
 import pytest
+from support.events import ignore_level
 from support.gate import Gate
 from support.manual_sessions import RecordingTransport
 from support.node_settings import node_settings
@@ -68,6 +69,7 @@ class World:
             progress=FixedProgress(),
             device=FakeDevice(),
             persist_cluster=remember,
+            pin_level=ignore_level,
             make_transport=transport,
             gossip_exchange=FakeGossipTransport(
                 handlers=self.handlers, origin=address, cut=lambda source, target: False

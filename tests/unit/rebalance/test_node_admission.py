@@ -54,7 +54,7 @@ class Leader:
 @asynccontextmanager
 async def leader() -> AsyncIterator[Leader]:
     engine = MemoryEngine()
-    topology = initial_topology("c", "c1", 8, 1, node_records(1))
+    topology = initial_topology("c", "c1", 8, 1, node_records(1), feature_level=1)
     node_id = topology.nodes[0].id
     store = TopologyStore(node_id=node_id, engine=engine, publish=ignore)
     await store.adopt(topology)
@@ -82,6 +82,7 @@ async def leader() -> AsyncIterator[Leader]:
     admission = NodeAdmission(
         topology_store=store,
         topology_changes=topology_changes,
+        feature_levels=None,  # at level 1 no node is asked
         members=lambda: tuple(members),
         clock=LoopClock(),
         log=log,

@@ -64,7 +64,7 @@ def test_the_groups_of_partitions() -> None:
 
 def test_the_encoding_never_changes() -> None:
     """The fixed document holds for all releases."""
-    topology = initial_topology("demo", "c1", 2, 3, [node_record("a")])
+    topology = initial_topology("demo", "c1", 2, 3, [node_record("a")], feature_level=1)
     assert topology.to_json() == CANONICAL
     assert Topology.from_json(CANONICAL) == topology
 

@@ -131,7 +131,7 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class NodeStatus(_message.Message):
-    __slots__ = ("node", "reachable", "partitions_led", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "leadership_blockers", "unhealthy", "scrub_age_s", "damage_found", "unreachable", "certificate_expires_in_s", "insecure", "reluctant_for")
+    __slots__ = ("node", "reachable", "partitions_led", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "leadership_blockers", "unhealthy", "scrub_age_s", "damage_found", "unreachable", "certificate_expires_in_s", "insecure", "feature_level_max", "reluctant_for")
     NODE_FIELD_NUMBER: _ClassVar[int]
     REACHABLE_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_LED_FIELD_NUMBER: _ClassVar[int]
@@ -148,6 +148,7 @@ class NodeStatus(_message.Message):
     UNREACHABLE_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATE_EXPIRES_IN_S_FIELD_NUMBER: _ClassVar[int]
     INSECURE_FIELD_NUMBER: _ClassVar[int]
+    FEATURE_LEVEL_MAX_FIELD_NUMBER: _ClassVar[int]
     RELUCTANT_FOR_FIELD_NUMBER: _ClassVar[int]
     node: Node
     reachable: bool
@@ -165,8 +166,9 @@ class NodeStatus(_message.Message):
     unreachable: _containers.RepeatedCompositeFieldContainer[UnreachableNode]
     certificate_expires_in_s: float
     insecure: bool
+    feature_level_max: int
     reluctant_for: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, node: _Optional[_Union[Node, _Mapping]] = ..., reachable: bool = ..., partitions_led: _Optional[int] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub_age_s: _Optional[float] = ..., damage_found: _Optional[int] = ..., unreachable: _Optional[_Iterable[_Union[UnreachableNode, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., reluctant_for: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, node: _Optional[_Union[Node, _Mapping]] = ..., reachable: bool = ..., partitions_led: _Optional[int] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub_age_s: _Optional[float] = ..., damage_found: _Optional[int] = ..., unreachable: _Optional[_Iterable[_Union[UnreachableNode, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., reluctant_for: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class UnreachableNode(_message.Message):
     __slots__ = ("name", "address", "error")
@@ -189,7 +191,7 @@ class UnhealthyReplica(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., health: _Optional[_Union[ReplicaHealth, str]] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster_name", "cluster_id", "epoch", "nodes", "unavailable_partitions", "lost_partitions", "replication_factor", "is_settled", "moves", "health", "problems", "effective_replication_factor")
+    __slots__ = ("cluster_name", "cluster_id", "epoch", "nodes", "unavailable_partitions", "lost_partitions", "replication_factor", "is_settled", "moves", "health", "problems", "effective_replication_factor", "feature_level")
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -202,6 +204,7 @@ class StatusResponse(_message.Message):
     HEALTH_FIELD_NUMBER: _ClassVar[int]
     PROBLEMS_FIELD_NUMBER: _ClassVar[int]
     EFFECTIVE_REPLICATION_FACTOR_FIELD_NUMBER: _ClassVar[int]
+    FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     cluster_name: str
     cluster_id: str
     epoch: int
@@ -214,7 +217,8 @@ class StatusResponse(_message.Message):
     health: ClusterHealth
     problems: _containers.RepeatedCompositeFieldContainer[HealthProblem]
     effective_replication_factor: int
-    def __init__(self, cluster_name: _Optional[str] = ..., cluster_id: _Optional[str] = ..., epoch: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., unavailable_partitions: _Optional[_Iterable[int]] = ..., lost_partitions: _Optional[_Iterable[int]] = ..., replication_factor: _Optional[int] = ..., is_settled: bool = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., health: _Optional[_Union[ClusterHealth, str]] = ..., problems: _Optional[_Iterable[_Union[HealthProblem, _Mapping]]] = ..., effective_replication_factor: _Optional[int] = ...) -> None: ...
+    feature_level: int
+    def __init__(self, cluster_name: _Optional[str] = ..., cluster_id: _Optional[str] = ..., epoch: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., unavailable_partitions: _Optional[_Iterable[int]] = ..., lost_partitions: _Optional[_Iterable[int]] = ..., replication_factor: _Optional[int] = ..., is_settled: bool = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., health: _Optional[_Union[ClusterHealth, str]] = ..., problems: _Optional[_Iterable[_Union[HealthProblem, _Mapping]]] = ..., effective_replication_factor: _Optional[int] = ..., feature_level: _Optional[int] = ...) -> None: ...
 
 class HealthProblem(_message.Message):
     __slots__ = ("reason", "message")
@@ -251,7 +255,7 @@ class ChangeRequest(_message.Message):
     def __init__(self, operations: _Optional[_Iterable[_Union[ClusterOperation, _Mapping]]] = ..., dry_run: bool = ..., changes: _Optional[_Iterable[_Union[ClusterOperation, _Mapping]]] = ...) -> None: ...
 
 class ClusterOperation(_message.Message):
-    __slots__ = ("decommission", "recommission", "remove", "cordon", "uncordon", "replication_factor", "add_nodes", "keep", "add")
+    __slots__ = ("decommission", "recommission", "remove", "cordon", "uncordon", "replication_factor", "add_nodes", "raise_feature_level", "keep", "add")
     DECOMMISSION_FIELD_NUMBER: _ClassVar[int]
     RECOMMISSION_FIELD_NUMBER: _ClassVar[int]
     REMOVE_FIELD_NUMBER: _ClassVar[int]
@@ -259,6 +263,7 @@ class ClusterOperation(_message.Message):
     UNCORDON_FIELD_NUMBER: _ClassVar[int]
     REPLICATION_FACTOR_FIELD_NUMBER: _ClassVar[int]
     ADD_NODES_FIELD_NUMBER: _ClassVar[int]
+    RAISE_FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     KEEP_FIELD_NUMBER: _ClassVar[int]
     ADD_FIELD_NUMBER: _ClassVar[int]
     decommission: str
@@ -268,12 +273,13 @@ class ClusterOperation(_message.Message):
     uncordon: str
     replication_factor: int
     add_nodes: int
+    raise_feature_level: bool
     keep: str
     add: int
-    def __init__(self, decommission: _Optional[str] = ..., recommission: _Optional[str] = ..., remove: _Optional[str] = ..., cordon: _Optional[str] = ..., uncordon: _Optional[str] = ..., replication_factor: _Optional[int] = ..., add_nodes: _Optional[int] = ..., keep: _Optional[str] = ..., add: _Optional[int] = ...) -> None: ...
+    def __init__(self, decommission: _Optional[str] = ..., recommission: _Optional[str] = ..., remove: _Optional[str] = ..., cordon: _Optional[str] = ..., uncordon: _Optional[str] = ..., replication_factor: _Optional[int] = ..., add_nodes: _Optional[int] = ..., raise_feature_level: bool = ..., keep: _Optional[str] = ..., add: _Optional[int] = ...) -> None: ...
 
 class ChangeResponse(_message.Message):
-    __slots__ = ("epoch", "moves", "loads", "bytes", "seconds", "warnings", "replication_factor", "effective_replication_factor")
+    __slots__ = ("epoch", "moves", "loads", "bytes", "seconds", "warnings", "replication_factor", "effective_replication_factor", "feature_level")
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     MOVES_FIELD_NUMBER: _ClassVar[int]
     LOADS_FIELD_NUMBER: _ClassVar[int]
@@ -282,6 +288,7 @@ class ChangeResponse(_message.Message):
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
     REPLICATION_FACTOR_FIELD_NUMBER: _ClassVar[int]
     EFFECTIVE_REPLICATION_FACTOR_FIELD_NUMBER: _ClassVar[int]
+    FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     epoch: int
     moves: _containers.RepeatedCompositeFieldContainer[PlannedMove]
     loads: _containers.RepeatedCompositeFieldContainer[NodeLoad]
@@ -290,7 +297,8 @@ class ChangeResponse(_message.Message):
     warnings: _containers.RepeatedScalarFieldContainer[str]
     replication_factor: int
     effective_replication_factor: int
-    def __init__(self, epoch: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[PlannedMove, _Mapping]]] = ..., loads: _Optional[_Iterable[_Union[NodeLoad, _Mapping]]] = ..., bytes: _Optional[int] = ..., seconds: _Optional[float] = ..., warnings: _Optional[_Iterable[str]] = ..., replication_factor: _Optional[int] = ..., effective_replication_factor: _Optional[int] = ...) -> None: ...
+    feature_level: int
+    def __init__(self, epoch: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[PlannedMove, _Mapping]]] = ..., loads: _Optional[_Iterable[_Union[NodeLoad, _Mapping]]] = ..., bytes: _Optional[int] = ..., seconds: _Optional[float] = ..., warnings: _Optional[_Iterable[str]] = ..., replication_factor: _Optional[int] = ..., effective_replication_factor: _Optional[int] = ..., feature_level: _Optional[int] = ...) -> None: ...
 
 class PlannedMove(_message.Message):
     __slots__ = ("partition", "adding", "removing", "bytes")

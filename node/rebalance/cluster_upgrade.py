@@ -1,0 +1,102 @@
+"""Raises the feature level of the cluster: asks all nodes, pins all of them, and then commits the level.
+
+In this order a refusal changes nothing, and no node can run a release that lacks a committed level. See
+docs/protocols/formation.md, "Feature levels".
+"""
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import replace
+
+from ...api.errors import error_for
+from ...gossip.core.member import Member
+from ...ring.changes import TopologyChangeRefused, with_feature_level
+from ...ring.node import NodeDescriptor
+from ...ring.topology import NodeState, Topology
+from ..local.topology_store import TopologyStore
+from ..membership.feature_levels import FeatureLevels
+from ..membership.topology_follower import wait_until_adopted
+from ..runtime.clock import Clock
+from .topology_changes import TopologyChanges
+
+
+class ClusterUpgrade:
+    """`members` are the nodes that gossip knows, including this one."""
+
+    def __init__(
+        self,
+        *,
+        topology_store: TopologyStore,
+        topology_changes: TopologyChanges,
+        feature_levels: FeatureLevels,
+        members: Callable[[], Sequence[Member]],
+        clock: Clock,
+    ) -> None:
+        self._store = topology_store
+        self._topology_changes = topology_changes
+        self._feature_levels = feature_levels
+        self._members = members
+        self._clock = clock
+
+    async def next_level(self) -> int:
+        """The highest level that all nodes support. Any node can call this.
+
+        Raises ChangeRefused if a node does not answer, or if the releases of some nodes keep the level from rising.
+        """
+        topology = self._store.topology
+        nodes = self._nodes(topology)
+        levels = await self._feature_levels.supported(nodes)
+        if silent := names_except(nodes, levels):
+            raise error_for(
+                "CHANGE_REFUSED",
+                f"no answer from {silent}: every node must run while the feature level is raised. Remove a node that "
+                "will never come back",
+            )
+        lowest, highest = min(levels.values()), max(levels.values())
+        if lowest <= topology.feature_level < highest:
+            old = names_except(nodes, [node_id for node_id, level in levels.items() if level > topology.feature_level])
+            raise error_for(
+                "CHANGE_REFUSED",
+                f"feature level {topology.feature_level + 1} is not supported by {old}: restart all nodes with the new "
+                "release first",
+            )
+        return lowest
+
+    async def raise_level(self, *, is_dry_run: bool) -> tuple[Topology, Topology]:
+        """Commit `next_level` as the leader of the system group. Returns the topologies before and after.
+
+        Raises what `next_level` and `TopologyChanges.commit` raise.
+        """
+        level = await self.next_level()
+        before, after = await self._topology_changes.dry_run(lambda topology: with_feature_level(topology, level))
+        if is_dry_run or after is before:
+            return before, after
+        pinned = await self._feature_levels.pin(self._nodes(before), level)
+
+        def raise_if_all_pinned(topology: Topology) -> Topology:
+            # Checked against the epoch that the change is committed on, because a node may have joined meanwhile.
+            if unpinned := names_except(active_nodes(topology), pinned):
+                raise TopologyChangeRefused(
+                    f"feature level {level} was not confirmed by {unpinned}: repeat the command. The other nodes can "
+                    "no longer go back to the previous release"
+                )
+            return with_feature_level(topology, level)
+
+        before, after = await self._topology_changes.commit(raise_if_all_pinned)
+        # A gateway refuses the new features until it has the topology.
+        await wait_until_adopted(after.epoch, self._members, self._clock)
+        return before, after
+
+    def _nodes(self, topology: Topology) -> list[NodeDescriptor]:
+        """The nodes with their addresses from gossip, which are newer after a restart elsewhere."""
+        addresses = {each.node.id: each.node.http_address for each in self._members() if not each.is_unseen}
+        return [
+            replace(node, http_address=addresses.get(node.id, node.http_address)) for node in active_nodes(topology)
+        ]
+
+
+def active_nodes(topology: Topology) -> list[NodeDescriptor]:
+    return [node for node in topology.nodes if node.state is not NodeState.REMOVED]
+
+
+def names_except(nodes: Sequence[NodeDescriptor], node_ids: Collection[str]) -> str:
+    return ", ".join(sorted(node.name for node in nodes if node.id not in node_ids))

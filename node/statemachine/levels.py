@@ -1,0 +1,46 @@
+"""The feature level that each operation needs, so that no replica gets a command that its release can't apply.
+
+Replicas never read the level when they apply a command: they learn of a new level at different times, and would
+diverge. Whatever changes what a replica stores or answers is therefore a new kind of operation, with a new level in
+this table. See docs/upgrade.md.
+"""
+
+from collections.abc import Mapping
+
+from ...api.errors import error_for
+from ...ring.topology import FEATURE_LEVEL
+from . import encoding
+
+OPERATION_LEVELS: Mapping[int, int] = {
+    encoding.SET: 1,
+    encoding.DELETE: 1,
+    encoding.INCREMENT: 1,
+    encoding.SET_WITH_TTL: 1,
+    encoding.TOUCH: 1,
+    encoding.CHECK: 1,
+    encoding.CHECK_VALUE: 1,
+    encoding.READ: 1,
+    encoding.TRANSACT: 1,
+    encoding.DELETE_RANGE: 1,
+    encoding.KEEP_HISTORY: 1,
+}
+
+
+def level_of(operations: bytes) -> int:
+    """The lowest feature level that allows all of the encoded operations."""
+    parsed = encoding.parse_operations(operations)
+    return max((OPERATION_LEVELS[kind & ~encoding.CONDITIONAL] for kind, _, _ in parsed), default=1)
+
+
+def check_enabled(operations: bytes, feature_level: int) -> None:
+    """Raises Unsupported (FEATURE_NOT_ENABLED) if a cluster at this level must not get the encoded operations.
+
+    The gateway calls this, not the leader, which may run the release that lacks the operation.
+    """
+    if feature_level < FEATURE_LEVEL and (needed := level_of(operations)) > feature_level:
+        raise error_for(
+            "FEATURE_NOT_ENABLED",
+            f"this needs feature level {needed}, and the cluster has level {feature_level}: when all nodes run a "
+            "release that supports it, run `ringhold cluster upgrade`",
+            {"needed_level": str(needed), "feature_level": str(feature_level)},
+        )
