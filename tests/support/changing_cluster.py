@@ -18,6 +18,7 @@ from .history_checks import check_final_state, key_history, log_tails
 from .load import DEADLINE_S, Load, running_load
 from .nodes import NodeProcess, node_processes, run_ringhold, running_nodes, wait_until
 from .ports import free_ports
+from .releases import Release
 
 SETTLE_TIMEOUT_S = 150.0
 OPERATIONS_BETWEEN = 20
@@ -92,13 +93,14 @@ class ChangingCluster:
         self._walker = walker
         self._watcher = watcher
 
-    def add_node(self) -> NodeProcess:
+    def add_node(self, release: Release | None = None) -> NodeProcess:
         """Start a node that joins the cluster."""
         first = self._founders[0]
         grpc, http = (f"127.0.0.1:{port}" for port in free_ports(2))
         folder = first.data_dir.with_name(f"node-{len(self.all_nodes) + 1}")
         options = [*first.arguments, "--seeds", ",".join(node.http for node in self._founders)]
         node = NodeProcess(folder.name, grpc, http, folder, without_expect(options), first.environment)
+        node.release = release
         self.all_nodes.append(node)
         self.nodes.append(node)
         node.start()
@@ -220,11 +222,13 @@ def without_expect(options: Sequence[str]) -> list[str]:
 
 
 @contextmanager
-def changing_cluster(folder: Path, count: int, *options: str, **variables: str) -> Iterator[ChangingCluster]:
+def changing_cluster(
+    folder: Path, count: int, *options: str, release: Release | None = None, **variables: str
+) -> Iterator[ChangingCluster]:
     """Run `count` nodes under load during the block, and then check the history. Failures include the nodes' logs."""
     nodes = node_processes(folder, count, options)
     for node in nodes:
-        node.environment = variables
+        node.environment, node.release = variables, release
     history = History()
     found: ChangingCluster | None = None
     try:
