@@ -18,6 +18,7 @@ from .applications import APPLICATION_SEEDS, run_applications
 from .mixed_workload import MIXED_SEEDS, run_mixed
 from .planted_bugs import ALL_BUGS
 from .simulator import RunResult, run_seed
+from .upgrades import UPGRADE_SEEDS, run_upgrade
 
 Item = TypeVar("Item")
 Outcome = TypeVar("Outcome")
@@ -38,7 +39,8 @@ def run_with_bug(seed: int, bug: str | None = None, keep_trace: bool = False) ->
     elif seed in APPLICATION_SEEDS:
         result = run_applications(seed)
     else:
-        result = run_mixed(seed) if seed in MIXED_SEEDS else run_seed(seed)
+        run = run_mixed if seed in MIXED_SEEDS else run_upgrade if seed in UPGRADE_SEEDS else run_seed
+        result = run(seed)
     return result if keep_trace else replace(result, trace=[])
 
 

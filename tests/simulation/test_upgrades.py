@@ -1,0 +1,140 @@
+"""The feature level holds in clusters with two releases, and the checks of such runs detect what would break it."""
+
+from contextlib import nullcontext
+
+import pytest
+from simulation.loop import holds_within
+from simulation.patches import patched
+from simulation.seams import method, used_by
+from simulation.upgrades import OLD_LEVEL, RAISE, run_upgrade
+
+from ringhold.node.gateway import gateway
+from ringhold.node.membership.feature_levels import FeatureLevels
+from ringhold.node.rebalance import cluster_upgrade
+from ringhold.node.rebalance.node_admission import NodeAdmission
+from ringhold.ring.topology import FEATURE_LEVEL
+
+
+async def start(simulator, releases, old=("n1",)):
+    releases.choose = lambda machine: OLD_LEVEL if machine.name in old else FEATURE_LEVEL
+    for machine in simulator.machines:
+        machine.boot()
+    await simulator.wait_until_healthy()
+
+
+async def upgrade_first_node(simulator, releases):
+    releases.choose = lambda machine: FEATURE_LEVEL
+    await simulator.machines[0].stop()
+    simulator.machines[0].boot()
+    await simulator.wait_until_healthy()
+
+
+async def new_operation_with_an_old_node(simulator, releases):
+    await start(simulator, releases)
+    reason = await releases.use_new_operation()
+    if not simulator.history.violations:
+        assert (releases.level, reason) == (OLD_LEVEL, "FEATURE_NOT_ENABLED")
+        assert not await simulator.membership.change_topology(RAISE)
+        assert [machine.pinned_level for machine in simulator.machines] == [OLD_LEVEL] * 3
+
+
+async def node_goes_back_after_it_has_answered(simulator, releases):
+    await start(simulator, releases)
+    await upgrade_first_node(simulator, releases)
+    releases.choose = lambda machine: OLD_LEVEL
+
+    def going_back(pin):
+        async def go_back_and_pin(self, nodes, level):
+            machine = next(each for each in simulator.machines if each.node_id != self._node_id)
+            machine.crash(0.0, silently=False)
+            machine.boot()
+            return await pin(self, nodes, level)
+
+        return go_back_and_pin
+
+    with patched(method(FeatureLevels.pin), going_back):
+        await simulator.membership._try_change(RAISE)
+    releases.check_members()
+    assert simulator.history.violations or releases.level == OLD_LEVEL
+
+
+async def old_node_joins_a_new_cluster(simulator, releases):
+    await start(simulator, releases)
+    await upgrade_first_node(simulator, releases)
+    assert await simulator.membership.change_topology(RAISE)
+    assert await releases.use_new_operation() == "KEY_NOT_FOUND"
+    releases.choose = lambda machine: OLD_LEVEL
+    await simulator.membership.join()
+    joining = simulator.machines[-1]
+    await holds_within(3, lambda: joining.is_ready)
+    releases.check_members()
+    if not simulator.history.violations:
+        assert "feature level 2: this node needs a newer release" in joining.node.bootstrap.waiting_for
+        assert any("node_admission_refused" in line for line in simulator.trace.lines)
+        releases.upgrade_refused_nodes()
+        await simulator.wait_until_healthy()
+
+
+async def level_is_raised_while_a_node_is_admitted(simulator, releases):
+    await start(simulator, releases)
+    await upgrade_first_node(simulator, releases)
+    releases.choose = lambda machine: OLD_LEVEL
+
+    def raising(pin_new_members):
+        async def pin_and_raise(self, topology, members):
+            pinned = await pin_new_members(self, topology, members)
+            if topology.feature_level == OLD_LEVEL:
+                assert await simulator.membership.change_topology(RAISE)
+            return pinned
+
+        return pin_and_raise
+
+    with patched(method(NodeAdmission._pin_new_members), raising):
+        await simulator.membership.join()
+        await holds_within(3, lambda: simulator.machines[-1].is_ready)
+    releases.check_members()
+    assert releases.level == FEATURE_LEVEL
+    simulator.machines.pop().crash(0.0, silently=False)
+
+
+def gateway_ignores_the_level():
+    return patched(used_by(gateway, gateway.check_enabled), lambda _: lambda operations, level: None)
+
+
+def answers_are_trusted_without_a_pin():
+    return patched(used_by(cluster_upgrade, cluster_upgrade.names_except), lambda _: lambda nodes, node_ids: "")
+
+
+def admission_ignores_the_level():
+    async def pin_nobody(self, topology, members):
+        return members
+
+    return patched(method(NodeAdmission._pin_new_members), lambda _: pin_nobody)
+
+
+def admission_ignores_a_raised_level():
+    def make(apply_members):
+        return lambda self, members, _, topology: apply_members(self, members, topology.feature_level, topology)
+
+    return patched(method(NodeAdmission._apply_members), make)
+
+
+@pytest.mark.parametrize("is_planted", [False, True], ids=["product", "planted"])
+@pytest.mark.parametrize(
+    ("script", "bug", "violation"),
+    [
+        (new_operation_with_an_old_node, gateway_ignores_the_level, "is sent a command that its release lacks"),
+        (node_goes_back_after_it_has_answered, answers_are_trusted_without_a_pin, "can run a release below"),
+        (old_node_joins_a_new_cluster, admission_ignores_the_level, "can run a release below"),
+        (level_is_raised_while_a_node_is_admitted, admission_ignores_a_raised_level, "can run a release below"),
+    ],
+    ids=lambda value: getattr(value, "__name__", ""),
+)
+def test_no_node_meets_a_level_that_it_lacks(script, bug, violation, is_planted):
+    """Each script ends without a violation, and with one if the rule that it exercises is removed."""
+    with bug() if is_planted else nullcontext():
+        result = run_upgrade(0, script)
+    if is_planted:
+        assert any(violation in each for each in result.violations), result.violations
+    else:
+        assert not result.violations, result.describe()
