@@ -9,11 +9,21 @@ IDLE_PAUSE_S = 5.0
 BUSY_PAUSE_FACTOR = 3.0
 """While work is left, the pause is this multiple of the step's duration: requests keep three quarters of the time."""
 
+LOADED_BATCHES_MIN = 100
+LOADED_PAUSES_MAX = 12
+"""An idle pause in which the engine has written this many batches is repeated, at most this often. An engine under load
+soon needs again what it would return, such as the space of its logs."""
+
 
 async def maintain_engine(engine: Engine, clock: Clock) -> None:
     """Call `Engine.maintain` until cancelled. Raises EngineFailed."""
     while True:
         started_at = clock.now()
-        has_more = await engine.maintain()
-        busy_pause_s = BUSY_PAUSE_FACTOR * (clock.now() - started_at)
-        await clock.sleep(min(busy_pause_s, IDLE_PAUSE_S) if has_more else IDLE_PAUSE_S)
+        if await engine.maintain():
+            await clock.sleep(min(BUSY_PAUSE_FACTOR * (clock.now() - started_at), IDLE_PAUSE_S))
+            continue
+        for _ in range(LOADED_PAUSES_MAX):
+            written = engine.stats().batches_written
+            await clock.sleep(IDLE_PAUSE_S)
+            if engine.stats().batches_written - written < LOADED_BATCHES_MIN:
+                break
