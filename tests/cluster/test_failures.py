@@ -4,15 +4,15 @@ import os
 import subprocess
 import threading
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from support.devices import small_disk
 from support.gateways import gateway_client
 from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_until
 from support.ports import free_ports
-from support.skips import skip_without
 
 from ringhold import Client, Incomplete, Overloaded, RingholdError, Unavailable
 from ringhold.api.limits import MIB
@@ -223,21 +223,6 @@ def test_a_joining_node_is_a_gateway_at_once(three: Sequence[NodeProcess], tmp_p
             states = {node.name: node.state for node in asked.topology().nodes}
             assert states.pop("node-4") in {"JOINING", "NORMAL"}
             assert set(states.values()) == {"NORMAL"}
-
-
-@contextmanager
-def small_disk(folder: Path, size: str) -> Iterator[Path]:
-    """A small device, which a test may fill or make read-only."""
-    skip_without("mount")
-    folder.mkdir()
-    command = ["mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", str(folder)]
-    mounted = subprocess.run(command, capture_output=True, check=False)
-    if mounted.returncode:
-        pytest.skip(f"mounting is not permitted: {mounted.stderr.decode().strip()}")
-    try:
-        yield folder
-    finally:
-        subprocess.run(["umount", "-l", str(folder)], check=True)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small device")

@@ -1,8 +1,7 @@
 """Cuts the power repeatedly on each engine: `python -m power --cuts 2000`, from the folder tests/.
 
 Prints the number of power cuts by model, and those after which an engine broke its contract. The exit code is 1 if
-there
-were any.
+there were any.
 """
 
 import argparse
@@ -12,10 +11,9 @@ import time
 from pathlib import Path
 from random import Random
 
-from ringhold.node.storage.opening import ENGINES
-
 from .power_cuts import UNORDERED, ExpectedRows, PowerCuts, Report
 from .recording import CompilerMissing, build_recorder
+from .writer import KINDS
 
 CUTS_PER_RECORDING = 250
 RECOVERIES = 3
@@ -27,7 +25,7 @@ class UnorderedPowerCuts(PowerCuts):
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="power", description=__doc__)
-    parser.add_argument("--engine", choices=ENGINES, help="test only this engine (default: all)")
+    parser.add_argument("--engine", choices=KINDS, help="test only this engine (default: all)")
     parser.add_argument("--cuts", type=int, default=2_000, help="power cuts per engine (default: %(default)s)")
     parser.add_argument("--seed", type=int, default=0, help="seed of all random choices (default: %(default)s)")
     parser.add_argument("--unordered-names", action="store_true", help="lose any changes of folders, not only the last")
@@ -39,7 +37,7 @@ def main() -> int:
             library = build_recorder(Path(folder))
         except CompilerMissing as error:
             parser.error(str(error))
-        for kind in [arguments.engine] if arguments.engine else ENGINES:
+        for kind in [arguments.engine] if arguments.engine else KINDS:
             failures += len(run(power_cuts, kind, library, Path(folder), arguments.cuts, arguments.seed).failures)
     return 1 if failures else 0
 

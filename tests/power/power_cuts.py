@@ -1,8 +1,7 @@
 """Cuts the power at random points of a recording, and checks what an engine does with the remaining files.
 
 The contract is that of node/storage/engine.py: after a crash the engine opens, holds a prefix of the written batches
-that
-includes all synced ones, and accepts further writes.
+that includes all synced ones, and accepts further writes.
 """
 
 import asyncio
@@ -76,6 +75,7 @@ class Report:
     incomplete: int = 0
     with_lost_batches: int = 0
     refused: int = 0
+    with_two_files: int = 0
     failures: list[str] = field(default_factory=list)
 
     @property
@@ -87,6 +87,7 @@ class Report:
         for (content, names), cuts in sorted(self.cuts.items(), key=lambda each: [part.name for part in each[0]]):
             yield f"{content.value:62} {names.value:18} {cuts:4}"
         yield f"{self.total} cuts; {self.incomplete} with unsynced changes, {self.with_lost_batches} with lost batches"
+        yield f"{self.with_two_files} cuts during a rewrite of SQLite's file"
         yield f"{self.refused} times the engine refused to open an incomplete manifest"
         yield f"{len(self.failures)} failures"
         yield from self.failures
@@ -168,6 +169,7 @@ class PowerCuts:
         write_files(self._left, files)
         self.report.cuts[model] += 1
         self.report.incomplete += disk.unsynced() > 0
+        self.report.with_two_files += sum(path.suffix == ".sqlite" for path in files) > 1
         wrong = self._find_violation(known)
         if wrong is not None and content is Content.PIECES and INCOMPLETE_MANIFEST.search(wrong):
             self.report.refused += 1

@@ -3,8 +3,11 @@
 `make power` tries thousands of power cuts. docs/durability.md describes the model and its limits.
 """
 
+import sqlite3
 from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
 from random import Random
 
@@ -12,6 +15,7 @@ import pytest
 from power.disk import O_CREAT, Disk, File, Write
 from power.power_cuts import ExpectedRows, PowerCuts, Report
 from power.recording import CompilerMissing, Entry, Kind, build_recorder, record
+from power.writer import KINDS, SQLITE_REWRITE
 
 from ringhold.node.storage.opening import ENGINES
 
@@ -64,7 +68,7 @@ def unsynced(entry: Entry) -> Entry:
     return replace(entry, kind=Kind.MARK, payload=b"begun -1")
 
 
-@pytest.mark.parametrize("kind", ENGINES)
+@pytest.mark.parametrize("kind", KINDS)
 def test_power_cuts(kind: str, library: Path, tmp_path: Path) -> None:
     """After a power cut an engine holds a prefix of the batches that includes all synced ones, and accepts writes."""
     report = Report()
@@ -75,7 +79,7 @@ def test_power_cuts(kind: str, library: Path, tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("kind", ENGINES)
+@pytest.mark.parametrize("kind", KINDS)
 def test_many_power_cuts(kind: str, library: Path, tmp_path: Path) -> None:
     """The same with more recordings and power cuts, also during recoveries."""
     report, states = Report(), ExpectedRows()
@@ -92,6 +96,22 @@ def test_a_sync_left_out_is_found(kind: str, power_cuts: type[PowerCuts], librar
     report = Report()
     power_cuts(kind, library, tmp_path, Random(kind), report, ExpectedRows()).run(CUTS, recoveries=0)
     assert report.failures != []
+
+
+@pytest.mark.parametrize(("kind", "file"), [("sqlite", "rows.sqlite"), (SQLITE_REWRITE, "rows-1.sqlite")])
+def test_recordings_of_sqlite_contain_its_maintenance(kind: str, file: str, library: Path, tmp_path: Path) -> None:
+    """The power is also cut while large values are converted, a file is rewritten, and space is returned."""
+    root = tmp_path / "recorded"
+    root.mkdir()
+    disk, sizes = Disk(root), []
+    for entry in record(library, root, "power.writer", [kind, str(root / "engine"), "7", "1", "150", "close"]):
+        disk.play(entry)
+        if entry.kind is Kind.TRUNCATE:
+            sizes.append(len(disk.current_files().get(Path("engine", file)) or b""))
+    assert any(after < before for before, after in pairwise(sizes))
+    assert [path.name for path in root.rglob("*.sqlite")] == [file]
+    with closing(sqlite3.connect(root / "engine" / file)) as database:
+        assert database.execute("SELECT next_key FROM conversion").fetchall() == [(None,)]
 
 
 def test_rocksdb_begins_no_log_after_an_unsynced_one(library: Path, tmp_path: Path) -> None:

@@ -4,6 +4,9 @@ Run as `python -m power.writer KIND FOLDER SEED RUNS BATCHES END` under the reco
 opens the engine and writes BATCHES batches after the last one in the folder. END is `close`, or `kill` to end the last
 run as kill -9 does. The recording has a mark `begun n` before batch n is written. It has a mark `synced n` after a sync
 that began after that write, and after an engine with batch n was opened, because the process relies on what it finds.
+
+Steps of maintenance run next to the writes, and format 3 is allowed from batch 30 on. The KIND `sqlite-rewrite` starts
+with a file of format 2, so that the engine rewrites it.
 """
 
 import asyncio
@@ -13,20 +16,25 @@ from collections.abc import Callable
 from pathlib import Path
 from random import Random
 
-from support.engine_writer import batch_number, last_batch_number
+from support.engine_writer import batch_number, create_format_2_file, last_batch_number
 
 from ringhold.node.storage.engine import Engine
+from ringhold.node.storage.opening import ENGINES
 from ringhold.node.storage.rocksdb import RocksdbConfig, RocksdbEngine
-from ringhold.node.storage.sqlite import SqliteConfig, SqliteEngine
+from ringhold.node.storage.sqlite import SqliteEngine
+from ringhold.node.storage.sqlite_settings import SqliteConfig
 
 KIB = 1024
 WRITES_DURING_SYNC_MAX = 4
+FORMAT_3_FROM_BATCH = 30
+SQLITE_REWRITE = "sqlite-rewrite"
+KINDS = (*ENGINES, SQLITE_REWRITE)
 
 
 def small_engine(kind: str, path: Path) -> Engine:
     """An engine with small limits, so that it flushes, checkpoints and compacts every dozen batches."""
-    if kind == "sqlite":
-        return SqliteEngine(path, SqliteConfig(checkpoint_bytes=96 * KIB))
+    if kind in ("sqlite", SQLITE_REWRITE):
+        return SqliteEngine(path, SqliteConfig(checkpoint_bytes=96 * KIB, step_bytes=24 * KIB, unused_bytes_kept=0))
     return RocksdbEngine(path, RocksdbConfig(write_buffer_bytes=64 * KIB))
 
 
@@ -62,6 +70,16 @@ class Writer:
             self._write_one()
             if self._rng.random() >= self._unsynced_share:
                 await self._sync()
+            if self._last >= FORMAT_3_FROM_BATCH:
+                self._engine.allow_format(3)
+            if self._rng.random() < 0.5:
+                await asyncio.gather(self._engine.maintain(), self._write_during_step())
+
+    async def _write_during_step(self) -> None:
+        if self._rng.random() < 0.5:
+            self._write_one()
+            if self._rng.random() >= self._unsynced_share:
+                await self._sync()
 
     def close(self) -> None:
         """Close the engine, which also syncs it."""
@@ -86,6 +104,8 @@ class Writer:
 
 def main(kind: str, folder: str, seed: str, runs: str, batches: str, end: str) -> None:
     rng, recorder = Random(int(seed)), Recorder()
+    if kind == SQLITE_REWRITE and not any(Path(folder).glob("*.sqlite")):
+        create_format_2_file(Path(folder), {})
     for run_number in reversed(range(int(runs))):
         writer = Writer(small_engine(kind, Path(folder)), rng, recorder.mark)
         asyncio.run(writer.write(int(batches)))

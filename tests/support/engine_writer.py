@@ -5,15 +5,19 @@ batch that a sync has made durable. On a full device it prints `full` and exits.
 """
 
 import asyncio
+import sqlite3
 import sys
 from collections.abc import Mapping
+from contextlib import closing
 from itertools import count
 from pathlib import Path
 from random import Random
 
+from ringhold.node.storage.durable_files import make_folder
 from ringhold.node.storage.engine import Engine, EngineFull, Row, WriteBatch
 from ringhold.node.storage.opening import open_engine
-from ringhold.node.storage.sqlite import SqliteConfig, SqliteEngine
+from ringhold.node.storage.sqlite import SqliteEngine
+from ringhold.node.storage.sqlite_settings import SqliteConfig
 
 KIB = 1024
 LAST = b"last"
@@ -84,6 +88,25 @@ def log_restarts(folder: Path) -> int:
     """How often the log has restarted: the sequence number in its header (SQLite's file format, section 4.1)."""
     with (folder / "rows.sqlite-wal").open("rb") as log:
         return int.from_bytes(log.read(16)[12:], "big")
+
+
+def create_format_2_file(folder: Path, rows: Mapping[bytes, bytes]) -> None:
+    """Create the SQLite file of an engine as the release 8549a2d does: one table, and no `auto_vacuum`."""
+    make_folder(folder)
+    with closing(sqlite3.connect(folder / "rows.sqlite")) as connection:
+        connection.executescript(
+            "PRAGMA page_size=4096; PRAGMA auto_vacuum=0; PRAGMA journal_mode=WAL;"
+            "CREATE TABLE rows (key BLOB PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID"
+        )
+        connection.executemany("INSERT INTO rows VALUES (?, ?)", rows.items())
+        connection.commit()
+
+
+async def finish_maintenance(engine: Engine) -> None:
+    for _ in range(10_000):
+        if not await engine.maintain():
+            return
+    raise AssertionError("the maintenance does not end")
 
 
 async def write_until_killed(engine: Engine) -> None:

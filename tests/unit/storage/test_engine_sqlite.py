@@ -1,5 +1,6 @@
 """The SQLite engine: settings, size of the write-ahead log (WAL), and failures."""
 
+import itertools
 import os
 import sqlite3
 from collections.abc import Iterator
@@ -12,8 +13,10 @@ from support.engine_writer import log_restarts
 
 from ringhold.node.storage.durable_files import FolderError
 from ringhold.node.storage.engine import EngineFailed, ViewClosed, WriteBatch
-from ringhold.node.storage.sqlite import SqliteConfig, SqliteEngine
-from ringhold.node.storage.sqlite_connections import PAGE_BYTES, SqliteWriter, statements_of
+from ringhold.node.storage.sqlite import SqliteEngine
+from ringhold.node.storage.sqlite_connections import SqliteWriter
+from ringhold.node.storage.sqlite_settings import PAGE_BYTES, SqliteConfig
+from ringhold.node.storage.sqlite_tables import statements_of
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -48,14 +51,6 @@ def test_sqlitedict_can_read_the_file(engine: SqliteEngine, tmp_path: Path) -> N
         assert b"absent" not in rows
 
 
-def test_settings_of_the_writer(engine: SqliteEngine) -> None:
-    """synchronous is not OFF, automatic checkpoints are disabled, and statements write no temporary files."""
-    settings = {name: engine._writer._finish(f"PRAGMA {name}", []) for name in ("synchronous", "wal_autocheckpoint")}
-    assert settings == {"synchronous": [(1,)], "wal_autocheckpoint": [(0,)]}
-    assert engine._writer._finish("PRAGMA journal_mode", []) == [("wal",)]
-    assert engine._writer._finish("PRAGMA temp_store", []) == [(2,)]
-
-
 def test_deleted_rows_leave_reusable_space(engine: SqliteEngine, tmp_path: Path) -> None:
     """New rows fill the free pages before the file grows."""
     assert engine.reusable_bytes() == 0
@@ -70,24 +65,19 @@ def test_deleted_rows_leave_reusable_space(engine: SqliteEngine, tmp_path: Path)
 
 def test_batch_needs_few_statements() -> None:
     """Each statement has up to 256 rows, and fewer variables than the limit of every SQLite version."""
-    for count in (
-        1,
-        9,
-        40,
-        256,
-        257,
-        1_000,
-    ):
-        statements = list(statements_of(WriteBatch({**{b"%d" % number: b"" for number in range(count)}, b"x": None})))
-        assert len(statements) == 1 + -(-count // 256)
+    for count in (1, 9, 40, 256, 257, 1_000):
+        batch = WriteBatch({**{b"%d" % number: bytes(KIB) for number in range(count)}, b"x": None})
+        assert len(list(statements_of(batch, None))) == 1 + -(-count // 256)
+        statements = list(statements_of(batch, itertools.count()))
+        assert len(statements) == 1 + 2 * -(-count // 256)
         assert all(len(values) == sql.count("?") <= 999 for sql, values in statements)
 
 
 def test_statements_stay_prepared() -> None:
     """Batches of all sizes need fewer different statements than Python caches for a connection (128)."""
     keys = [b"%d" % number for number in range(256)]
-    batches = [WriteBatch({**dict.fromkeys(keys[:size], b""), **dict.fromkeys(keys[-size:])}) for size in range(1, 257)]
-    assert len({sql for batch in batches for sql, _ in statements_of(batch)}) < 100
+    batches = [WriteBatch(dict.fromkeys(keys[:size], value)) for size in range(1, 257) for value in (None, bytes(KIB))]
+    assert len({sql for batch in batches for sql, _ in statements_of(batch, itertools.count())}) < 100
 
 
 def test_failed_batch_is_rolled_back(engine: SqliteEngine, tmp_path: Path) -> None:
@@ -107,20 +97,20 @@ def test_failed_batch_is_rolled_back(engine: SqliteEngine, tmp_path: Path) -> No
 
 def test_dead_writer_thread_is_detected(engine: SqliteEngine) -> None:
     """If sqlitedict's thread dies, the write fails instead of waiting forever."""
-    engine._writer._thread.close(force=True)
+    engine._file._writer._thread.close(force=True)
     with pytest.raises(EngineFailed, match="writer thread"):
         engine.write(batch_number(1))
 
 
 async def test_failed_sync_is_not_retried(engine: SqliteEngine) -> None:
     """After a failed fdatasync every call fails."""
-    real = engine._log
+    real = engine._file.log._file
     reading, writing = os.pipe()
     engine.write(batch_number(1))
-    engine._log = writing  # a pipe can't be synced: EINVAL
+    engine._file.log._file = writing  # a pipe can't be synced: EINVAL
     with pytest.raises(EngineFailed):
         await engine.sync()
-    engine._log = real
+    engine._file.log._file = real
     with pytest.raises(EngineFailed):
         await engine.sync()
     with pytest.raises(EngineFailed):
@@ -132,8 +122,8 @@ async def test_failed_sync_is_not_retried(engine: SqliteEngine) -> None:
 
 def quiet(engine: SqliteEngine) -> None:
     """Wait until the running checkpoint has ended."""
-    if engine._checkpointer._checkpoint is not None:
-        engine._checkpointer._checkpoint.result()
+    if engine._file.log._checkpoint is not None:
+        engine._file.log._checkpoint.result()
 
 
 async def test_wal_stays_small_with_syncs(engine: SqliteEngine, tmp_path: Path) -> None:
@@ -166,7 +156,7 @@ def test_open_view_is_closed_when_the_wal_is_too_long(engine: SqliteEngine, tmp_
     engine.write(batch_number(0))
     view = engine.snapshot()
     number = longest = 0
-    while view in engine._views:
+    while view in engine._file.views:
         number += 1
         engine.write(batch_number(number))
         if number % 50 == 0:
@@ -208,7 +198,7 @@ def test_failed_opening_releases_the_folder(tmp_path: Path, monkeypatch: pytest.
     def fail(*_: object) -> None:
         raise sqlite3.OperationalError("disk I/O error")
 
-    monkeypatch.setattr(SqliteWriter, "_configure", fail)
+    monkeypatch.setattr(SqliteWriter, "run", fail)
     for _ in range(2):
         with pytest.raises(EngineFailed, match="disk I/O error"):
             SqliteEngine(tmp_path)

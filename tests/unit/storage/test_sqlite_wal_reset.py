@@ -42,19 +42,19 @@ def after_reading_the_header(connection: sqlite3.Connection, action: Callable[[]
 def test_restart_of_the_wal_during_a_checkpoint_loses_nothing(tmp_path: Path) -> None:
     """The batches that follow the restart reach the database file."""
     engine, rows = SqliteEngine(tmp_path), {}
-    checkpointer = engine._checkpointer
+    log = engine._file.log
 
     def write(numbers: range, value: bytes) -> None:
         changes = {b"%04d" % number: value * 300 for number in numbers}
         engine.write(WriteBatch({**changes}))
         rows.update(changes)
 
-    checkpointer._copy()  # SQLite calls xUnfetch only if the WAL has changed since the connection's first use
+    log._copy()  # SQLite calls xUnfetch only if the WAL has changed since the connection's first use
     write(range(1_000), b"a")
-    assert checkpointer._copy()
+    assert log._copy()
     restarts = log_restarts(tmp_path)
-    with after_reading_the_header(checkpointer._connection, lambda: write(range(1), b"b")):
-        checkpointer._copy()
+    with after_reading_the_header(log._connection, lambda: write(range(1), b"b")):
+        log._copy()
     assert log_restarts(tmp_path) == restarts + 1, "the race was not forced"
     write(range(100, 200), b"c")
     engine.close()
