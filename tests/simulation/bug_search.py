@@ -1,6 +1,7 @@
 """Searches for the first seed that detects each planted bug: `python -m simulation bugs`."""
 
-from collections.abc import Iterator, Sequence
+import re
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from typing import NamedTuple
 
@@ -11,6 +12,8 @@ BUG_SEEDS_MAX = 2_000
 """The number of seeds to try for each bug."""
 
 VIOLATION_CHARS_MAX = 110
+
+PROGRAMMING_ERROR = re.compile(r"\b(AttributeError|KeyError|NameError|TypeError):")
 
 
 class Detection(NamedTuple):
@@ -33,7 +36,12 @@ def search_bugs(pool: WorkerPool, faults: Sequence[str], seeds: range) -> Iterat
         yield Detection(bug, first_detection(pool, bug, seeds))
 
 
-def first_detection(pool: WorkerPool, bug: str, seeds: range) -> RunResult | None:
+def first_detection(pool: WorkerPool, bug: str, seeds: Iterable[int]) -> RunResult | None:
     """The first run that reports a violation."""
     with closing(pool.run_seeds(seeds, bug=bug)) as results:
         return next((result for result in results if result.violations), None)
+
+
+def is_broken_patch(result: RunResult) -> bool:
+    """Whether the violation only shows that a patch uses a name or a signature that the product has changed."""
+    return PROGRAMMING_ERROR.search(result.violations[0]) is not None

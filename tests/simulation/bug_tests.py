@@ -1,9 +1,10 @@
 """Which test detects which planted bug. Those that a script exposes are in script_tables.py."""
 
-from .bug_search import first_detection
+from .bug_search import first_detection, is_broken_patch
 from .workers import WorkerPool
 
-TEST_SEEDS_MAX = 12
+TEST_SEEDS_MAX = 24
+"""A bug that one seed in four detects escapes this many once in a thousand changes of the schedule."""
 
 RAFT_SCENARIOS = {
     "old_term_committed": ("log_commit_of_earlier_term", "n1 commits up to 2"),
@@ -72,9 +73,30 @@ LONG_TESTS_ONLY = frozenset(
 """Found by a dozen seeds, but not by the first few, or in a long run: `make test-long` has time for them."""
 
 
+LIKELY_SEEDS = {
+    "conflicting_entries_kept": 3,
+    "election_restriction_ignored": 1,
+    "lease_not_checked": 2,
+    "lease_without_drift_margin": 1,
+    "lost_batches_not_noticed": 1,
+    "mark_written_before_sync": 1,
+    "resolve_answers_without_logging": 3,
+    "term_not_persisted": 3,
+    "tombstones_ignored": 6,
+    "visible_before_commit": 1,
+    "vote_granted_while_supporting": 1,
+}
+"""The seed to try first, if it is not 0. An outdated one costs only time: `make sim-bugs` prints the right one."""
+
+
 def assert_found(bug: str) -> None:
     """Some seed finds the bug. They run one after the other, in this process: other tests use the other processors."""
+    seeds = dict.fromkeys([LIKELY_SEEDS.get(bug, 0), *range(TEST_SEEDS_MAX)])
     with WorkerPool(processes=1) as pool:
-        found = first_detection(pool, bug, range(TEST_SEEDS_MAX))
-    assert found is not None, f"{bug} was not found within {TEST_SEEDS_MAX} seeds"
+        found = first_detection(pool, bug, seeds)
+    assert found is not None, (
+        f"{TEST_SEEDS_MAX} seeds do not detect {bug}. From tests/, `python -m simulation bugs {bug}` looks for a seed "
+        "for LIKELY_SEEDS. If it needs many, write a script (docs/simulation.md)."
+    )
     print(f"{bug}: seed {found.seed}, {found.violations[0]}")
+    assert not is_broken_patch(found), f"the patch of {bug} no longer fits the product: {found.violations[0]}"

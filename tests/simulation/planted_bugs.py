@@ -119,11 +119,11 @@ def lost_request_retried_with_new_id() -> Iterator[None]:
     """A request without a response is sent again under a new request id."""
 
     def make(original: Any) -> Any:
-        async def failed(self: Attempts, error: Exception) -> None:
+        async def failed(self: Attempts, error: Exception, **named: Any) -> None:
             if isinstance(error, RequestLost) and self._command is not None:
                 self._command.request_id = self._policy._rng.randbytes(16)
                 error = RequestNotSent("assumed not to have arrived")
-            await original(self, error)
+            await original(self, error, **named)
 
         return failed
 

@@ -356,8 +356,8 @@ def staleness_counted_from_receipt() -> Iterator[None]:
     """The staleness bound counts from the receipt of a message, not from its sending."""
 
     def make(original: Any) -> Any:
-        def step(self: Replica[Any], source: str, message: RaftMessage, now: float, _: float | None = None) -> Any:
-            return original(self, source, message, now, now)
+        def step(self: Replica[Any], source: str, message: RaftMessage, now: float, _: Any, *rest: Any) -> Any:
+            return original(self, source, message, now, now, *rest)
 
         return step
 

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from simulation import seams
 from simulation.applications import APPLICATION_SEEDS, run_applications
+from simulation.bug_search import is_broken_patch
 from simulation.patches import Replace, patched
 
 from ringhold.node.statemachine.encoding import (
@@ -158,3 +159,4 @@ def test_a_planted_bug_is_found(bug: str) -> None:
         found = next((each for each in runs if each.violations), None)
     assert found is not None
     print(f"{bug}: seed {found.seed}, {found.violations[0]}")
+    assert not is_broken_patch(found)

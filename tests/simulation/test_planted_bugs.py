@@ -4,7 +4,9 @@ import ast
 from pathlib import Path
 
 import pytest
+from simulation import seams
 from simulation.bug_tests import FOUND_BY_FEW_SEEDS, LONG_TESTS_ONLY, RAFT_SCENARIOS, assert_found
+from simulation.patches import patched
 from simulation.planted_bugs import ALL_BUGS
 from simulation.script_tables import BUG_SCRIPTS
 
@@ -13,6 +15,13 @@ from simulation.script_tables import BUG_SCRIPTS
 def test_a_planted_bug_is_detected(bug: str) -> None:
     """The first few seeds detect the bug."""
     assert_found(bug)
+
+
+def test_a_patch_that_does_not_fit_counts_as_no_detection(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A replacement with an outdated signature stops the node, which says nothing about the checkers."""
+    monkeypatch.setitem(ALL_BUGS, "outdated", lambda: patched(seams.REPLICA_STEP, lambda _: lambda self: None))
+    with pytest.raises(AssertionError, match="no longer fits the product"):
+        assert_found("outdated")
 
 
 def test_every_planted_bug_has_a_test() -> None:
