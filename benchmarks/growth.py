@@ -76,6 +76,7 @@ class Setup:
         """Run a new, settled cluster during the block. Raises BenchmarkFailed."""
         with Cluster(self.folder / name, self.engine, nodes=nodes, options=options) as cluster:
             cluster.wait_until_ready()
+            cluster.restart_all()  # most nodes run on a store that they have reopened
             gateway = Gateway(cluster.addresses[0])
             try:
                 gateway.wait_until_settled()

@@ -342,6 +342,7 @@ def engine_of(kind: str, folder: Path) -> SequencedEngine:
         engine: Engine = MemoryEngine(before_sync=lambda: clock.sleep(THREAD_S))
     else:
         folder.mkdir()
+        open_engine(kind, folder).close()  # most nodes run on a store that they have reopened
         engine = open_engine(kind, folder)
     return SequencedEngine(engine, MemoryPositionStore(EnginePosition(1, 0), clock.now))
 

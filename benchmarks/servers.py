@@ -122,6 +122,14 @@ class Servers:
         self.servers[number].process.wait()
         self.servers[number] = self._start(number)
 
+    def restart_all(self) -> None:
+        """Stop all processes, start them again and wait until they are ready. Raises BenchmarkFailed."""
+        for server in self.servers:
+            server.process.terminate()
+        for number in range(len(self.servers)):
+            self.restart(number)
+        self.wait_until_ready()
+
     def cpu_s(self) -> float:
         """CPU time of all processes since their start."""
         return sum(server.cpu_s() for server in self.servers)

@@ -122,6 +122,7 @@ def running_ringhold(
     with ExitStack() as stack:
         cluster = stack.enter_context(Cluster(folder / name.replace(", ", "-"), engine, source, options=options))
         cluster.wait_until_ready()
+        cluster.restart_all()  # most nodes run on a store that they have reopened
         gateway = Gateway(cluster.addresses[0])
         stack.callback(gateway.close)
         gateway.wait_until_settled()

@@ -248,6 +248,7 @@ def node_s(groups: Sequence[int], partitions: int, nodes: int) -> float:
     limit = node_limit(LIMIT, len(groups), partitions, nodes)
     spec = QuerySpec(INDEX, equals_bounds(VALUE), descending=False, limit=limit, bytes_max=2**20, with_records=False)
     with tempfile.TemporaryDirectory() as folder:
+        open_engine(ENGINE, Path(folder) / "engine").close()  # most nodes run on a store that they have reopened
         engine = open_engine(ENGINE, Path(folder) / "engine")
         try:
             batch = WriteBatch()
