@@ -28,7 +28,8 @@ INCREMENTAL = 2
 
 Statement: TypeAlias = tuple[str, Sequence[bytes | int | None]]
 
-_DELETE_LARGE = "WHEN typeof(old.value) = 'integer' BEGIN DELETE FROM large WHERE id = old.value AND key = old.key; END"
+# Integers sort before all blobs. With a function such as typeof(), each DELETE would copy its pages into a journal.
+_DELETE_LARGE = "WHEN old.value < x'' BEGIN DELETE FROM large WHERE id = old.value AND key = old.key; END"
 _SCHEMA = f"""
     BEGIN;
     CREATE TABLE IF NOT EXISTS rows (key BLOB PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;
@@ -78,7 +79,9 @@ def prepare_file(path: Path) -> None:
 
     Readers of format 2 ignore the other tables than `rows`, and can use a file with any `auto_vacuum`.
     """
-    with closing(connect(path, "rwc")) as connection:
+    # A connection that rolls back an interrupted creation keeps the `auto_vacuum` that it has read before.
+    connect(path, "rwc").close()
+    with closing(connect(path, "rw")) as connection:
 
         def run(sql: str) -> list[Any]:
             return connection.execute(sql).fetchall()

@@ -1,5 +1,6 @@
 """The SQLite engine does not depend on the defaults with which SQLite was built."""
 
+import shutil
 import sqlite3
 from contextlib import closing
 from pathlib import Path
@@ -36,7 +37,7 @@ def test_every_connection_is_configured(tmp_path: Path, monkeypatch: pytest.Monk
 
     monkeypatch.setattr(sqlite3, "connect", connect)
     with closing(SqliteEngine(tmp_path)) as engine, closing(engine.snapshot()):
-        _, *still_open = connections
+        still_open = connections[2:]  # the first two have prepared the file
         assert len(still_open) >= 4
         for connection in still_open:
             assert {name: connection.execute(f"PRAGMA {name}").fetchall()[0][0] for name in EXPECTED} == EXPECTED
@@ -71,3 +72,14 @@ def test_folder_with_the_characters_of_uris(tmp_path: Path, monkeypatch: pytest.
         engine.write(WriteBatch({b"k": b"v"}))
         assert engine.get(b"k") == b"v"
         assert engine.stats().disk_bytes > 0
+
+
+def test_file_whose_creation_was_interrupted(tmp_path: Path) -> None:
+    """A file without `auto_vacuum` and with a journal that makes it empty again is created anew."""
+    with closing(sqlite3.connect(tmp_path / "first.sqlite", isolation_level=None)) as database:
+        database.executescript("PRAGMA auto_vacuum=0; PRAGMA synchronous=0; BEGIN; CREATE TABLE unfinished (a)")
+        shutil.copy(tmp_path / "first.sqlite-journal", tmp_path / "rows.sqlite-journal")
+        database.execute("COMMIT")
+    (tmp_path / "first.sqlite").rename(tmp_path / "rows.sqlite")
+    with closing(SqliteEngine(tmp_path)) as engine:
+        assert engine._file.reader.pragma("auto_vacuum") == 2
