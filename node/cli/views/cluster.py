@@ -100,7 +100,7 @@ def status_table(
     factor = f"  {factor_text(status)}" if status.replication_factor else ""
     title = f"cluster {status.cluster_name}  id {status.cluster_id}  epoch {status.epoch}{factor}"
     parts = map(frame, [*move_parts(status), nodes_table(status, wide)])
-    return stacked(styled(title, "bold"), *problem_lines(status), *parts, *notes(status))
+    return stacked(styled(title, "bold"), *problem_lines(status), *parts, *version_lines(status), *notes(status))
 
 
 def nodes_table(status: "ClusterStatus", wide: bool) -> "RenderableType":
@@ -125,7 +125,6 @@ def notes(status: "ClusterStatus") -> "Iterator[Text]":
         if each.leadership_blockers:
             blockers = ", ".join(each.leadership_blockers)
             yield styled(f"{each.node.name} does not accept leadership: {blockers}", "yellow")
-    yield from version_lines(status)
     yield from unreachable_lines(status)
     yield from health_lines(status)
     yield from security_lines(status)

@@ -20,6 +20,7 @@ from ringhold import (
     Move,
     NodeLoad,
     PlannedMove,
+    RaiseFeatureLevel,
     RecommissionNode,
     RemoveNode,
     SetReplicationFactor,
@@ -203,6 +204,7 @@ def test_status_returns_the_moves(client: Client, cluster: FakeCluster) -> None:
         (lambda client: client.change(CordonNode("a"), UncordonNode("a")), "a: cordon and uncordon"),
         (lambda client: client.change(RemoveNode("a"), CordonNode("a")), "a: cordon and remove"),
         (lambda client: client.change(SetReplicationFactor(3), SetReplicationFactor(5)), "factors: 3 and 5"),
+        (lambda client: client.change(CordonNode("a"), RaiseFeatureLevel()), "has no other operations"),
         (lambda client: client.change(*[RecommissionNode("a")] * (OPERATIONS_MAX + 1)), "at most 1000 operations"),
     ],
 )

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 from rich.console import Console
@@ -212,3 +213,32 @@ def test_ring_of_many_nodes_is_a_list() -> None:
     assert ["3", "ringhold-1", "ringhold-0,", "ringhold-1,", "ringhold-2"] in [
         line.split() for line in written.get().splitlines()
     ]
+
+
+@pytest.mark.parametrize(
+    ("level", "releases", "expected"),
+    [
+        (2, [("0.2.0", 2), ("0.2.0", 2)], ["feature level 2; version 0.2.0"]),
+        (1, [("0.2.0", 2), ("0.1.0", 1)], ["feature level 1; versions: 0.1.0 on b; 0.2.0 on a"]),
+        (0, [("0.2.0", 0), ("0.1.0", 0)], ["feature level 1; versions: 0.1.0 on b; 0.2.0 on a"]),
+        (1, [("0.2.0", 2), ("", 0)], ["feature level 1; version 0.2.0"]),
+        (
+            1,
+            [("0.2.0", 2), ("0.2.0", 2)],
+            [
+                "feature level 1; version 0.2.0",
+                "all nodes support feature level 2; to enable it: ringhold cluster upgrade",
+            ],
+        ),
+    ],
+    ids=["upgraded", "mixed", "asked an old node", "one is down", "ready"],
+)
+def test_status_shows_versions_and_the_feature_level(level, releases, expected):
+    """The command that raises the level is suggested only if every node has said that it supports a higher one."""
+    status = status_of("a", "b")
+    nodes = [
+        replace(node, reachable=bool(version), version=version, feature_level_max=supported)
+        for node, (version, supported) in zip(status.nodes, releases, strict=True)
+    ]
+    lines = on_terminal(replace(status, nodes=tuple(nodes), feature_level=level))
+    assert [line.strip() for line in lines if "feature level" in line] == expected

@@ -8,6 +8,7 @@ from math import ceil
 import pytest
 from support.ring_nodes import node_record, node_records, with_node
 
+from ringhold.node.statemachine.topology import decode_change, encode_change
 from ringhold.ring.changes import (
     TopologyChange,
     TopologyChangeRefused,
@@ -18,6 +19,7 @@ from ringhold.ring.changes import (
     remove,
     set_cordoned,
     update_nodes,
+    with_feature_level,
     with_replication_factor,
 )
 from ringhold.ring.placement import initial_topology
@@ -328,3 +330,15 @@ def test_a_change_cant_restore_a_removed_node() -> None:
         replace(change, nodes=(FOUNDED.nodes[2],)).applied_to(removed)
     with pytest.raises(InvalidTopology, match="no partition"):
         replace(change, targets=((64, ("n0001",)),)).applied_to(removed)
+
+
+def test_the_feature_level_only_rises() -> None:
+    """A command has the field only if the level changes, because the releases of level 1 reject it."""
+    old = replace(FOUNDED, feature_level=1)
+    raised = with_feature_level(old, 2)
+    assert with_feature_level(raised, 1) is raised
+    change = TopologyChange.between(old, raised)
+    assert decode_change(encode_change(change)).applied_to(old) == raised
+    assert b"feature_level" not in encode_change(TopologyChange.between(old, with_replication_factor(old, 2)))
+    with pytest.raises(InvalidTopology, match="can't fall from 2 to 1"):
+        replace(change, epoch=raised.epoch, feature_level=1).applied_to(raised)
