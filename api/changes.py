@@ -27,13 +27,18 @@ def check_change(request: ChangeRequest) -> None:
     """Raises InvalidRequest if an operation is invalid, or if two operations contradict each other."""
     if not request.operations:
         raise change_invalid("the change has no operations")
-    if len(request.operations) > OPERATIONS_MAX:
-        raise change_invalid(f"a change has at most {OPERATIONS_MAX} operations, not {len(request.operations)}")
+    check_operation_count(len(request.operations))
     for operation in request.operations:
         _check_operation(operation, request.dry_run)
         if operation.raise_feature_level and len(request.operations) > 1:
             raise change_invalid("a change that raises the feature level has no other operations")
     _check_compatible(request.operations)
+
+
+def check_operation_count(count: int) -> None:
+    """Raises InvalidRequest if a change of the cluster, or of access rules, has too many operations."""
+    if count > OPERATIONS_MAX:
+        raise change_invalid(f"a change has at most {OPERATIONS_MAX} operations, not {count}")
 
 
 def check_node_name(name: str) -> None:

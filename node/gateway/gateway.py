@@ -177,11 +177,7 @@ class Gateway:
         An error of one operation is reported in its result and does not affect the others. Raises InvalidRequest if the
         call as a whole exceeds a limit.
         """
-        limits = self._limits
-        limits.check_batch_length(len(request.operations))
-        if (size := request.ByteSize()) > limits.batch_bytes_max:
-            raise too_large("BATCH_TOO_LARGE", "the batch", size, limits.batch_bytes_max)
-        limits.check_request_id(request.request_id)
+        check_batch(request, self._limits)
         batch = BatchInProgress(len(request.operations))
         await self._sort_operations(request, batch)
         independent, ordered = batch.independent_and_ordered()
@@ -415,6 +411,14 @@ class BatchInProgress:
     def fail(self, positions: Iterable[int], error: RingholdError) -> None:
         for position in positions:
             self.results[position].error.CopyFrom(to_operation_error(error))
+
+
+def check_batch(request: kv_pb2.BatchRequest, limits: Limits) -> None:
+    """Raises InvalidRequest if the batch as a whole exceeds a limit."""
+    limits.check_batch_length(len(request.operations))
+    if (size := request.ByteSize()) > limits.batch_bytes_max:
+        raise too_large("BATCH_TOO_LARGE", "the batch", size, limits.batch_bytes_max)
+    limits.check_request_id(request.request_id)
 
 
 def change_same_key(batch_commands: Sequence[BatchCommand]) -> bool:

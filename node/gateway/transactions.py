@@ -14,9 +14,7 @@ from .mutations import MutationRequest, condition_of, operation_of, previous_not
 
 def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list[bytes], list[bytes], list[bytes]]:
     """The comparisons and the two branches, as the log stores them. Raises InvalidRequest."""
-    check_transaction_length(request)
-    if (size := request.ByteSize()) > limits.batch_bytes_max:
-        raise too_large("TRANSACTION_INVALID", "the transaction", size, limits.batch_bytes_max)
+    check_transaction_size(request, limits)
     limits.check_request_id(request.request_id)
     return (
         [comparison_of(each, limits) for each in request.when],
@@ -25,12 +23,14 @@ def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list
     )
 
 
-def check_transaction_length(request: kv_pb2.TransactRequest) -> None:
+def check_transaction_size(request: kv_pb2.TransactRequest, limits: Limits) -> None:
     """Raises InvalidRequest unless the transaction fits into one command."""
     count = len(request.when) + len(request.then) + len(request.otherwise)
     if not 0 < count <= MUTATIONS_PER_COMMAND_MAX:
         message = f"a transaction has 1 to {MUTATIONS_PER_COMMAND_MAX} comparisons and operations, this one has {count}"
         raise InvalidRequest("TRANSACTION_INVALID", message, {"limit": str(MUTATIONS_PER_COMMAND_MAX)})
+    if (size := request.ByteSize()) > limits.batch_bytes_max:
+        raise too_large("TRANSACTION_INVALID", "the transaction", size, limits.batch_bytes_max)
 
 
 def comparison_of(comparison: kv_pb2.Comparison, limits: Limits) -> bytes:

@@ -14,7 +14,7 @@ import grpc
 from google.protobuf.message import DecodeError, Message
 
 from ...api.errors import CLUSTER_ID_KEY, InvalidRequest, Overloaded, RingholdError, cluster_mismatch, error_for
-from ...api.limits import Limits, too_large
+from ...api.limits import KIB, Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_grpc_status
 from ...ring.access import Permissions
@@ -24,12 +24,16 @@ from ..runtime.clock import Clock
 from ..runtime.supervisor import Supervisor
 from .access_control import AccessControl
 from .fair_share import FairShare, overloaded
+from .request_limits import REQUEST_LIMITS
 from .unread_answers import CALL_BYTES, SMALL_ANSWER_BYTES_MAX, UnreadAnswers
 from .watch_call import WatchCall
 
 RESPONSE_MARGIN_S = 0.1
 RESPONSE_MARGIN_RATIO = 0.1
 """The response must be ready this share of the timeout before the deadline, but at most RESPONSE_MARGIN_S."""
+
+SMALL_REQUEST_BYTES_MAX = 16 * KIB
+"""A larger request is parsed only for a known user: parsing can't be sliced, and takes up to 30 times its size."""
 
 RequestMessage = TypeVar("RequestMessage", bound=Message)
 
@@ -116,7 +120,7 @@ class GrpcCalls:
                     served = WatchCall(
                         stream=stream, authorize=authorize, context=context, unread=unread, caller=caller
                     )
-                    await served.run(requests, partial(self._parse, kv_pb2.WatchRequest))
+                    await served.run(requests, partial(self._parse, method, kv_pb2.WatchRequest, context))
                 counters.count(method, "OK")
             except Exception as error:
                 if not context.done():  # else the client has gone during a read or a write
@@ -139,8 +143,8 @@ class GrpcCalls:
         async def call(encoded: bytes, context: "grpc.aio.ServicerContext[bytes, Message]") -> None:
             counters.in_flight += 1
             try:
-                self._admit(encoded, context)
-                request = self._parse(request_type, encoded)
+                self._admit(context)
+                request = self._parse(method, request_type, context, encoded)
                 if access is not None:
                     access.authorize(method, request, context)
                 async with aclosing(handler(request)) as messages:
@@ -168,8 +172,8 @@ class GrpcCalls:
             counters.in_flight += 1
             counted = ""
             try:
-                self._admit(encoded, context)
-                request = self._parse(request_type, encoded)
+                self._admit(context)
+                request = self._parse(method, request_type, context, encoded)
                 permissions = None if access is None else access.authorize(method, request, context)
                 if counters.in_flight > counted_from:
                     caller = caller_of(permissions, context)
@@ -201,7 +205,7 @@ class GrpcCalls:
 
     def identify(self, method: str, context: Any) -> str:
         """The caller of a request that has not been read yet. Raises RingholdError if it is refused in any case."""
-        self._admit(b"", context)
+        self._admit(context)
         return caller_of(None if self._access is None else self._access.authenticate(method, context), context)
 
     def admit_body(self, size: int, caller: str, context: Any) -> None:
@@ -241,15 +245,13 @@ class GrpcCalls:
         self.counters.count(method, error.reason)
         await abort(context, error)
 
-    def _admit(self, encoded: bytes, context: "grpc.aio.ServicerContext[Any, Any]") -> None:
+    def _admit(self, context: "grpc.aio.ServicerContext[Any, Any]") -> None:
         self._check_ready()
         for key, value in context.invocation_metadata() or ():
             if key == CLUSTER_ID_KEY and value != self._accepted_cluster_id:
                 self._check_cluster(str(value))
         if self.counters.in_flight > self._share.hard_max:
             raise overloaded(self._share.hard_max)
-        if len(encoded) > self._limits.message_bytes_max:
-            raise too_large("MESSAGE_TOO_LARGE", "the message", len(encoded), self._limits.message_bytes_max)
 
     def _check_cluster(self, client_cluster_id: str) -> None:
         """Refuse a client of another cluster (P10). The id that is accepted once is the node's own, and stays that."""
@@ -258,14 +260,21 @@ class GrpcCalls:
             raise cluster_mismatch(cluster_id, client_cluster_id)
         self._accepted_cluster_id = cluster_id
 
-    @staticmethod
-    def _parse(request_type: type[RequestMessage], encoded: bytes) -> RequestMessage:
+    def _parse(self, method: str, request_type: type[RequestMessage], context: Any, encoded: bytes) -> RequestMessage:
+        """The request, if it is within the limits for a whole one. Raises RingholdError."""
+        if (size := len(encoded)) > self._limits.message_bytes_max:
+            raise too_large("MESSAGE_TOO_LARGE", "the message", size, self._limits.message_bytes_max)
+        if size > SMALL_REQUEST_BYTES_MAX and self._access is not None:
+            self._access.authenticate(method, context)
         try:
-            return request_type.FromString(encoded)
+            request = request_type.FromString(encoded)
         except DecodeError as error:
             raise InvalidRequest(
                 "MESSAGE_MALFORMED", f"the message is not a valid {request_type.DESCRIPTOR.full_name}"
             ) from error
+        if request_type in REQUEST_LIMITS:
+            REQUEST_LIMITS[request_type](request, self._limits)
+        return request
 
     def _deadline(self, context: "grpc.aio.ServicerContext[Any, Any]") -> float:
         """The time by which the response must be ready. It is before the client's deadline, so that errors arrive."""

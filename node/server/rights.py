@@ -1,6 +1,7 @@
 """Which right each method needs. A method that is not in `CHECKS` can't be served.
 
 Rights are checked where a request enters the cluster. Nodes trust the requests that other nodes forward.
+The lists of a request have passed server/request_limits.py.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, MutableSequence
@@ -19,8 +20,6 @@ from ...api.transactions import keys_of_transaction
 from ...gossip.cluster_secrets import ClusterSecrets
 from ...ring.access import Grant, Permissions, Right
 from ..gateway.scan import RangeRequest, selected_keys
-from ..gateway.transactions import check_transaction_length
-from ..statemachine.queries import FILTERS_MAX
 from ..storage.keyspace import keys_with_prefix
 from .token_cipher import decrypt_token, encrypt_token
 
@@ -80,7 +79,7 @@ def check_write(permissions: Permissions, request: kv_pb2.SetRequest | kv_pb2.De
 
 def check_query(permissions: Permissions, request: kv_pb2.GetByIndexRequest) -> None:
     """A count has no keys to filter by, so it needs the right to read all of them."""
-    for name in (request.index, *(each.index for each in request.where[:FILTERS_MAX])):  # the gateway refuses more
+    for name in (request.index, *(each.index for each in request.where)):
         require(permissions, Right.QUERY, name.encode())
     if request.count_only:
         needs_for_range(Right.READ)(permissions, kv_pb2.ScanRequest(prefix=b""))
@@ -109,7 +108,6 @@ def check_transaction(permissions: Permissions, request: kv_pb2.TransactRequest)
 
     A transaction that only reads is logged and stored like any other, so it needs the right to write its first key.
     """
-    check_transaction_length(request)
     for comparison in request.when:
         require(permissions, Right.READ, comparison.key)
     for position, operation in enumerate((*request.then, *request.otherwise)):

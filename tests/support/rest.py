@@ -61,9 +61,10 @@ class RestNode:
         )
         unused = cast("Any", Unused())
         others = ("status_collector", "key_explainer", "admin_commands", "access_commands", "scrub_reports")
+        self.services = handlers(calls=self.calls, gateway=cluster.nodes["a"].gateway, **dict.fromkeys(others, unused))
         self.api = RestApi(
             calls=self.calls,
-            services=handlers(calls=self.calls, gateway=cluster.nodes["a"].gateway, **dict.fromkeys(others, unused)),
+            services=self.services,
             cluster_id=lambda: cluster.topology.cluster_id,
             limits=limits,
             browsers=BrowserPolicy(

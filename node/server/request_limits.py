@@ -1,0 +1,48 @@
+"""The limits of requests that carry lists. A node checks them first, also before the rights of the user.
+
+No check here loops over a list before it knows its length, so a refusal costs no more than parsing the message (P12).
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from google.protobuf.message import Message
+
+from ...api.changes import change_invalid, check_operation_count
+from ...api.limits import MIB, Limits, too_large
+from ...api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
+from ...ring.access import ACCESS_BYTES_MAX
+from ..gateway.gateway import check_batch
+from ..gateway.index_query import filters_of
+from ..gateway.transactions import check_transaction_size
+
+CHANGE_BYTES_MAX = MIB
+"""Twice as much as the most operations need, each with the longest name of a node."""
+
+GRANT_BYTES_MIN = len('{"right":"read","prefix":""}')
+ROLE_NAME_BYTES_MIN = len('"a"')
+"""What a grant of a role, and a role of a user, add at least to the stored rules."""
+
+
+def check_cluster_change(request: cluster_pb2.ChangeRequest, _limits: Limits) -> None:
+    check_operation_count(max(len(request.operations), len(request.changes)))
+    if (size := request.ByteSize()) > CHANGE_BYTES_MAX:
+        raise too_large("CHANGE_INVALID", "the change", size, CHANGE_BYTES_MAX)
+
+
+def check_access_change(request: auth_pb2.ChangeAccessRequest, _limits: Limits) -> None:
+    check_operation_count(len(request.operations))
+    grants = sum(len(each.put_role.grants) for each in request.operations)
+    roles = sum(len(each.put_user.roles) for each in request.operations)
+    if max(request.ByteSize(), grants * GRANT_BYTES_MIN + roles * ROLE_NAME_BYTES_MIN) > ACCESS_BYTES_MAX:
+        raise change_invalid(f"the change is larger than the {ACCESS_BYTES_MAX} bytes that all rules may take")
+
+
+REQUEST_LIMITS: Final[Mapping[type[Message], Callable[[Any, Limits], object]]] = {
+    kv_pb2.BatchRequest: check_batch,
+    kv_pb2.TransactRequest: check_transaction_size,
+    kv_pb2.GetByIndexRequest: filters_of,
+    cluster_pb2.ChangeRequest: check_cluster_change,
+    auth_pb2.ChangeAccessRequest: check_access_change,
+}
+"""Each check raises InvalidRequest. A Set needs none: only `Limits.check_indexes` reads its list, up to the limit."""
