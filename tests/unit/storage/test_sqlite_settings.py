@@ -75,7 +75,7 @@ def test_folder_with_the_characters_of_uris(tmp_path: Path, monkeypatch: pytest.
 
 
 def test_file_whose_creation_was_interrupted(tmp_path: Path) -> None:
-    """A file without `auto_vacuum` and with a journal that makes it empty again is created anew."""
+    """A file without `auto_vacuum` and with a journal that makes it empty is created again."""
     with closing(sqlite3.connect(tmp_path / "first.sqlite", isolation_level=None)) as database:
         database.executescript("PRAGMA auto_vacuum=0; PRAGMA synchronous=0; BEGIN; CREATE TABLE unfinished (a)")
         shutil.copy(tmp_path / "first.sqlite-journal", tmp_path / "rows.sqlite-journal")
