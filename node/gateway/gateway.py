@@ -32,6 +32,8 @@ from ..statemachine.encoding import (
     encode_transaction,
     key_of,
     kind_of,
+    may_grow,
+    parse_operations,
 )
 from ..statemachine.levels import check_enabled
 from .counts import Counts
@@ -324,7 +326,7 @@ class Gateway:
         check_enabled(transaction, topology.feature_level)
         partition = only_partition(keys, topology.partitions)
         request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
-        command = Command(request_id, request.anchor, transaction, len(keys), grows=True)
+        command = Command(request_id, request.anchor, transaction, len(keys), may_grow(parse_operations(transaction)))
         applied = await self._router.propose(group_of_partition(partition), command, deadline)
         return applied_outcome(applied, changes=None), header_of(partition, topology, applied.log_time_ms)
 

@@ -179,7 +179,7 @@ class ParsedCommand(msgspec.Struct, frozen=True):
     @property
     def grows(self) -> bool:
         """See `Command`."""
-        return any(kind & ~CONDITIONAL not in (DELETE, DELETE_RANGE) for kind, _, _ in self.operations)
+        return may_grow(self.operations)
 
 
 def parse_command(encoded: bytes) -> ParsedCommand:
@@ -215,6 +215,17 @@ def parse_operations(encoded: bytes, start: int = 0) -> list[Operation]:
             raise UnknownCommand("the command has an operation that this version does not know")
         operations.append((kind, encoded[key_start:content_start], content))
     return operations
+
+
+def may_grow(operations: Sequence[Operation]) -> bool:
+    """False if the operations only compare and delete. The outcome keeps a row that is read, so it must be deleted."""
+    read = set()
+    for kind, key, _ in operations:
+        if kind == READ:
+            read.add(key)
+        elif kind & ~CONDITIONAL not in (DELETE, DELETE_RANGE, TRANSACT, CHECK, CHECK_VALUE):
+            return True
+    return bool(read) and not read <= {key for kind, key, _ in operations if kind & ~CONDITIONAL == DELETE}
 
 
 def changed_keys(operations: bytes) -> list[bytes]:
