@@ -223,6 +223,7 @@ async def running_node(
         FolderDevice(config.data_dir, config.disk_reserve_bytes).release_ballast()
         folder = DataFolder(config.data_dir)
         stack.callback(folder.close)
+        folder.identity()  # refuses format 1 before its missing cluster secret is reported or created
         server = make_grpc_server(config.limits, config.grpc_server)
         bind_grpc(server, config.grpc, tls)
         listeners = [stack.enter_context(listener) for listener in bind(config.http, "HTTP")]

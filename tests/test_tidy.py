@@ -138,7 +138,7 @@ OLD_WORDS = [
     Ban(r"\banew\b", "again"),
     Ban(r"\bwhoever\b|\bbe it\b", "any node that; whether"),
     Ban(r"\bany more\b", "no longer"),
-    Ban(r"\bhears?\b|\bheard(_|\b)", "receive, observe"),
+    Ban(r"\bhears?\b|\bheard(_|\b)", "receive, observe", ("node/upgrade/old_nodes.py",)),
     Ban(r"\boffice\b|\btake_office\b", "leader state; become_leader"),
     Ban(r"\b[Hh]and_?-?overs?\b", "leadership transfer"),
     Ban(r"\b[Rr]eluctant", "does not accept leadership; leadership_blockers"),

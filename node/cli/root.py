@@ -30,6 +30,7 @@ from .commands import (
     scrub,
     serve,
     transactions,
+    upgrade,
     watches,
 )
 from .errors import CommandFailed, ExitCode
@@ -81,7 +82,7 @@ def run_shell(
 PARTS = (
     *(module.app for module in (records, queries, transactions, watches, importing, exporting)),
     shell_app,
-    *(module.app for module in (cluster, changes, access, scrub, bench, serve, config, certs, dev, recover)),
+    *(module.app for module in (cluster, changes, access, scrub, bench, serve, config, certs, dev, recover, upgrade)),
 )
 """In the order of the help."""
 

@@ -21,6 +21,8 @@ from ..storage.durable_files import FolderError, FolderLock, folder_error, write
 FORMAT_MIN = 2
 FORMAT = FEATURE_LEVEL + 1
 """The storage formats that this release opens. Each feature level has one, see `format_of_level`."""
+UPGRADING_FORMAT = 0
+"""Stands in the identity file while `ringhold upgrade` exchanges the files, so that no release starts on them."""
 LOCK_FILE = "node.lock"
 IDENTITY_FILE = "identity.json"
 
@@ -95,15 +97,7 @@ class DataFolder:
         except OSError as error:
             raise folder_error(self.path, error) from error
         except OtherFormat as error:
-            if error.args[0] > FORMAT:
-                raise FolderError(
-                    f"the data folder {self.path} has storage format {error}, and this release knows formats up to "
-                    f"{FORMAT}: after `ringhold cluster upgrade` a node can't go back. Start it with the newer release"
-                ) from error
-            raise FolderError(
-                f"the data folder {self.path} has storage format {error}, but this version needs format {FORMAT_MIN}: "
-                "use the version that wrote it, or start a new cluster with empty folders"
-            ) from error
+            raise other_format_error(self.path, *error.args) from error
         except (ValueError, RecursionError) as error:
             raise FolderError(f"the identity file {path} is damaged: {error}; restore it from a backup") from error
 
@@ -256,6 +250,21 @@ def parse_identity(text: bytes) -> Identity:
 
 def _checksum(content: dict[str, Any]) -> str:
     return xxh3_64_hexdigest(json.dumps(content, sort_keys=True).encode())
+
+
+def other_format_error(folder: Path, version: int) -> FolderError:
+    """The error for a folder whose storage format no node of this version can use."""
+    if version == 1:
+        return FolderError(
+            f"the data folder {folder} has storage format 1: stop all nodes of the cluster, and convert their folders "
+            "with `ringhold upgrade DIR...` (docs/upgrade-format-1.md)"
+        )
+    if version == UPGRADING_FORMAT:
+        return FolderError(f"`ringhold upgrade` was interrupted in the data folder {folder}: run that command again")
+    return FolderError(
+        f"the data folder {folder} has storage format {version}, and this release knows formats up to {FORMAT}: "
+        "after `ringhold cluster upgrade` a node can't go back. Start it with the newer release"
+    )
 
 
 def cluster_id_mismatch(folder: Path, adopted_id: str, engine_id: str) -> FolderError:

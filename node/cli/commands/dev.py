@@ -6,7 +6,7 @@ import re
 import sys
 import tempfile
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -101,6 +101,7 @@ def data_folder(given: Path | None, nodes: int) -> Iterator[Path]:
             yield Path(folder)
         return
     check_node_count(given, nodes)
+    check_formats(given)
     yield given
 
 
@@ -116,6 +117,19 @@ def check_node_count(folder: Path, nodes: int) -> None:
         raise CommandFailed(
             f"{folder} holds a cluster of {len(existing)} nodes: add --nodes {len(existing)}", ExitCode.USAGE
         )
+
+
+def check_formats(folder: Path) -> None:
+    """Raise CommandFailed if a node would refuse its folder, so that the reason is not hidden among the logs."""
+    from ...datadir.folder import IDENTITY_FILE, DataFolder
+    from ...storage.durable_files import FolderError
+
+    try:
+        for identity_file in sorted(folder.glob(f"node-[1-9]/{IDENTITY_FILE}")):
+            with closing(DataFolder(identity_file.parent)) as node_folder:
+                node_folder.identity()
+    except FolderError as error:
+        raise CommandFailed(str(error)) from error
 
 
 def line_reporter() -> "ReportLine":

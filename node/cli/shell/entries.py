@@ -8,7 +8,7 @@ from ..groups import split_arguments
 from ..transaction_format import SECTIONS
 from ..words import split_words
 
-OUTSIDE_ONLY = ("serve", "dev", "recover", "shell")
+OUTSIDE_ONLY = ("serve", "dev", "recover", "upgrade", "shell")
 """Commands that take over the process, or work without a cluster."""
 
 

@@ -222,7 +222,7 @@ def test_a_folder_of_another_format_is_refused(tmp_path: Path) -> None:
     """It is not reported as damaged."""
     (tmp_path / "identity.json").write_text(json.dumps({"format": 1, "identity": {}, "checksum": _checksum({})}))
     folder = DataFolder(tmp_path)
-    with pytest.raises(FolderError, match="has storage format 1, but this version needs format 2"):
+    with pytest.raises(FolderError, match=r"has storage format 1: .* `ringhold upgrade DIR...`"):
         folder.identity()
     folder.close()
 

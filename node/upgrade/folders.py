@@ -1,0 +1,300 @@
+"""The data folders of an upgrade, and the steps that exchange their files. A crash at any point can be continued.
+
+While files are exchanged, `identity.json` contains a `Journal`, and no release starts on the folder. All folders
+reach a step before any of them takes the next one:
+
+    upgrade   the new files are complete in `upgrade.new/` -> LOCKED -> KEEPING -> INSTALLING -> the new identity
+    revert    DISCARDING -> RESTORING -> the old identity
+
+So a folder beyond LOCKED proves that no other folder has been used since its new files were written.
+"""
+
+import json
+import os
+import re
+import shutil
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field, replace
+from enum import StrEnum
+from pathlib import Path
+
+import msgspec
+from xxhash import xxh3_64_hexdigest
+
+from ..datadir.folder import (
+    IDENTITY_FILE,
+    LOCK_FILE,
+    UPGRADING_FORMAT,
+    Identity,
+    format_identity,
+    parse_identity,
+)
+from ..storage.durable_files import FolderError, FolderLock, make_folder, sync_folder, write_durably
+
+OLD_FOLDER = "format-1"
+"""Keeps the old files."""
+
+NEW_FOLDER = "upgrade.new"
+"""Has the new files until they are installed, and files that are being deleted."""
+
+NODE_FILES = ("engine", "engine.*", "mark", "synced-position", "cluster-secret", "ballast", "recovery-plan.json")
+"""What nodes of any format create in their folder, except for the identity and the lock. Other files stay."""
+
+
+class UpgradeRefused(Exception):
+    """The folders can't be changed as they are. The message says why, and what to do."""
+
+
+class UpgradeStep(StrEnum):
+    """What is being done in a folder. LOCKED: nothing; it waits until all folders have their journal."""
+
+    LOCKED = "locked"
+    KEEPING = "keeping"
+    INSTALLING = "installing"
+    DISCARDING = "discarding"
+    RESTORING = "restoring"
+
+
+@dataclass(frozen=True, slots=True)
+class Journal:
+    """`identity` is the node's after the upgrade. `nodes` has the names by id of all that are upgraded together."""
+
+    step: UpgradeStep
+    identity: Identity
+    cluster_id: str = ""
+    nodes: dict[str, str] = field(default_factory=dict)
+
+
+def decode_identity_file(text: bytes) -> tuple[int, Identity | Journal]:
+    """The format and the content of an identity file of any release. Raises ValueError."""
+    try:
+        document = json.loads(text)
+        if document["format"] not in (1, UPGRADING_FORMAT):
+            return document["format"], parse_identity(text)
+        if document["checksum"] != _checksum(document["identity"]):
+            raise ValueError("its checksum is wrong")
+        if document["format"] == 1:
+            return 1, msgspec.convert(document["identity"], Identity)
+        return UPGRADING_FORMAT, msgspec.convert(document["identity"], Journal)
+    except (msgspec.ValidationError, LookupError, TypeError, RecursionError) as error:
+        raise ValueError(f"its content is unknown ({error})") from error
+
+
+def _checksum(content: object) -> str:
+    return xxh3_64_hexdigest(json.dumps(content, sort_keys=True).encode())
+
+
+class UpgradeFolder:
+    """The data folder of a stopped node. Raises UpgradeRefused. Methods that change files raise OSError.
+
+    `identity` is the old one until files are exchanged. `journal` is None unless they are being exchanged.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.old_files = path / OLD_FOLDER
+        self.new_files = path / NEW_FOLDER
+        version, content = _read_identity(path)
+        self.journal = content if isinstance(content, Journal) else None
+        self.identity = content.identity if isinstance(content, Journal) else content
+        self.is_upgraded = version > 1
+        if self.step is UpgradeStep.LOCKED:
+            _, old = _read_identity(self.old_files)
+            assert isinstance(old, Identity), "only the folder itself gets a journal"
+            self.identity = old
+        if self.is_unchanged and _node_files(self.old_files):
+            raise UpgradeRefused(f"{path} has format 1, but {self.old_files} has data, too: move one of them away")
+
+    @property
+    def step(self) -> UpgradeStep | None:
+        return self.journal.step if self.journal else None
+
+    @property
+    def is_unchanged(self) -> bool:
+        """Whether the old files are in their places."""
+        return not self.is_upgraded and self.step in (None, UpgradeStep.LOCKED)
+
+    @property
+    def has_old_files(self) -> bool:
+        return (self.old_files / IDENTITY_FILE).exists()
+
+    @property
+    def old_bytes(self) -> int:
+        return size_on_disk(self.path / "engine" if self.is_unchanged else self.old_files)
+
+    def write_journal(self, journal: Journal) -> None:
+        content = msgspec.to_builtins(journal)
+        document = {"format": UPGRADING_FORMAT, "identity": content, "checksum": _checksum(content)}
+        write_durably(self.path / IDENTITY_FILE, json.dumps(document, indent=2).encode() + b"\n")
+        self.journal, self.is_upgraded = journal, False
+
+    def advance(self, step: UpgradeStep) -> None:
+        self.write_journal(replace(self.journal, step=step) if self.journal else Journal(step, self.identity))
+
+    def reset(self) -> None:
+        """Remove all traces of an upgrade from a folder whose old files are in their places."""
+        if self.journal is not None:
+            (self.old_files / IDENTITY_FILE).replace(self.path / IDENTITY_FILE)
+            sync_folder(self.path)
+            self.journal = None
+        for name in (IDENTITY_FILE, f"{IDENTITY_FILE}.new", LOCK_FILE):
+            (self.old_files / name).unlink(missing_ok=True)
+        (self.path / f"{IDENTITY_FILE}.new").unlink(missing_ok=True)
+        if self.old_files.exists():
+            self.old_files.rmdir()
+        _delete(self.new_files)
+
+    def delete_old_files(self) -> None:
+        """They are renamed first, so that no revert finds a part of them."""
+        _delete(self.new_files)
+        if self.old_files.exists():
+            self.old_files.rename(self.new_files)
+            sync_folder(self.path)
+            _delete(self.new_files)
+
+
+@contextmanager
+def locked_folders(paths: Sequence[Path]) -> Iterator[list[UpgradeFolder]]:
+    """The folders, locked during the block. A folder of `ringhold dev` stands for its nodes. Raises UpgradeRefused."""
+    expanded = [each for path in paths for each in _node_folders(path)]
+    if len({path.resolve() for path in expanded}) < len(expanded):
+        raise UpgradeRefused("a data directory is given twice")
+    with ExitStack() as stack:
+        for path in expanded:
+            if (path / IDENTITY_FILE).stat().st_uid != os.geteuid():
+                raise UpgradeRefused(f"{path} belongs to another user: run this command as the user of the node")
+            try:
+                stack.callback(FolderLock(path, LOCK_FILE).release)
+            except FolderError as error:
+                is_running = isinstance(error.__cause__, BlockingIOError)
+                raise UpgradeRefused(f"{error}: stop all nodes first" if is_running else str(error)) from error
+        folders = [UpgradeFolder(path) for path in expanded]
+        by_node: dict[str, UpgradeFolder] = {}
+        for folder in folders:
+            first = by_node.setdefault(folder.identity.node_id, folder)
+            if first is not folder:
+                raise UpgradeRefused(f"{first.path} and {folder.path} are copies of one node: give only the newer one")
+        yield folders
+
+
+def _node_folders(path: Path) -> list[Path]:
+    if (path / IDENTITY_FILE).is_file():
+        return [path]
+    nodes = sorted(each for each in path.iterdir() if re.fullmatch(r"node-[1-9]", each.name))
+    found = [each for each in nodes if (each / IDENTITY_FILE).is_file()]
+    if not found:
+        raise UpgradeRefused(
+            f"{path} is not a data directory of a node or of `ringhold dev`: it has no {IDENTITY_FILE}"
+        )
+    return found
+
+
+def _read_identity(folder: Path) -> tuple[int, Identity | Journal]:
+    path = folder / IDENTITY_FILE
+    try:
+        return decode_identity_file(path.read_bytes())
+    except ValueError as error:
+        raise UpgradeRefused(f"{path} is damaged, or of a later release: {error}") from error
+
+
+def is_exchange_due(folders: Sequence[UpgradeFolder]) -> bool:
+    """Whether the new files are complete, and only `exchange_files` is left to do.
+
+    Raises UpgradeRefused if the folders are not at steps of one upgrade, or if one of that upgrade is missing.
+    """
+    given = {folder.identity.node_id for folder in folders}
+    for folder in folders:
+        if folder.step in (UpgradeStep.DISCARDING, UpgradeStep.RESTORING):
+            raise UpgradeRefused(f"a revert of {folder.path} was interrupted: run it again, with --revert")
+        together = folder.journal.nodes if folder.journal else {}
+        if missing := sorted(name for node_id, name in together.items() if node_id not in given):
+            raise UpgradeRefused(
+                f"the interrupted upgrade of {folder.path} includes {', '.join(missing)}: give the same directories "
+                "as before, or go back with --revert"
+            )
+    changed = next((folder for folder in folders if not folder.is_unchanged), None)
+    if changed is None:
+        return False
+    old = next((folder for folder in folders if not folder.is_upgraded and folder.journal is None), None)
+    if old is not None:
+        raise UpgradeRefused(
+            f"{old.path} has format 1, but {changed.path} a later one. If they belong to one cluster, go back with "
+            f"--revert and upgrade all directories together, or empty {old.path}, so that it joins as a new node"
+        )
+    ids = {folder.journal.cluster_id if folder.journal else folder.identity.cluster_id for folder in folders}
+    if len(ids - {""}) > 1:
+        raise UpgradeRefused("the directories belong to different clusters, or to different upgrades of one")
+    return True
+
+
+def lock_for_exchange(folders: Sequence[UpgradeFolder], identities: Sequence[Identity], cluster_id: str) -> None:
+    """Give each folder its journal. The new files of all of them must be durable."""
+    nodes = {identity.node_id: identity.name for identity in identities}
+    for folder, identity in zip(folders, identities, strict=True):
+        make_folder(folder.old_files)
+        write_durably(folder.old_files / IDENTITY_FILE, (folder.path / IDENTITY_FILE).read_bytes())
+        folder.write_journal(Journal(UpgradeStep.LOCKED, identity, cluster_id, nodes))
+
+
+def exchange_files(folders: Sequence[UpgradeFolder]) -> None:
+    """Put the new files in the place of the old ones, from any step of an upgrade."""
+    for folder in _at(folders, UpgradeStep.LOCKED):
+        folder.advance(UpgradeStep.KEEPING)
+    for folder in _at(folders, UpgradeStep.KEEPING):
+        _move_node_files(folder.path, folder.old_files)
+        folder.advance(UpgradeStep.INSTALLING)
+    for folder in _at(folders, UpgradeStep.INSTALLING):
+        if folder.new_files.exists():
+            _move_node_files(folder.new_files, folder.path)
+            _delete(folder.new_files)
+    for folder in _at(folders, UpgradeStep.INSTALLING):
+        assert folder.journal is not None
+        identity = folder.journal.identity
+        write_durably(folder.path / IDENTITY_FILE, format_identity(identity))
+        folder.identity, folder.journal, folder.is_upgraded = identity, None, True
+
+
+def restore_old_files(folders: Sequence[UpgradeFolder]) -> None:
+    """Delete the new files and put the old ones back, from any step of an upgrade or a revert."""
+    for folder in folders:
+        if folder.is_upgraded or folder.step is UpgradeStep.INSTALLING:
+            folder.advance(UpgradeStep.DISCARDING)
+        elif folder.step in (UpgradeStep.LOCKED, UpgradeStep.KEEPING):
+            folder.advance(UpgradeStep.RESTORING)
+    for folder in _at(folders, UpgradeStep.DISCARDING):
+        for path in _node_files(folder.path):
+            _delete(path)
+        sync_folder(folder.path)
+        folder.advance(UpgradeStep.RESTORING)
+    for folder in _at(folders, UpgradeStep.RESTORING):
+        _move_node_files(folder.old_files, folder.path)
+    for folder in folders:
+        folder.reset()
+
+
+def size_on_disk(path: Path) -> int:
+    """The bytes of all files below a folder; 0 if it is missing."""
+    return sum(file.stat().st_size for file in path.rglob("*") if file.is_file())
+
+
+def _at(folders: Sequence[UpgradeFolder], step: UpgradeStep) -> list[UpgradeFolder]:
+    return [folder for folder in folders if folder.step is step]
+
+
+def _node_files(folder: Path) -> list[Path]:
+    return sorted(path for pattern in NODE_FILES for path in folder.glob(pattern))
+
+
+def _move_node_files(source: Path, target: Path) -> None:
+    for path in _node_files(source):
+        path.rename(target / path.name)
+    sync_folder(target)
+    sync_folder(source)
+
+
+def _delete(path: Path) -> None:
+    if path.is_dir():
+        shutil.rmtree(path)
+    else:
+        path.unlink(missing_ok=True)
