@@ -1,0 +1,150 @@
+"""Runs with the client of an earlier release. It writes to a cluster, and kills nodes at the right moment.
+
+    python old_program.py STAGE ENDPOINTS NOTES_FILE PID...
+
+The notes, a JSON file, say what the cluster has acknowledged. Bytes are in hexadecimal.
+"""
+
+import datetime
+import hashlib
+import json
+import os
+import signal
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import ringhold
+from ringhold import Client, Delete, RingholdError, Set
+
+IS_FORMAT_1 = not hasattr(Client, "touch")
+TTL_S = 30 * 24 * 3600
+CONTESTED = [f"contested/{number}" for number in range(24)]
+
+
+def fill(client, notes):
+    """Records of every kind. One partition gets far more revisions than the others."""
+    keys = [
+        b"\x00",
+        b"\xff" * 9,
+        b"a\x00\x01b",
+        "Zürich".encode(),
+        b"{}",
+        b"{open",
+        b"}{",
+        b"\x00{\xff}\x00",
+        b"k" * 4096,
+    ]
+    keys += [b"cart/{%s}/%d" % (name, number) for name in (b"ann", b"bob", b"eve") for number in range(8)]
+    keys += [b"user/%d" % number for number in range(20)]
+    tags = [b"b", b"a\x00", b"\xff", b""]
+    write_all(client, [Set(key, b"first", {"old": b"gone"}) for key in keys])
+    write_all(client, [Set(key, key[:20] * n, {"tag": tags, "n\x00ä": b"%d" % (n % 3)}) for n, key in enumerate(keys)])
+    client.set("large", bytes(range(256)) * 4096, {"wide": b"w" * 1024})
+    client.set("many entries", "", {f"index{number}": "x" for number in range(32)})
+    write_all(client, [Set("{hot}/deleted", "x") for _ in range(300)])
+    deleted = [b"{hot}/deleted", b"cart/{ann}/3", b"user/7"]
+    notes["deleted"] = {key.hex(): client.delete(key) for key in deleted}
+    write_all(client, [Set(key, "before") for key in CONTESTED])
+    keys += [b"large", b"many entries", *(key.encode() for key in CONTESTED)]
+    if not IS_FORMAT_1:
+        client.set("session", "expires", {"tag": "b"}, ttl=TTL_S)
+        client.set("typed", "", {"typed": [True, -7, 2.5, datetime.date(2020, 2, 29)]})
+        client.increment("counter", 41)
+        keys += [b"session", b"typed", b"counter"]
+    note_records(client, [key for key in keys if key not in deleted], notes)
+
+
+def write_all(client, operations):
+    results = client.batch(operations)
+    assert all(isinstance(result, int) for result in results), results
+
+
+def note_records(client, keys, notes):
+    for key in keys:
+        record = client.get(key)
+        notes["records"][key.hex()] = {
+            "value": hashlib.sha256(record.value).hexdigest(),
+            "version": record.version,
+            "create_version": record.create_version,
+            "indexes": {name: [value.hex() for value in values] for name, values in record.indexes.items()},
+            "has_ttl": getattr(record, "ttl_s", None) is not None,
+        }
+
+
+def depose(client, followers):
+    """Leave entries in the logs of node-1 that its `followers` never get."""
+    while not any(client.explain(key).leader == "node-1" for key in CONTESTED):
+        time.sleep(0.1)
+    write_all(client, [Delete(f"absent/{number}") for number in range(24)])  # the client learns leaders and anchors
+    for pid in followers:
+        os.kill(pid, signal.SIGSTOP)
+
+    def write(key):
+        try:
+            client.set(key, "deposed", {"tag": "deposed"}, **{"timeout_s" if IS_FORMAT_1 else "timeout": 1.0})
+        except RingholdError:
+            return
+        raise AssertionError("a write was acknowledged without a majority")
+
+    with ThreadPoolExecutor(len(CONTESTED)) as threads:
+        list(threads.map(write, CONTESTED))
+
+
+def finish(client, notes, pids):
+    """Acknowledged writes, and the end of all nodes before their followers have applied them."""
+    if not IS_FORMAT_1:
+        root = client.create_user("root", roles=["admin"])
+        client = Client(sys.argv[2].split(","), token=root)
+        client.change_access(ringhold.Role("shop", (ringhold.Grant(ringhold.Right.READ, b"user/"),)))
+        notes["tokens"] = {"root": root, "shop": client.create_user("shop", roles=["shop"])}
+    client.set("repeated", "once", request_id=b"request", anchor=1)
+    note_records(client, [b"repeated"], notes)
+    changed = [b"tail/{%d}/new" % number for number in range(12)] + [key.encode() for key in CONTESTED[:4]]
+    deleted = [b"cart/{bob}/1", b"user/8"]
+    versions = client.batch([*(Set(key, "tail", {"tag": "tail"}) for key in changed), *map(Delete, deleted)])
+    for pid in pids:
+        os.kill(pid, signal.SIGKILL)
+    assert all(isinstance(version, int) for version in versions), versions
+    for key, version in zip(changed, versions, strict=False):
+        notes["records"][key.hex()] = {
+            "value": hashlib.sha256(b"tail").hexdigest(),
+            "version": version,
+            "create_version": notes["records"].get(key.hex(), {}).get("create_version", version),
+            "indexes": {"tag": [b"tail".hex()]},
+            "has_ttl": False,
+        }
+    for key, version in zip(deleted, versions[len(changed) :], strict=True):
+        del notes["records"][key.hex()]
+        notes["deleted"][key.hex()] = version
+
+
+def decommission(client):
+    """Start moves that can't end."""
+    client.decommission("node-1", timeout_s=60)
+    assert client.status(timeout_s=60).moves
+
+
+def main():
+    stage, endpoints, notes_file, *pids = sys.argv[1:]
+    path = Path(notes_file)
+    notes = json.loads(path.read_text()) if path.exists() else {"records": {}}
+    with Client(endpoints.split(",")) as client:
+        if stage == "fill":
+            fill(client, notes)
+        elif stage == "depose":
+            depose(client, [int(pid) for pid in pids])
+        elif stage == "finish":
+            finish(client, notes, [int(pid) for pid in pids])
+        elif stage == "decommission":
+            decommission(client)
+        else:
+            before = dict(notes["records"])
+            note_records(client, [bytes.fromhex(key) for key in before], notes)
+            assert notes["records"] == before
+    path.write_text(json.dumps(notes, indent=0, sort_keys=True))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,171 @@
+"""Clusters that an earlier release has written and that were then killed: made now, or unpacked from `fixtures/`.
+
+`make release-fixtures` runs this module, which writes the fixtures again.
+"""
+
+import json
+import os
+import shutil
+import tarfile
+import tempfile
+from collections import defaultdict
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from hashlib import sha256
+from pathlib import Path
+
+from support.nodes import NodeProcess, running_nodes
+from support.ports import free_ports
+from support.releases import FORMAT_1, FORMAT_2
+
+from ringhold import Client
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
+from ringhold.node.storage import keyspace
+from ringhold.node.storage.checksums import decode_message
+from ringhold.node.storage.keyspace import Kind
+from ringhold.node.upgrade.old_engines import open_old_engine
+
+HERE = Path(__file__).parent
+RELEASES = {1: FORMAT_1, 2: FORMAT_2}
+ENGINES = ("sqlite", "rocksdb")
+PARTITIONS = 4
+ATTEMPTS_MAX = 4
+"""On a busy machine, the kill can come too late to leave unapplied entries."""
+
+FIXTURE_HOST = "127.0.30.1"
+"""Nodes remember these addresses, and try them when they start. No other test listens there."""
+os.environ["no_proxy"] = ",".join(filter(None, [os.environ.get("no_proxy"), FIXTURE_HOST]))
+
+NOT_IN_FIXTURES = ("*.log", "cluster-secret", "*/node.lock", "*/engine/rows.rocksdb/LOG*")
+"""They contain paths of this machine, or are created again."""
+
+
+@dataclass
+class StoppedCluster:
+    """`folder` is laid out like that of `ringhold dev`."""
+
+    folder: Path
+    engine: str
+
+    @property
+    def directories(self):
+        return sorted(self.folder.glob("node-?"))
+
+    @property
+    def notes(self):
+        """What old_program.py has noted."""
+        return json.loads((self.folder / "notes.json").read_text())
+
+    def nodes(self, count, *, host="127.0.0.1", release=None):
+        """Nodes on the folders, with new ports. They are not started."""
+        addresses = [f"{host}:{port}" for port in free_ports(2 * count)]
+        expect = "--expect" if release == FORMAT_1 else "--bootstrap-expect"
+        arguments = ["--engine", self.engine, "--partitions", str(PARTITIONS), "--host", "machine"]
+        arguments += ["--disk-reserve-bytes", "0", "--seeds", ",".join(addresses[count:]), expect, str(count)]
+        environment = {"no_proxy": host} if release == FORMAT_1 else {}  # it would use the tests' dead proxy
+        names = [f"node-{number + 1}" for number in range(count)]
+        return [
+            NodeProcess(name, grpc, http, self.folder / name, arguments, environment, release=release)
+            for name, grpc, http in zip(names, addresses, addresses[count:], strict=False)
+        ]
+
+    def run_old_program(self, stage, nodes, signalled=()):
+        arguments = [stage, ",".join(node.grpc for node in nodes), str(self.folder / "notes.json")]
+        pids = [str(node.process.pid) for node in signalled]
+        done = nodes[0].release.python("-P", str(HERE / "old_program.py"), *arguments, *pids)
+        assert done.returncode == 0, done.stderr
+
+    def unapplied_commands(self, directory):
+        """The commands in the logs of a node that it has not applied. Both formats store logs in the same way."""
+        commands = []
+        with open_old_engine(self.engine, directory / "engine") as engine:
+            for key, stored in list(engine.rows(*Kind.STATE.bounds)):
+                first = decode_message(GroupState, stored).applied_index + 1
+                for _, entry in engine.rows(*keyspace.log_range(keyspace.group_of(key), first, 2**62)):
+                    commands += decode_message(LogEntry, entry).commands
+        return commands
+
+    def has_log_tails(self):
+        """Whether node-1 has writes of a deposed leader, and another node acknowledged ones that are not applied."""
+        deposed, *others = (b"".join(self.unapplied_commands(directory)) for directory in self.directories)
+        return b"deposed" in deposed and any(b"tail" in commands for commands in others)
+
+    def assert_is_served(self, nodes):
+        """The running nodes have exactly the records and index entries of the notes."""
+        notes = self.notes
+        entries = defaultdict(list)
+        for key, record in notes["records"].items():
+            for name, values in record["indexes"].items():
+                entries[name] += [(bytes.fromhex(value), bytes.fromhex(key)) for value in values]
+        with closing(self.client(nodes)) as client:
+            assert {record.key.hex(): noted(record) for record in client.scan()} == notes["records"]
+            by_key = {key: noted(client.get(bytes.fromhex(key))) for key in notes["records"]}
+            assert by_key == notes["records"]
+            assert client.count() == len(notes["records"])
+            assert client.indexes().keys() == entries.keys()
+            for name, expected in entries.items():
+                found = client.find(name, prefix=b"", with_records=False)
+                assert [(match.index_value, match.key) for match in found] == sorted(expected)
+
+    def client(self, nodes, user="root"):
+        return Client([node.grpc for node in nodes], token=self.notes.get("tokens", {}).get(user), timeout=60)
+
+
+def noted(record):
+    """A record as old_program.py notes it."""
+    return {
+        "value": sha256(record.value).hexdigest(),
+        "version": record.version,
+        "create_version": record.create_version,
+        "indexes": {name: [value.hex() for value in values] for name, values in record.indexes.items()},
+        "has_ttl": record.ttl_s is not None,
+    }
+
+
+def write_cluster(folder, version, engine):
+    """Three nodes. node-1 is killed with entries that it could not commit, the others in the middle of their work."""
+    cluster = StoppedCluster(folder, engine)
+    for _ in range(ATTEMPTS_MAX):
+        shutil.rmtree(folder)
+        folder.mkdir()
+        nodes = cluster.nodes(3, host=FIXTURE_HOST, release=RELEASES[version])
+        with running_nodes(nodes):
+            cluster.run_old_program("fill", nodes)
+            cluster.run_old_program("depose", nodes, signalled=nodes[1:])
+        with running_nodes(nodes[1:]) as others:
+            cluster.run_old_program("finish", others, signalled=others)
+        if cluster.has_log_tails():
+            return cluster
+    raise AssertionError("the nodes were never killed with entries that they had not applied")
+
+
+def fixture_path(version, engine):
+    return HERE / "fixtures" / f"format-{version}-{engine}.tar.xz"
+
+
+def unpack_cluster(folder, version, engine):
+    with tarfile.open(fixture_path(version, engine)) as archive:
+        for member in archive:
+            path = folder / member.name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(archive.extractfile(member).read())
+    return StoppedCluster(folder, engine)
+
+
+def write_fixture(version, engine):
+    with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
+        folder = write_cluster(Path(name), version, engine).folder
+        archive = stack.enter_context(tarfile.open(fixture_path(version, engine), "w:xz"))
+        left_out = {path for pattern in NOT_IN_FIXTURES for path in folder.glob(pattern)}
+        for path in sorted(path for path in folder.rglob("*") if path.is_file() and path not in left_out):
+            assert name.encode() not in path.read_bytes(), f"{path} contains a path of this machine"
+            member = tarfile.TarInfo(str(path.relative_to(folder)))
+            member.size = path.stat().st_size
+            with path.open("rb") as content:
+                archive.addfile(member, content)
+
+
+if __name__ == "__main__":
+    for each_version in RELEASES:
+        for each_engine in ENGINES:
+            write_fixture(each_version, each_engine)
