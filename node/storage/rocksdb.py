@@ -194,7 +194,7 @@ class RocksdbEngine:
         """Runs in the sync thread."""
         with self._guard:
             self._database.flush_wal(True)
-            if self._memtable_bytes() >= self._room.memtable_bytes_max():
+            if self._room.is_flush_due(self._memtable_bytes()):
                 with self._write_lock:
                     self._rotate_log()
 

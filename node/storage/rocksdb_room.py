@@ -13,7 +13,8 @@ from .rocksdb_options import MIB, RocksdbConfig
 SPARE_BYTES = 2 * MIB
 """A compaction leaves this much of the device free, for the WAL."""
 
-MEMTABLE_BYTES_MIN = MIB // 2
+MEMTABLE_BYTES_MIN = 3 * MIB // 2
+"""A memtable grows in blocks of 1 MiB. With less, every sync would write a table."""
 
 
 def number_of(database: Rdict, name: str) -> int:
@@ -43,9 +44,13 @@ class CompactionRoom:
         tables = min(largest, number_of(database, "live-sst-files-size"))
         return tables + 2 * number_of(database, "cur-size-all-mem-tables") <= self.free_bytes()
 
-    def memtable_bytes_max(self) -> int:
-        """The size at which to flush. The table is written before the WAL is deleted, so it needs room as well."""
-        return min(self._config.write_buffer_bytes, max(MEMTABLE_BYTES_MIN, self.free_bytes() // 4))
+    def is_flush_due(self, memtable_bytes: int) -> bool:
+        """The table is written before the WAL is deleted, so a flush comes early, and waits if it does not fit."""
+        if memtable_bytes < min(self._config.write_buffer_bytes, MEMTABLE_BYTES_MIN):
+            return False
+        free = self.free_bytes()
+        fits = memtable_bytes <= max(MEMTABLE_BYTES_MIN + MIB, free)
+        return fits and memtable_bytes >= min(self._config.write_buffer_bytes, free // 4)
 
     def needs_switch(self) -> bool:
         return self.is_enough() == self.is_suspended

@@ -10,6 +10,7 @@ from support.nodes import metrics_of, node_processes, running_nodes, wait_until
 from ringhold import Client, Delete, Set
 from ringhold.api.limits import KIB, MIB
 from ringhold.node.datadir.disk_space import reserve_in_bytes
+from ringhold.node.storage.opening import ENGINES
 
 DEVICE_MIB = 100
 TTL_S = 8
@@ -33,7 +34,7 @@ def store(client: Client, prefix: str, ttl: float | None = None) -> list[str]:
 
 @pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small device")
-@pytest.mark.parametrize("engine", ["sqlite"])
+@pytest.mark.parametrize("engine", ENGINES)
 def test_deletions_work_with_the_default_reserve_of_a_small_disk(tmp_path: Path, engine: str) -> None:
     """Each kind starts with half of the reserve free, which is 2.5 MiB, and without the ballast."""
     with small_disk(tmp_path / "disk", f"{DEVICE_MIB}m") as disk:
