@@ -159,6 +159,10 @@ fuzz: .venv/fuzz/ready ## Look for input that no decoder handles, a minute each 
 scenarios: installed ## Renew the expected output of the Raft scenarios; git diff then shows what has changed.
 	$(PYTEST) --rewrite-scenarios tests/unit/raft/test_scenarios.py
 
+.PHONY: upgrade-crashes
+upgrade-crashes: installed ## Kill `ringhold upgrade` at every step, on both engines.
+	$(PYTEST) --numprocesses=$(WORKERS) -m long --every-step --timeout=900 tests/releases/test_upgrade_crashes.py
+
 .PHONY: release-fixtures
 release-fixtures: installed ## Let the earlier releases write the data folders in tests/releases/fixtures again.
 	cd tests && ../$(CHECKS)/python -m releases.stopped_clusters

@@ -1,4 +1,7 @@
-"""`ringhold upgrade` survives kill -9 before each of its changes of a file."""
+"""`ringhold upgrade` survives kill -9 before each of its changes of a file.
+
+The tests take every n-th of these steps, and `make upgrade-crashes` takes all.
+"""
 
 import shutil
 from itertools import count
@@ -11,8 +14,15 @@ from ringhold.node.datadir.folder import DataFolder
 from ringhold.node.storage.durable_files import FolderError
 
 SOME_OR_ALL = pytest.mark.parametrize(
-    ("engine", "stride"), [("sqlite", 19), *(pytest.param(engine, 1, marks=pytest.mark.long) for engine in ENGINES)]
+    ("engine", "stride"),
+    [("sqlite", 19), *(pytest.param(engine, 5, marks=pytest.mark.long) for engine in ENGINES)],
+    indirect=["stride"],
 )
+
+
+@pytest.fixture
+def stride(request):
+    return 1 if request.config.getoption("--every-step") else request.param
 
 
 def killed_clusters(tmp_path, engine, stride, arguments):
@@ -75,7 +85,7 @@ def test_a_killed_revert_is_completed(engine, stride, tmp_path):
         assert [files_of(directory) for directory in cluster.directories] == old_files
 
 
-@pytest.mark.parametrize("stride", [7, pytest.param(1, marks=pytest.mark.long)])
+@pytest.mark.parametrize("stride", [7, pytest.param(3, marks=pytest.mark.long)], indirect=True)
 def test_a_killed_deletion_is_completed(stride, tmp_path):
     """The old data of a folder is there completely, or not at all."""
     for cluster, old_files in killed_clusters(tmp_path, "sqlite", stride, ["--delete-old"]):
