@@ -232,6 +232,7 @@ class NetworkTransport:
             if opening is not None:
                 self._check_hello(opening.hello, expected_id=None)
                 self._authenticator.check_certificate(accepted, self._addresses[opening.hello.node_id].name)
+                self._accept_incarnation(opening.hello)
                 if isinstance(accepted, RaftWebSocket):
                     accepted.set_authenticated()
                 await opening.answer(accepted, self._hello(opening.hello.node_id))
@@ -318,6 +319,7 @@ class NetworkTransport:
         async with asyncio.timeout(HELLO_TIMEOUT_S):
             hello = await self._authenticator.open_stream(call, kind, self._hello(peer_id))
         self._check_hello(hello, expected_id=peer_id)
+        self._accept_incarnation(hello)  # TLS has checked the certificate of the node that was dialled
         return hello
 
     # Streams after their hellos
@@ -417,12 +419,7 @@ class NetworkTransport:
         return self._incarnations.complete_hello(hello, peer_id)
 
     def _check_hello(self, hello: Hello, expected_id: str | None) -> None:
-        """Accept the hello of a member of this cluster, and end the streams of its earlier processes.
-
-        Raises HelloRefused, also if a newer process of the member is known.
-
-        If the hello proves that this node runs on an old state of its disk, the node is stopped.
-        """
+        """Raises HelloRefused unless the hello names a member of this cluster, and this node. Changes nothing."""
         if not hello.cluster_id or hello.cluster_id != self._cluster_id():
             raise HelloRefused(f"cluster id {hello.cluster_id or '(none)'} is not {self._cluster_id() or '(none yet)'}")
         if hello.target_node_id != self._node_id:
@@ -434,10 +431,13 @@ class NetworkTransport:
         refusal = self._dials.refusals.active(loop_time()).get(hello.node_id)
         if refusal is not None:
             raise HelloRefused(f"node {hello.node_id} has sent an invalid message: {refusal.error}")
-        self._accept_incarnation(hello)
 
     def _accept_incarnation(self, hello: Hello) -> None:
-        """Both processes must be the newest of their nodes, on current disks. Raises HelloRefused."""
+        """Record the process of an authenticated peer, and end the streams of its earlier processes.
+
+        Raises HelloRefused unless both processes are the newest of their nodes, on current disks. If the hello proves
+        that this node runs on an old state of its disk, the node is stopped.
+        """
         if impossible := reason_why_impossible(hello):
             raise HelloRefused(f"node {hello.node_id} reports {impossible}")
         if self._incarnations.is_own_disk_old(hello):

@@ -67,3 +67,16 @@ async def test_no_stream_without_tls(folder: Path) -> None:
     finally:
         await a.stop()
         await b.stop()
+
+
+async def test_a_hello_with_a_wrong_certificate_changes_nothing(folder: Path) -> None:
+    """Its generation is not recorded, so the real node, which has a lower one, is still accepted."""
+    impostor = await start("a", generation=1_000, secrets=authenticator(tls=tls_of(folder, "c", client_auth=True)))
+    async with two_peers(folder, "a", "b") as (a, b):
+        try:
+            connect_all(impostor, b)
+            await wait_for(lambda: "ringhold://ringhold/node/c" in str(impostor.transport.unreachable().get("b")))
+        finally:
+            await impostor.stop()
+        connect_all(a, b)
+        await wait_for(lambda: all(peer.of(kind).open for peer in (a, b) for kind in KINDS))
