@@ -96,8 +96,9 @@ class ClusterGuard:
             return GossipRefusal(403, f"this node is in the cluster {self._name!r}, not in {name!r}")
         ours, theirs = self._cluster_id, headers.get(ID_HEADER, "")
         if ours and theirs and ours != theirs:
+            shown = theirs.encode("unicode_escape").decode()  # a header may have any bytes
             return GossipRefusal(
-                403, f"this node is in the cluster {self._name!r} with id {ours}, not in the one with id {theirs}"
+                403, f"this node is in the cluster {self._name!r} with id {ours}, not in the one with id {shown}"
             )
         return None
 

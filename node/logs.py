@@ -71,17 +71,28 @@ def render_text(_logger: Any, _method: str, event: MutableMapping[str, Any]) -> 
 
 def render_json(_logger: Any, _method: str, event: MutableMapping[str, Any]) -> str:
     first = {key: event.pop(key) for key in ("time", "level", "component", "event")}
-    return json.dumps({**first, **event}, default=str, ensure_ascii=False)
+    return escape_controls(json.dumps({**first, **event}, default=str, ensure_ascii=False))
 
 
 def one_line(text: Any) -> str:
-    return " ".join(str(text).splitlines())
+    return escape_controls(" ".join(str(text).splitlines()))
 
 
 def quoted(value: Any) -> str:
     text = str(value)
     plain = text.isprintable() and not any(sign in text for sign in ' "=')
-    return text if plain and text else json.dumps(text, ensure_ascii=False)
+    return text if plain and text else escape_controls(json.dumps(text, ensure_ascii=False))
+
+
+def escape_controls(text: str) -> str:
+    r"""Escape, as JSON does, what could end a line, steer a terminal or reorder the text. Letters stay as they are.
+
+    >>> escape_controls("a\x9b\u202e")
+    'a\\u009b\\u202e'
+    """
+    if text.isprintable():
+        return text
+    return "".join(sign if sign.isprintable() else json.dumps(sign)[1:-1] for sign in text)
 
 
 def rename_component(_logger: Any, _method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:

@@ -2,6 +2,7 @@
 
 import asyncio
 import io
+import json
 import logging
 import os
 import struct
@@ -18,7 +19,7 @@ from support.network_peers import peers, serve_http
 
 from ringhold.gossip.core.wire import ROUTES
 from ringhold.gossip.http import ClusterGuard
-from ringhold.node.logs import configure_logs
+from ringhold.node.logs import configure_logs, get_logger
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.runtime.library_logs import LibraryLogFilter
 from ringhold.node.runtime.log_limit import INTERVAL_S_MAX, KEYS_MAX, LogRateLimit
@@ -197,3 +198,24 @@ def test_grpc_does_not_write_to_stderr() -> None:
     command = [sys.executable, "-c", STOPPED_UNDER_A_CALL]
     ended = subprocess.run(command, capture_output=True, check=False, env=variables, timeout=60)
     assert (ended.returncode, ended.stderr) == (0, b"")
+
+
+@pytest.mark.parametrize("log_format", ["text", "json"])
+def test_control_characters_are_escaped(logs: io.StringIO, log_format: str) -> None:
+    """An event is one printable line, whatever its fields or the message of a library contain."""
+    configure_logs("info", log_format, logs)
+    foreign = "\xe4\x1b\x7f\x85\x9b\u2028\u202e\udcff\U000e0001"
+    get_logger("node").info("refused", reason=foreign)
+    logging.getLogger("library").warning("bad header %s", foreign)
+    own, library, end = logs.getvalue().split("\n")
+    assert (own + library).isprintable()
+    assert "\xe4" in own
+    assert not end
+    assert (json.loads(own)["reason"] if log_format == "json" else json.loads(own.partition("reason=")[2])) == foreign
+
+
+def test_a_foreign_cluster_id_is_escaped_in_the_refusal() -> None:
+    """aiohttp turns a byte that is not UTF-8 into a surrogate, which an answer can't contain."""
+    refusal = ClusterGuard("c", "1").refusal({"Ringhold-Cluster": "c", "Ringhold-Cluster-Id": "\udcff\x9b"})
+    assert refusal is not None
+    assert refusal.text.endswith(r"id \udcff\x9b")
