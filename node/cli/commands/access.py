@@ -1,16 +1,22 @@
 """`user`, `role`, `token` and `whoami`: commands that show and change the rights of users."""
 
+import io
+import os
+import stat
+import sys
+import time
+from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from ....api.durations import parse_duration
-from ..errors import CommandFailed, ExitCode
+from ..errors import CommandFailed, ExitCode, print_error
 from ..groups import CommandGroup, accept_shared_options
 from ..options import ClientOptions, examples, with_client_options
 
 if TYPE_CHECKING:
-    from ....api.client import Grant
+    from ....api.client import AccessList, Grant
     from ....ring.access import AccessOperation
 
 PANEL = "Access"
@@ -18,6 +24,7 @@ PANEL = "Access"
 UserName = Annotated[str, typer.Argument(metavar="NAME", help="The name of the user.", show_default=False)]
 RoleName = Annotated[str, typer.Argument(metavar="NAME", help="The name of the role.", show_default=False)]
 Roles = Annotated[list[str] | None, typer.Option("--role", metavar="NAME", help="A role of the user. Repeatable.")]
+Force = Annotated[bool, typer.Option("--force", help="Go on even if no administrator has a valid token afterwards.")]
 
 user = typer.Typer(
     name="user",
@@ -48,7 +55,7 @@ for group in (user, role, token):
     app.add_typer(group, rich_help_panel=PANEL)
 
 
-@user.command("create", epilog=examples("ringhold user create root --role admin > token"))
+@user.command("create", epilog=examples("ringhold user create root --role admin -o plain > token"))
 @with_client_options
 def create_user(options: ClientOptions, name: UserName, role: Roles = None) -> None:
     """Create a user and print its first token.
@@ -56,36 +63,34 @@ def create_user(options: ClientOptions, name: UserName, role: Roles = None) -> N
     The first user must have the role admin, and must be created on the machine of a node. From then on, each request
     needs a token. The token can't be shown again.
     """
-    from ..views.access import token_view
-
     with options.connect() as client:
         if any(user.name == name for user in client.list_access().users):
             raise CommandFailed(f"user {name} exists; `ringhold user set` changes its roles")
         created = client.create_user(name, roles=role or ())
-    options.show(token_view(f"user {name} created", created))
+    show_token(options, f"user {name} created", created)
 
 
 @user.command("set", epilog=examples("ringhold user set shop --role orders --role metrics"))
 @with_client_options
-def set_roles(options: ClientOptions, name: UserName, role: Roles = None) -> None:
+def set_roles(options: ClientOptions, name: UserName, role: Roles = None, force: Force = False) -> None:
     """Replace the roles of a user."""
     from ....api.client import User
 
-    with options.connect() as client:
-        if all(user.name != name for user in client.list_access().users):
-            raise CommandFailed(f"there is no user {name}")
-    change(options, f"user {name} changed", User(name, tuple(role or ())))
+    changed = User(name, tuple(role or ()))
+    check_change(options, changed, force=force)
+    change(options, f"user {name} changed", changed)
 
 
 @user.command("delete", epilog=examples("ringhold user delete shop"))
 @with_client_options
-def delete_user(options: ClientOptions, name: UserName) -> None:
+def delete_user(options: ClientOptions, name: UserName, force: Force = False) -> None:
     """Delete a user with all tokens.
 
     The last administrator can't be deleted. `ringhold user delete-all` removes the access control.
     """
     from ....api.client import DeleteUser
 
+    check_change(options, DeleteUser(name), force=force)
     change(options, f"user {name} deleted", DeleteUser(name))
 
 
@@ -116,15 +121,18 @@ def set_role(
     grants: Annotated[
         list[str], typer.Argument(metavar="RIGHT[,RIGHT][:PREFIX]", help="What the role allows.", show_default=False)
     ],
+    force: Force = False,
 ) -> None:
     """Create a role, or replace its rights.
 
     Rights: read, write and watch for keys with a prefix, query for indexes whose name has a prefix, cluster.view,
-    cluster.change, metrics and admin. Without a prefix, the right is granted for all keys or indexes.
+    cluster.change, metrics and admin. Without a colon and a prefix, the right is granted for all keys or indexes.
     """
     from ....api.client import Role
 
-    change(options, f"role {name} set", Role(name, tuple(grant for text in grants for grant in parse_grants(text))))
+    changed = Role(name, tuple(grant for text in grants for grant in parse_grants(text)))
+    check_change(options, changed, force=force)
+    change(options, f"role {name} set", changed)
 
 
 @role.command("delete", epilog=examples("ringhold role delete shop"))
@@ -133,6 +141,7 @@ def delete_role(options: ClientOptions, name: RoleName) -> None:
     """Delete a role that no user has."""
     from ....api.client import DeleteRole
 
+    check_change(options, DeleteRole(name), force=False)
     change(options, f"role {name} deleted", DeleteRole(name))
 
 
@@ -146,7 +155,7 @@ def list_roles(options: ClientOptions) -> None:
         options.show(roles_view(client.list_access()))
 
 
-@token.command("create", epilog=examples("ringhold token create shop --expires-in 90d > token"))
+@token.command("create", epilog=examples("ringhold token create shop --expires-in 90d -o plain > token"))
 @with_client_options
 def create_token(
     options: ClientOptions,
@@ -157,12 +166,10 @@ def create_token(
     description: Annotated[str, typer.Option("--description", metavar="TEXT", help="What the token is for.")] = "",
 ) -> None:
     """Create another token for a user and print it. It can't be shown again."""
-    from ..views.access import token_view
-
     expires_in_s = None if expires_in is None else parse_duration(expires_in).total_seconds()
     with options.connect() as client:
         created = client.create_token(name, expires_in_s=expires_in_s, description=description)
-    options.show(token_view(f"token for user {name} created", created))
+    show_token(options, f"token for user {name} created", created)
 
 
 @token.command("revoke", epilog=examples("ringhold token revoke 1f0c3a9be2d4"))
@@ -170,13 +177,12 @@ def create_token(
 def revoke_token(
     options: ClientOptions,
     token_id: Annotated[str, typer.Argument(metavar="ID", help="The id from `token list`.", show_default=False)],
+    force: Force = False,
 ) -> None:
-    """Revoke a token. When the command returns, nodes refuse it."""
+    """Revoke a token. When the command returns, all nodes refuse it, except for those that it names."""
     from ....api.client import RevokeToken
 
-    with options.connect() as client:
-        if all(token.id != token_id for token in client.list_access().tokens):
-            raise CommandFailed(f"there is no token with the id {token_id}; `ringhold token list` shows the ids")
+    check_change(options, RevokeToken(token_id), force=force)
     change(options, f"token {token_id} revoked", RevokeToken(token_id))
 
 
@@ -207,6 +213,64 @@ def change(options: ClientOptions, what: str, *operations: "AccessOperation") ->
     with options.connect() as client:
         changed = client.change_access(*operations)
     options.show(access_change_view(what, changed))
+    if changed.unconfirmed_nodes:
+        late = ", ".join(changed.unconfirmed_nodes)
+        print_error(f"warning: not confirmed by {late}, where the old rules may hold for a few more seconds")
+
+
+def check_change(options: ClientOptions, operation: "AccessOperation", *, force: bool) -> None:
+    """Raises CommandFailed if the operation names something that does not exist, or locks the administrators out.
+
+    Nodes accept both: a change must be repeatable, and administrators may have certificates instead of tokens.
+    """
+    from ....ring.access import ADMIN_ROLE, DeleteRole, DeleteUser, RevokeToken, User
+
+    with options.connect() as client:
+        access = client.list_access()
+    match operation:
+        case User(name) | DeleteUser(name) if all(user.name != name for user in access.users):
+            raise CommandFailed(f"there is no user {name}")
+        case DeleteRole(ADMIN_ROLE.name):
+            raise CommandFailed(f"the role {ADMIN_ROLE.name} can't be deleted")
+        case DeleteRole(name) if all(role.name != name for role in access.roles):
+            raise CommandFailed(f"there is no role {name}")
+        case RevokeToken(token_id) if all(token.id != token_id for token in access.tokens):
+            raise CommandFailed(f"there is no token with the id {token_id}; `ringhold token list` shows the ids")
+    if not force and takes_last_admin_token(access, operation, now_ms=int(time.time() * 1000)):
+        raise CommandFailed(
+            "no administrator would have a valid token afterwards, so nobody could change the rules without a "
+            "certificate. Create another one first with `ringhold token create`, or add --force"
+        )
+
+
+def takes_last_admin_token(access: "AccessList", operation: "AccessOperation", now_ms: int) -> bool:
+    """Whether an unexpired token has the right `admin` before the operation, and none after it."""
+    from ....ring.access import HASH_BYTES, AccessRules, InvalidAccessRules, Right, Token
+
+    def has_admin_token(rules: AccessRules) -> bool:
+        permissions = rules.permissions()
+        return any(permissions[token.user].allows(Right.ADMIN) for token in rules.tokens)
+
+    valid = [each for each in access.tokens if not 0 < each.expires_at_ms <= now_ms]
+    tokens = tuple(Token(bytes.fromhex(each.id).ljust(HASH_BYTES), each.user) for each in valid)  # an id begins a hash
+    before = AccessRules(access.users, access.roles, tokens)
+    try:
+        return has_admin_token(before) and not has_admin_token(before.changed([operation]))
+    except InvalidAccessRules:
+        return False  # the cluster refuses the change, and says why
+
+
+def show_token(options: ClientOptions, what: str, token: str) -> None:
+    """Print a new token. If stdout is a file, only its owner can read it afterwards: a shell creates it for all."""
+    from ..views.access import token_view
+
+    try:
+        with suppress(io.UnsupportedOperation):  # stdout has no descriptor
+            if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
+                os.fchmod(sys.stdout.fileno(), 0o600)
+    except OSError as error:  # the token exists, and can't be shown again
+        print_error(f"warning: others may be able to read the file with the token: {error.strerror}")
+    options.show(token_view(what, token))
 
 
 def parse_grants(text: str) -> "list[Grant]":
@@ -218,7 +282,11 @@ def parse_grants(text: str) -> "list[Grant]":
     from ....ring.access import Grant, InvalidAccessRules, Right
     from ..options import as_bytes
 
-    names, _, prefix = text.partition(":")
+    names, colon, prefix = text.partition(":")
+    if colon and not prefix:  # as after `read:$PREFIX` with an unset variable
+        raise CommandFailed(
+            f"{text!r} has an empty prefix; to grant all keys or indexes, write {names!r}", ExitCode.USAGE
+        )
     try:
         return [Grant(Right(name), as_bytes(prefix)) for name in names.split(",")]
     except InvalidAccessRules as error:

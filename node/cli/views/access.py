@@ -12,6 +12,9 @@ if TYPE_CHECKING:
 
     from ....api.client import AccessChange, AccessList, AuthenticatedUser, Grant
 
+YEAR_10000_MS = 253_402_300_800_000
+"""`datetime` ends here."""
+
 
 def token_view(what: str, token: str) -> OutputView:
     """A new token. `what` says in words what was created."""
@@ -25,10 +28,8 @@ def token_view(what: str, token: str) -> OutputView:
 
 
 def access_change_view(what: str, change: "AccessChange") -> OutputView:
-    late = ", ".join(change.unconfirmed_nodes)
-    warnings = [styled(f"warning: not yet confirmed by {late}", "yellow")] if late else []
     return OutputView(
-        table=lambda: stacked(styled(what), *warnings),
+        table=lambda: styled(what),
         json=lambda: asdict(change),
         plain=lambda: tab_separated([[change.epoch]]),
     )
@@ -96,9 +97,11 @@ def grant_texts(grants: "Iterable[Grant]") -> list[str]:
 
 def expiry_text(expires_at_ms: int) -> str:
     """
-    >>> expiry_text(0), expiry_text(1_800_000_000_000)
-    ('never', '2027-01-15 08:00 UTC')
+    >>> expiry_text(0), expiry_text(1_800_000_000_000), expiry_text(2**53 - 1)
+    ('never', '2027-01-15 08:00 UTC', 'after 9999')
     """
     if not expires_at_ms:
         return "never"
+    if expires_at_ms >= YEAR_10000_MS:
+        return "after 9999"
     return datetime.fromtimestamp(expires_at_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M UTC")

@@ -1,0 +1,65 @@
+"""The commands for users, roles and tokens refuse mistakes, and report only what they have done."""
+
+import os
+import subprocess
+import sys
+from hashlib import sha256
+
+import pytest
+from support.nodes import node_processes, run_ringhold, running_nodes
+
+from ringhold import Client, DeleteUser, Grant, RevokeToken, Right, Role, User
+from ringhold.api.client.access import AccessList, TokenDescription
+from ringhold.node.cli.commands.access import takes_last_admin_token
+
+
+def test_mistakes_change_nothing(tmp_path):
+    """The example of the help writes a file that only its owner can read, and that `--token-file` accepts."""
+    with running_nodes(node_processes(tmp_path, 1)) as (node,):
+        file = tmp_path / "token"
+        with file.open("wb") as output:
+            file.chmod(0o644)
+            create = ["user", "create", "root", "--role", "admin", "-o", "plain", "--endpoints", node.grpc]
+            environment = {name: value for name, value in os.environ.items() if not name.startswith("RINGHOLD_")}
+            subprocess.run([sys.executable, "-m", "ringhold", *create], stdout=output, env=environment, check=True)
+        assert file.stat().st_mode & 0o777 == 0o600
+        token = file.read_text().strip()
+        revoke = f"token revoke {sha256(token.encode()).hexdigest()[:12]}"
+
+        def ringhold(line):
+            return run_ringhold(*line.split(), "--endpoints", node.grpc, "--token-file", str(file))
+
+        with Client([node.grpc], token=token) as client:
+            before = client.list_access()
+            for line, message in {
+                "user delete nobody": "there is no user nobody",
+                "role delete nothing": "there is no role nothing",
+                "role set shop read,write:": "has an empty prefix",
+                revoke: "no administrator would have a valid token",
+            }.items():
+                refused = ringhold(line)
+                assert refused.returncode != 0
+                assert message in refused.stderr
+            assert client.list_access() == before
+        assert ringhold(f"{revoke} --force").returncode == 0
+
+
+@pytest.mark.parametrize(
+    ("operation", "is_last"),
+    [
+        (RevokeToken("bb" * 6), True),
+        (DeleteUser("deputy"), True),
+        (User("deputy"), True),
+        (Role("deputies"), True),
+        (RevokeToken("aa" * 6), False),
+        (User("deputy", ("admin",)), False),
+    ],
+)
+def test_each_way_to_take_the_last_token_of_an_administrator_is_noticed(operation, is_last):
+    """An expired token does not count, and the right `admin` may come from any role."""
+    access = AccessList(
+        (User("deputy", ("deputies",)), User("root", ("admin",))),
+        (Role("deputies", (Grant(Right.ADMIN),)),),
+        (TokenDescription("aa" * 6, "root", 1_000, ""), TokenDescription("bb" * 6, "deputy", 0, "")),
+    )
+    assert takes_last_admin_token(access, operation, now_ms=1_000) == is_last
