@@ -16,6 +16,7 @@ from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from .credentials import Credentials, TlsFiles, current_time, is_valid_for, load_credentials, read_files
 from .errors import CertificateError
+from .grpc_trial import try_with_grpc
 from .subject import Subject, cluster_server_name, node_server_name
 
 READ_EVERY_S = 2.0
@@ -53,7 +54,9 @@ class NodeTls:
         self.server_context = NewestContext(ssl.PROTOCOL_TLS_SERVER)
         """For the HTTP server."""
         self._client_context = NewestContext(ssl.PROTOCOL_TLS_CLIENT)
-        self._use(load_credentials(files, cluster, client_auth=client_auth))
+        credentials = load_credentials(files, cluster, client_auth=client_auth)
+        try_with_grpc(credentials, files, client_auth=client_auth)
+        self._use(credentials)
 
     async def follow_files(self, host: str, *, clock: Clock, log: EventLog, warn: EventLog) -> None:
         """Use changed files for new connections. Keeps the last ones while the files can't be used.
@@ -97,6 +100,7 @@ class NodeTls:
                 return None
             raise
         check_name(self._files, credentials, self.name)
+        try_with_grpc(credentials, self._files, client_auth=self.client_auth)
         return credentials
 
     def _use(self, credentials: Credentials) -> None:

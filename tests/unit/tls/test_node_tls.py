@@ -8,6 +8,9 @@ from pathlib import Path
 
 import grpc
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from support.grpc_servers import SERVERS, MakeServer
 from support.network_peers import wait_for
 from support.node_certificates import certificates, tls_of
@@ -15,6 +18,7 @@ from support.node_certificates import certificates, tls_of
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.tls import credentials, node_tls
 from ringhold.node.tls.creation import CertificateAuthority
+from ringhold.node.tls.errors import CertificateError
 from ringhold.node.tls.node_tls import NodeTls
 
 
@@ -172,3 +176,43 @@ async def test_a_warning_if_clients_will_not_accept_the_certificate(
     await asyncio.sleep(0)
     following.cancel()
     assert events == warned
+
+
+def replace_key(folder: Path, key) -> None:
+    """Give the node n-1 this key, and a certificate for it that is otherwise the same."""
+    old = x509.load_pem_x509_certificate((folder / "n-1.crt").read_bytes())
+    builder = x509.CertificateBuilder(
+        old.issuer, old.subject, key.public_key(), 1, old.not_valid_before_utc, old.not_valid_after_utc
+    )
+    for extension in old.extensions:
+        builder = builder.add_extension(extension.value, extension.critical)
+    signer = serialization.load_pem_private_key((folder / "ca.key").read_bytes(), None)
+    pem = serialization.Encoding.PEM
+    (folder / "n-1.crt").write_bytes(builder.sign(signer, hashes.SHA256()).public_bytes(pem))
+    (folder / "n-1.key").write_bytes(
+        key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    )
+
+
+@pytest.mark.parametrize("client_auth", [True, False])
+@pytest.mark.parametrize("kind", ["Ed25519", "P-521"])
+async def test_keys_that_grpc_cannot_use_are_refused(tmp_path: Path, kind: str, client_auth: bool) -> None:
+    """At the start, and by a running node, which keeps its certificate. Python's TLS accepts them."""
+    folder = certificates(tmp_path / "certs", "n-1")
+    tls, before = tls_of(folder, "n-1", client_auth=client_auth), (folder / "n-1.crt").read_bytes()
+    key = ed25519.Ed25519PrivateKey.generate() if kind == "Ed25519" else ec.generate_private_key(ec.SECP521R1())
+    replace_key(folder, key)
+    with pytest.raises(CertificateError, match="gRPC can't use"):
+        tls_of(folder, "n-1", client_auth=client_auth)
+    async with followed(tls) as events:
+        await wait_for(lambda: events)
+    assert events[0][0] == "certificate_unusable"
+    assert tls.credentials.certificate == before
+
+
+def test_the_recommended_keys_are_accepted(tmp_path: Path) -> None:
+    """The error and the guide name them. P-256 is the kind that `ringhold certs` creates."""
+    folder = certificates(tmp_path / "certs", "n-1")
+    for key in (rsa.generate_private_key(65537, 2048), ec.generate_private_key(ec.SECP384R1())):
+        replace_key(folder, key)
+        assert tls_of(folder, "n-1").name == "n-1"
