@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol, TypeAlias
 
 from ..api.errors import Unavailable
-from ..api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, Reply
+from ..api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, EpochReply, Reply
 from ..gossip.agent import GossipAgent, GossipEvent, GossipFailed, GossipMessageFailed
 from ..gossip.core.events import ForgetPeer, PersistPeer, ReportChange, ReportConflict, ReportRefusal
 from ..gossip.core.member import Member
@@ -324,7 +324,7 @@ class RunningNode:
     def _compose_administration(self, parts: NodeParts) -> None:
         """Changes of the cluster: its nodes, and where replicas are."""
         node_id, clock, log = self.settings.node.id, parts.clock, parts.log
-        topology_changes = TopologyChanges(
+        topology_changes = self._topology_changes = TopologyChanges(
             groups=self.groups, store=self.topology_store, run_in_thread=parts.run_in_thread
         )
         self._placement_service = PlacementService(
@@ -350,7 +350,7 @@ class RunningNode:
         )
         self.access_commands = AccessCommands(
             topology_changes=topology_changes,
-            rules=lambda: self.access_rules,
+            topology=lambda: self.topology_store.topology,
             router=self.router,
             members=self.gossip.members,
             clock=clock,
@@ -364,9 +364,7 @@ class RunningNode:
             log=log,
             replace_after_s=self.settings.gossip.replace_after_s,
         )
-        self.topology_contact = TopologyContact(
-            store=self.topology_store, is_alive=self.groups.is_peer_alive, node_id=node_id, clock=clock
-        )
+        self.topology_contact = TopologyContact(committed_epoch=self.access_commands.committed_epoch, clock=clock)
         self.rebalancer = Rebalancer(
             topology_changes=topology_changes,
             placement_collector=self._placement_collector,
@@ -550,11 +548,14 @@ class RunningNode:
         self._are_groups_open = True
 
     async def _wait_for_leaders(self) -> None:
-        """Return when every group of this node has a leader, or after `LEADER_WAIT_S_MAX`."""
+        """Return when each group of this node has a leader and its rules are current, or after `LEADER_WAIT_S_MAX`."""
         give_up_at = self._clock.now() + LEADER_WAIT_S_MAX
-        while leaderless := [group for group in self.groups.group_ids if not self._has_leader(group)]:
+        while (
+            leaderless := [group for group in self.groups.group_ids if not self._has_leader(group)]
+        ) or not self.topology_contact.are_rules_current():
             if self._clock.now() >= give_up_at:
-                self._log("groups_without_leader", groups=len(leaderless))
+                if leaderless:
+                    self._log("groups_without_leader", groups=len(leaderless))
                 return
             await self._clock.sleep(0.005)
 
@@ -597,6 +598,8 @@ class RunningNode:
                 self._handle_disk_space_change(is_short)
             case PeerRequestReceived(request, respond) if request.HasField("describe"):
                 respond(Reply(describe=self.describe()))
+            case PeerRequestReceived(request, respond) if request.HasField("epoch"):
+                respond(Reply(epoch=EpochReply(epoch=self._topology_changes.committed_epoch())))
             case PeerRequestReceived(request, respond) if request.HasField("change_topology"):
                 answering = self.admin_commands.serve_forwarded(request, respond)
                 self.supervisor.spawn_request("forwarded_change", answering, lambda: respond(request_failed()))
@@ -644,6 +647,7 @@ class RunningNode:
     def _apply_topology(self, topology: Topology) -> None:
         self._engine.allow_format(format_of_level(min(topology.feature_level, self.settings.feature_level_max)))
         self.leader_cache.update_topology(topology)
+        self.topology_contact.adopt(topology)
         self.groups.set_cluster_groups(topology.groups)
         self.groups.set_preferred_leaders(topology.preferred_leaders)
         removed = [node.id for node in topology.nodes if node.state is NodeState.REMOVED]

@@ -513,7 +513,7 @@ def bind_grpc(server: grpc.aio.Server, address: str, tls: NodeTls | None) -> Non
 def access_control(node: RunningNode, config: NodeConfig, cluster_secrets: ClusterSecrets) -> AccessControl:
     return AccessControl(
         rules=lambda: node.access_rules,
-        are_rules_current=lambda: node.topology_contact.is_recent,
+        are_rules_current=node.topology_contact.are_rules_current,
         cluster=node.settings.cluster,
         secrets=cluster_secrets,
         audit=event_log(get_logger("audit").info),

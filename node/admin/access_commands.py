@@ -7,15 +7,24 @@ from google.protobuf.message import DecodeError
 
 from ...api.access import operations_of, rules_message
 from ...api.errors import RingholdError
-from ...api.proto.ringhold.internal.v1.peer_pb2 import ChangeAccessReply, ChangeAccessRequest, Reply, Request
+from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+    Author,
+    ChangeAccessReply,
+    ChangeAccessRequest,
+    DescribeRequest,
+    EpochRequest,
+    Reply,
+    Request,
+)
 from ...api.proto.ringhold.v1 import auth_pb2
 from ...gossip.core.member import Member
 from ...ring import changes
-from ...ring.access import AccessOperation, AccessRules
-from ...ring.topology import SYSTEM_GROUP
+from ...ring.access import AccessOperation, Right
+from ...ring.topology import SYSTEM_GROUP, NodeState, Topology
 from ..gateway.router import Router, to_failure
-from ..membership.topology_follower import wait_until_adopted
+from ..membership.topology_follower import ADOPTION_POLL_S, ADOPTION_S_MAX
 from ..peers.exchange import Respond
+from ..rebalance.authors import check_author
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
 from ..replication.pending import NotLeader
 from ..runtime.clock import Clock
@@ -28,51 +37,88 @@ class AccessCommands:
         self,
         *,
         topology_changes: TopologyChanges,
-        rules: Callable[[], AccessRules],
+        topology: Callable[[], Topology],
         router: Router,
         members: Callable[[], Sequence[Member]],
         clock: Clock,
     ) -> None:
         self._topology_changes = topology_changes
-        self._rules = rules
+        self._topology = topology
         self._router = router
         self._members = members
         self._clock = clock
 
     async def list_access(self, _request: auth_pb2.ListAccessRequest, _deadline: float) -> auth_pb2.ListAccessResponse:
         """All rules that this node knows, without the hashes of tokens."""
-        return rules_message(self._rules())
+        return rules_message(self._topology().access)
 
     async def change_access(
-        self, request: auth_pb2.ChangeAccessRequest, deadline: float
+        self, request: auth_pb2.ChangeAccessRequest, deadline: float, author: Author | None = None
     ) -> auth_pb2.ChangeAccessResponse:
-        """Commit a change, and wait until the reachable nodes use it.
+        """Commit a change if its author still has the right, and wait until the nodes use it.
 
-        Raises InvalidRequest, ChangeRefused and Unavailable.
+        Raises AccessDenied, InvalidRequest, ChangeRefused and Unavailable.
         """
         operations = operations_of(request)
 
         async def forward(leader: str, timeout_s: float) -> int:
-            forwarded = Request(change_access=ChangeAccessRequest(change=request.SerializeToString()))
+            forwarded = Request(change_access=ChangeAccessRequest(change=request.SerializeToString(), author=author))
             return (await self._router.request(leader, SYSTEM_GROUP, forwarded, timeout_s)).change_access.epoch
 
-        epoch = await self._router.call_leader(SYSTEM_GROUP, deadline, partial(self._commit, operations), forward)
-        unconfirmed = await wait_until_adopted(epoch, self._members, self._clock, deadline)
+        commit = partial(self._commit, operations, author)
+        epoch = await self._router.call_leader(SYSTEM_GROUP, deadline, commit, forward)
+        give_up_at = min(deadline, self._clock.now() + ADOPTION_S_MAX)
+        while (unconfirmed := self._nodes_without(epoch)) and self._clock.now() < give_up_at:
+            await self._clock.sleep(ADOPTION_POLL_S)
         return auth_pb2.ChangeAccessResponse(epoch=epoch, unconfirmed_nodes=unconfirmed)
+
+    def _nodes_without(self, epoch: int) -> list[str]:
+        """The names of the nodes that have not reported this epoch. One that gossip can't reach may still serve."""
+        confirmed = {each.node.id for each in self._members() if each.topology_epoch >= epoch}
+        nodes = self._topology().nodes
+        return sorted(each.name for each in nodes if each.state is not NodeState.REMOVED and each.id not in confirmed)
+
+    async def committed_epoch(self, deadline: float) -> int:
+        """Ask the leader of the system group for the epoch of the newest rules. Raises RingholdError."""
+
+        async def read() -> int:
+            return self._topology_changes.committed_epoch()
+
+        async def ask(leader: str, timeout_s: float) -> int:
+            send = partial(self._router.request, leader, SYSTEM_GROUP, timeout_s=timeout_s)
+            try:
+                return (await send(Request(epoch=EpochRequest()))).epoch.epoch
+            except RingholdError as error:
+                if error.reason != "UNKNOWN_REQUEST":
+                    raise
+            described = (await send(Request(describe=DescribeRequest()))).describe  # of release 8549a2d
+            if all(led.group != SYSTEM_GROUP for led in described.led_groups):
+                raise NotLeader(SYSTEM_GROUP, None, 0)
+            return described.topology_epoch
+
+        return await self._router.call_leader(SYSTEM_GROUP, deadline, read, ask)
 
     async def serve_forwarded(self, request: Request, respond: Respond) -> None:
         """Commit a change that another node forwarded to the leader, and answer it."""
         try:
             change = auth_pb2.ChangeAccessRequest.FromString(request.change_access.change)
-            epoch = await self._commit(operations_of(change))
+            author = request.change_access.author if request.change_access.HasField("author") else None
+            epoch = await self._commit(operations_of(change), author)
             respond(Reply(change_access=ChangeAccessReply(epoch=epoch)))
         except DecodeError:
             respond(Reply(failure=to_failure(RingholdError("UNKNOWN_REQUEST", "the change can't be decoded"))))
         except (NotLeader, RingholdError) as error:
             respond(Reply(failure=to_failure(error)))
 
-    async def _commit(self, operations: Sequence[AccessOperation]) -> int:
-        """Return the epoch that has the change. Raises NotLeader, ChangeRefused and Unavailable."""
+    async def _commit(self, operations: Sequence[AccessOperation], author: Author | None) -> int:
+        """Return the epoch that has the change. Raises NotLeader, AccessDenied, ChangeRefused and Unavailable."""
+
+        def change(before: Topology) -> Topology:
+            after = changes.change_access(before, operations)
+            if after is not before:  # else it may be the retry of a change that has taken its own author's right
+                check_author(author, Right.ADMIN, before.access)
+            return after
+
         with errors_for_clients():
-            _, after = await self._topology_changes.commit(partial(changes.change_access, operations=operations))
-        return after.epoch
+            _, committed = await self._topology_changes.commit(change)
+        return committed.epoch

@@ -1,40 +1,69 @@
-"""Notices that this node may not know the newest topology, and with it the newest access rules."""
+"""Knows whether this node may act on its access rules, which it has from its copy of the topology.
 
-from collections.abc import Callable
+A node that is paused or half connected misses a revocation and can't notice that. So it holds its rules under a lease
+(Gray and Cheriton, 1989), which only the leader of the system group renews. See docs/guide/access.md.
+"""
 
-from ...ring.topology import SYSTEM_GROUP
-from ..local.topology_store import TopologyStore
+import asyncio
+import math
+from collections.abc import Awaitable, Callable
+
+from ...api.errors import RingholdError
+from ...ring.topology import Topology
 from ..runtime.clock import Clock
 
-CHECK_INTERVAL_S = 5.0
-WITHOUT_CONTACT_S_MAX = 30.0
+LEASE_S = 5.0
+"""How long rules count as current after the node has asked for them. Higher: a revoked token works for longer on a
+node that has missed the revocation. Lower: users are refused while the system group elects a leader."""
+
+RENEW_S = 0.5
+RETRY_S = 0.05
+ANSWER_S_MAX = 1.0
 
 
 class TopologyContact:
-    """Knows when this node was last connected to a majority of the nodes that decide about the topology.
+    """Renews the lease while the cluster has users. Without users it sends nothing.
 
-    At least one node of each majority has the newest committed topology, and gossip reports its epoch.
+    `committed_epoch(deadline)` asks the leader of the system group. It raises RingholdError if none answers.
     """
 
-    def __init__(self, *, store: TopologyStore, is_alive: Callable[[str], bool], node_id: str, clock: Clock) -> None:
-        """`is_alive(node_id)` is whether heartbeats of another node arrive."""
-        self._store = store
-        self._is_alive = is_alive
-        self._node_id = node_id
+    def __init__(self, *, committed_epoch: Callable[[float], Awaitable[int]], clock: Clock) -> None:
+        self._committed_epoch = committed_epoch
         self._clock = clock
-        self.is_recent = True
-        """Whether the last contact was at most `WITHOUT_CONTACT_S_MAX` ago, give or take `CHECK_INTERVAL_S`."""
+        self._adopted: Topology | None = None
+        self._has_users = asyncio.Event()
+        self._current_until = -math.inf
+        self._offer = (0, -math.inf)
+        """The last epoch that the leader has named, and the end of the lease once this node has adopted it."""
+
+    def are_rules_current(self) -> bool:
+        """Whether there are no users, or this node has every change that was committed more than `LEASE_S` ago."""
+        return self._clock.now() < self._current_until or not self._has_users.is_set()
+
+    def adopt(self, topology: Topology) -> None:
+        """To be called with each topology that this node uses, in the order of epochs."""
+        if not topology.access.users:
+            self._has_users.clear()
+        elif not self._has_users.is_set():
+            self._has_users.set()
+            if self._adopted is not None:  # any rules allow less than this node has allowed until now
+                self._current_until = self._clock.now() + LEASE_S
+        self._adopted = topology
+        self._accept_offer()
 
     async def run(self) -> None:
-        """Update `is_recent` until cancelled."""
-        last = self._clock.now()
         while True:
-            if self._reaches_majority():
-                last = self._clock.now()
-            self.is_recent = self._clock.now() - last <= WITHOUT_CONTACT_S_MAX
-            await self._clock.sleep(CHECK_INTERVAL_S)
+            await self._has_users.wait()
+            asked_at = self._clock.now()  # not the time of the answer, which may have waited during a pause
+            try:
+                self._offer = (await self._committed_epoch(asked_at + ANSWER_S_MAX), asked_at + LEASE_S)
+            except RingholdError:  # the lease runs out, and the audit log shows the refused requests
+                await self._clock.sleep(RETRY_S)
+            else:
+                self._accept_offer()
+                await self._clock.sleep(RENEW_S)
 
-    def _reaches_majority(self) -> bool:
-        deciding = self._store.topology.targets_of(SYSTEM_GROUP)
-        reached = sum(node == self._node_id or self._is_alive(node) for node in deciding)
-        return reached * 2 > len(deciding)
+    def _accept_offer(self) -> None:
+        epoch, until = self._offer
+        if self._adopted is not None and self._adopted.epoch >= epoch:
+            self._current_until = max(self._current_until, until)

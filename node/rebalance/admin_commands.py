@@ -11,15 +11,23 @@ from google.protobuf.message import DecodeError
 
 from ...api.changes import check_change
 from ...api.errors import RingholdError, error_for
-from ...api.proto.ringhold.internal.v1.peer_pb2 import ChangeTopologyReply, ChangeTopologyRequest, Reply, Request
+from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+    Author,
+    ChangeTopologyReply,
+    ChangeTopologyRequest,
+    Reply,
+    Request,
+)
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member, MemberState
 from ...ring import changes
+from ...ring.access import Right
 from ...ring.plans import TopologyPlan, plan_change, with_added_nodes
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, partition_of_group
 from ..gateway.router import Router, to_failure
 from ..peers.exchange import Respond
 from ..replication.pending import NotLeader
+from .authors import check_author
 from .cluster_upgrade import ClusterUpgrade
 from .moves import node_names
 from .rebalancer import PlacementCollector
@@ -52,19 +60,26 @@ class AdminCommands:
         self._run_in_thread = run_in_thread
         self._snapshot_bytes_per_s = snapshot_bytes_per_s
 
-    async def execute(self, request: cluster_pb2.ChangeRequest, deadline: float) -> cluster_pb2.ChangeResponse:
-        """Have the leader of the system group execute a request. Raises InvalidRequest, ChangeRefused, Unavailable."""
+    async def execute(
+        self, request: cluster_pb2.ChangeRequest, deadline: float, author: Author | None = None
+    ) -> cluster_pb2.ChangeResponse:
+        """Have the leader of the system group execute a request, if its author still has the right.
+
+        Raises AccessDenied, InvalidRequest, ChangeRefused and Unavailable.
+        """
         check_change(request)
         if request.operations[0].raise_feature_level:
             await self._cluster_upgrade.next_level()  # a leader with an earlier release could not say what is wrong
 
         async def forward(leader: str, timeout_s: float) -> cluster_pb2.ChangeResponse:
-            forwarded = Request(change_topology=ChangeTopologyRequest(change=request.SerializeToString()))
+            forwarded = Request(
+                change_topology=ChangeTopologyRequest(change=request.SerializeToString(), author=author)
+            )
             reply = await self._router.request(leader, SYSTEM_GROUP, forwarded, timeout_s)
             return cluster_pb2.ChangeResponse.FromString(reply.change_topology.answer)
 
         return await self._router.call_leader(
-            SYSTEM_GROUP, deadline, partial(self._execute_at_leader, request), forward
+            SYSTEM_GROUP, deadline, partial(self._execute_at_leader, request, author), forward
         )
 
     async def serve_forwarded(self, request: Request, respond: Respond) -> None:
@@ -81,16 +96,27 @@ class AdminCommands:
         except DecodeError as error:
             raise RingholdError("UNKNOWN_REQUEST", "the change request can't be decoded") from error
         check_change(request)
-        return ChangeTopologyReply(answer=(await self._execute_at_leader(request)).SerializeToString())
+        author = forwarded.author if forwarded.HasField("author") else None
+        return ChangeTopologyReply(answer=(await self._execute_at_leader(request, author)).SerializeToString())
 
-    async def _execute_at_leader(self, request: cluster_pb2.ChangeRequest) -> cluster_pb2.ChangeResponse:
+    async def _execute_at_leader(
+        self, request: cluster_pb2.ChangeRequest, author: Author | None
+    ) -> cluster_pb2.ChangeResponse:
+        def allowed(topology: Topology) -> Topology:
+            check_author(author, Right.CLUSTER_CHANGE, topology.access)
+            return topology
+
+        def change(topology: Topology) -> Topology:
+            return self._apply_operations(request, allowed(topology))
+
         with errors_for_clients():
             if request.operations[0].raise_feature_level:
+                await self._topology_changes.dry_run(allowed)  # before any node is pinned, which can't be undone
                 before, after = await self._cluster_upgrade.raise_level(is_dry_run=request.dry_run)
             elif request.dry_run:
-                before, after = await self._topology_changes.dry_run(partial(self._apply_operations, request))
+                before, after = await self._topology_changes.dry_run(change)
             else:
-                before, after = await self._topology_changes.commit(partial(self._apply_operations, request))
+                before, after = await self._topology_changes.commit(change)
         return await self._response(before, after, before.epoch if request.dry_run else after.epoch)
 
     async def _response(self, before: Topology, after: Topology, epoch: int) -> cluster_pb2.ChangeResponse:

@@ -75,6 +75,10 @@ class TopologyChanges:
         """Whether this node can commit changes now."""
         return self._groups.has_read_lease(SYSTEM_GROUP)
 
+    def committed_epoch(self) -> int:
+        """The epoch that has every change that was acknowledged until now. Raises NotLeader."""
+        return self._topology_as_leader().epoch
+
     async def commit(self, change: Callable[[Topology], Topology]) -> tuple[Topology, Topology]:
         """Commit `change(topology)`, adopt it on this node, and return the topologies before and after.
 

@@ -1,6 +1,6 @@
 """Decides whether a request of a client is allowed, and writes the audit log. See docs/guide/access.md."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final
 
 from google.protobuf.message import Message
@@ -8,7 +8,8 @@ from google.protobuf.text_format import MessageToString
 
 from ...api.addresses import is_loopback
 from ...api.errors import AccessDenied, RingholdError, Unavailable, error_for
-from ...api.proto.ringhold.v1 import auth_pb2, kv_pb2
+from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
+from ...api.proto.ringhold.v1 import auth_pb2
 from ...gossip.cluster_secrets import ClusterSecrets
 from ...ring.access import AccessRules, Permissions
 from ..peers.refused_callers import host_of
@@ -16,9 +17,9 @@ from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from ..runtime.log_limit import LogRateLimit
 from ..tls.subject import Subject
-from .authentication import Authentication
+from .authentication import Authentication, token_id
 from .client_certificates import certificate_user, user_of_certificate
-from .rights import AUDITED, CHECKS, Check, anybody, restricted_methods
+from .rights import AUDITED, CHECKS, Check, Run, anybody, restricted_methods, run_batch
 
 FIRST_USER_METHOD: Final = "ringhold.v1.Auth/ChangeAccess"
 """While there are no users, anybody could become the administrator with this method. So it is allowed only from the
@@ -29,7 +30,18 @@ NO_USERS = (
     "ringhold user create root --role admin"
 )
 
-AUDITED_CHARACTERS_MAX = 1_000
+RULES_OUTDATED = (
+    "this node can't confirm that its access rules are current: it is cut off from the leader of the system group, "
+    "or that group has no majority"
+)
+
+DIAGNOSTIC_METHODS: Final = frozenset({"ringhold.v1.Cluster/Status", "ringhold.v1.Cluster/Topology", "/metrics"})
+"""Served by the last known rules, because operators need them most in an outage. They show no keys and no values."""
+
+CHANGE_METHODS: Final = frozenset({"ringhold.v1.Cluster/Change", "ringhold.v1.Auth/ChangeAccess"})
+"""Their handlers also take an `Author`, and run in `AccessControl.run_change`."""
+
+BATCH_METHOD: Final = "ringhold.v1.KV/Batch"
 
 
 class AccessControl:
@@ -38,8 +50,8 @@ class AccessControl:
     `cluster` is the name of the cluster, for which the certificates of its users were issued. `audit` logs
     administrative requests, and refused ones at a limited rate. It never gets values or tokens.
 
-    If `are_rules_current` returns False, a right may have been revoked in the meantime. Then users get no stale reads,
-    which are the only requests for data that a node can answer while it is cut off from the others.
+    If `are_rules_current` returns False, a right may have been revoked in the meantime. Then only
+    `DIAGNOSTIC_METHODS` are served.
 
     With `needs_users`, only clients on this machine are served until there is a user.
     """
@@ -63,18 +75,54 @@ class AccessControl:
         self._audit = audit
         self._clock = clock
         self._refusals = LogRateLimit()
+        self._audited_requests = 0
 
     def authorize(self, method: str, request: Message, context: Any) -> Permissions | None:
         """Return the user of a gRPC request; None if there are no users.
 
-        Raises AccessDenied if the request is not allowed, and Unavailable (NOT_LOCAL) if another node may allow it.
+        Raises AccessDenied if the request is not allowed, and Unavailable if another node may allow it.
         """
         permissions = self._check_call(method, CHECKS[method], request, context)
-        if method in AUDITED:
-            user = permissions.user if permissions is not None else ""
-            figures = {"method": method, "user": user, "peer": context.peer(), "operation": audited_text(request)}
-            self._audit("request_allowed", **figures)
+        if method in AUDITED and method not in CHANGE_METHODS:
+            self._log_allowed(method, permissions, request, context)
         return permissions
+
+    async def run_change(
+        self,
+        method: str,
+        permissions: Permissions | None,
+        request: Message,
+        context: Any,
+        run: Callable[[Author], Awaitable[Any]],
+    ) -> Any:
+        """Run a change that `authorize` has allowed. It is logged before it runs, so that a crash can't hide it."""
+        author = Author()
+        if permissions is not None:
+            author = Author(user=permissions.user, token_id=token_id(context.invocation_metadata() or ()))
+        number = self._log_allowed(method, permissions, request, context)
+        outcome: dict[str, object] = {"outcome": "unknown"}
+        try:
+            answer = await run(author)
+        except RingholdError as error:
+            outcome = {"outcome": "unknown" if isinstance(error, Unavailable) else "refused", "reason": str(error)}
+            raise
+        else:
+            outcome = {"outcome": "planned" if getattr(request, "dry_run", False) else "made", "epoch": answer.epoch}
+            return answer
+        finally:
+            self._audit("change_ended", method=method, user=author.user, number=number, **outcome)
+
+    def run_restricted(
+        self, method: str, permissions: Permissions, request: Any, context: Any, run: Run
+    ) -> Awaitable[Message]:
+        """Run a request of one of the `restricted` methods that `authorize` has allowed."""
+        if method != BATCH_METHOD:
+            return self.restricted[method](permissions, request, run)
+
+        def log_denied(first: RingholdError, count: int) -> None:
+            self._log_refusal(method, permissions.user, context.peer(), first, operations=count)
+
+        return run_batch(permissions, request, run, log_denied)
 
     def authenticate(self, method: str, context: Any) -> Permissions | None:
         """Return the user of a request that has not been read yet, whatever its rights are. Raises as `authorize`."""
@@ -104,12 +152,13 @@ class AccessControl:
     ) -> Permissions | None:
         user = ""
         try:
+            # First, because a token that this node does not know may be a new one, which another node accepts.
+            if not self._are_rules_current() and method not in DIAGNOSTIC_METHODS:
+                raise error_for("RULES_OUTDATED", RULES_OUTDATED)
             permissions = self._authentication.user_of(metadata, certificate_user)
             if permissions is not None:
                 user = permissions.user
                 check(permissions, request)
-                if not self._are_rules_current():
-                    refuse_stale_reads(request)
             elif method == FIRST_USER_METHOD and not is_from_this_machine(peer()):
                 raise error_for("NOT_LOCAL", "the first user must be created on the machine of a node")
             elif self._needs_users and not is_from_this_machine(peer()):
@@ -119,31 +168,34 @@ class AccessControl:
             raise
         return permissions
 
-    def _log_refusal(self, method: str, user: str, peer: str, error: RingholdError) -> None:
-        figures = {"method": method, "user": user, "peer": peer, "reason": error.message}
+    def _log_allowed(self, method: str, permissions: Permissions | None, request: Message, context: Any) -> int:
+        """Return the number by which the end of the request is logged."""
+        self._audited_requests += 1
+        user = permissions.user if permissions is not None else ""
+        figures = {"method": method, "user": user, "peer": context.peer(), "operation": audited_text(request)}
+        self._audit("request_allowed", **figures, number=self._audited_requests)
+        return self._audited_requests
+
+    def _log_refusal(self, method: str, user: str, peer: str, error: RingholdError, **counts: int) -> None:
+        figures = {"method": method, "user": user, "peer": peer, "reason": error.message, **counts}
         self._refusals.log(
-            self._audit, "request_refused", f"{method} {user} {host_of(peer)}", self._clock.now(), **figures
+            self._audit,
+            "request_refused",
+            f"{method} {user} {host_of(peer)} {error.reason}",
+            self._clock.now(),
+            **figures,
         )
 
 
-def refuse_stale_reads(request: Message | None) -> None:
-    """Raises Unavailable (RULES_OUTDATED) if the request, or an operation of a batch, is a stale read."""
-    operations = request.operations if isinstance(request, kv_pb2.BatchRequest) else ()
-    reads = [request, *(operation.get for operation in operations)]
-    if any(getattr(read, "consistency", None) == kv_pb2.CONSISTENCY_STALE for read in reads):
-        text = "this node has been cut off from the others, and does not know whether the user still has the right"
-        raise error_for("RULES_OUTDATED", text)
-
-
 def audited_text(request: Message) -> str:
-    """The fields of an administrative request, without the hashes of tokens."""
+    """All fields of an administrative request, without the hashes of tokens."""
     if isinstance(request, auth_pb2.ChangeAccessRequest):
         shown = auth_pb2.ChangeAccessRequest.FromString(request.SerializeToString())
         for operation in shown.operations:
             if operation.HasField("put_token"):
                 operation.put_token.ClearField("sha256")
         request = shown
-    return MessageToString(request, as_one_line=True)[:AUDITED_CHARACTERS_MAX]
+    return MessageToString(request, as_one_line=True)
 
 
 def is_from_this_machine(peer: str) -> bool:

@@ -5,7 +5,7 @@ from hashlib import sha256
 from time import time
 
 from ...api.errors import error_for
-from ...ring.access import AccessRules, Permissions
+from ...ring.access import TOKEN_ID_CHARACTERS, AccessRules, Permissions
 
 SCHEME = "bearer "
 CREDENTIALS_MAX = 10_000
@@ -64,12 +64,23 @@ class Authentication:
 
     def _find_token(self, header: str | bytes) -> tuple[int, Permissions]:
         """The expiry and the user of the token in a header. Raises AccessDenied (UNAUTHENTICATED)."""
-        credentials = header if isinstance(header, str) else header.decode(errors="replace")
-        if credentials[: len(SCHEME)].lower() != SCHEME:
-            raise error_for("UNAUTHENTICATED", "the authorization header is not of the form `Bearer TOKEN`")
-        found = self._tokens.get(sha256(credentials[len(SCHEME) :].strip().encode(errors="replace")).digest())
+        found = self._tokens.get(token_hash(header))
         if found is None:
             raise error_for("UNAUTHENTICATED", "the token is not valid: it was revoked, or belongs to another cluster")
         if len(self._known_credentials) < CREDENTIALS_MAX:
             self._known_credentials[header] = found
         return found
+
+
+def token_hash(header: str | bytes) -> bytes:
+    """The hash of the token in an authorization header. Raises AccessDenied (UNAUTHENTICATED)."""
+    credentials = header if isinstance(header, str) else header.decode(errors="replace")
+    if credentials[: len(SCHEME)].lower() != SCHEME:
+        raise error_for("UNAUTHENTICATED", "the authorization header is not of the form `Bearer TOKEN`")
+    return sha256(credentials[len(SCHEME) :].strip().encode(errors="replace")).digest()
+
+
+def token_id(metadata: Iterable[tuple[str, str | bytes]]) -> str:
+    """The id of the token by which `Authentication.user_of` has found a user; empty if it was a certificate."""
+    header = next((value for name, value in metadata if name == "authorization"), None)
+    return "" if header is None else token_hash(header).hex()[:TOKEN_ID_CHARACTERS]

@@ -22,7 +22,7 @@ from ..gateway.mutations import MutationRequest
 from ..gateway.watches import Watches
 from ..runtime.clock import Clock
 from ..runtime.supervisor import Supervisor
-from .access_control import AccessControl
+from .access_control import CHANGE_METHODS, AccessControl
 from .fair_share import FairShare, overloaded
 from .request_limits import REQUEST_LIMITS
 from .unread_answers import CALL_BYTES, SMALL_ANSWER_BYTES_MAX, UnreadAnswers
@@ -78,14 +78,14 @@ class GrpcCalls:
     def service(
         self,
         service: str,
-        methods: Mapping[str, tuple[type[Message], Callable[[Any, float], Awaitable[Message]]]],
+        methods: Mapping[str, tuple[type[Message], Callable[..., Awaitable[Message]]]],
         streams: Mapping[str, tuple[type[Message], Callable[[Any], AsyncGenerator[Message, None]]]] | None = None,
         watches: Watches | None = None,
     ) -> grpc.GenericRpcHandler:
         """Build a gRPC service from each method's request type and the function that responds within a deadline.
 
         A method in `streams` responds without a deadline. Its stream ends when the client disconnects. `watches` adds
-        the method Watch.
+        the method Watch. The functions of `CHANGE_METHODS` take the author of the change as a third argument.
         """
         handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {
             name: grpc.unary_unary_rpc_method_handler(self._unary(f"{service}/{name}", request_type, handler))
@@ -162,10 +162,10 @@ class GrpcCalls:
         self,
         method: str,
         request_type: type[RequestMessage],
-        handler: Callable[[RequestMessage, float], Awaitable[Message]],
+        handler: Callable[..., Awaitable[Message]],
     ) -> Callable[[bytes, "grpc.aio.ServicerContext[bytes, bytes]"], Awaitable[bytes]]:
         counters, access = self.counters, self._access
-        restricted = None if access is None else access.restricted.get(method)
+        is_restricted, is_change = access is not None and method in access.restricted, method in CHANGE_METHODS
         unread, share, counted_from = counters.unread_answers, self._share, self._share.counted_from
 
         async def call(encoded: bytes, context: "grpc.aio.ServicerContext[bytes, bytes]") -> bytes:
@@ -182,10 +182,17 @@ class GrpcCalls:
                 if unread.bytes:
                     unread.check(lambda: caller_of(permissions, context))
                 deadline = self._deadline(context)
-                if permissions is None or restricted is None:
+                if is_change:
+                    change = partial(handler, request, deadline)
+                    response = await (
+                        access.run_change(method, permissions, request, context, change) if access else change(None)
+                    )
+                elif access is None or permissions is None or not is_restricted:
                     response = await handler(request, deadline)
                 else:
-                    response = await restricted(permissions, request, lambda allowed: handler(allowed, deadline))
+                    response = await access.run_restricted(
+                        method, permissions, request, context, lambda allowed: handler(allowed, deadline)
+                    )
                 answer = response.SerializeToString()
                 if len(answer) > SMALL_ANSWER_BYTES_MAX:
                     self.check_room(request, caller_of(permissions, context))

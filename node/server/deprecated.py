@@ -11,11 +11,13 @@ from typing import TypeAlias, TypeVar
 from prometheus_client.core import Metric
 
 from ...api.changes import change_invalid
+from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 
 Asked = TypeVar("Asked")
 Answer = TypeVar("Answer")
 Unary: TypeAlias = Callable[[Asked, float], Awaitable[Answer]]
+Change: TypeAlias = Callable[[cluster_pb2.ChangeRequest, float, Author | None], Awaitable[cluster_pb2.ChangeResponse]]
 Scrub: TypeAlias = Callable[[cluster_pb2.ScrubRequest], AsyncGenerator[cluster_pb2.ScrubProgress, None]]
 
 OLD_METRICS = {
@@ -84,10 +86,12 @@ def status(handler: Unary[Asked, cluster_pb2.StatusResponse]) -> Unary[Asked, cl
     return handle
 
 
-def change(handler: Unary[cluster_pb2.ChangeRequest, Answer]) -> Unary[cluster_pb2.ChangeRequest, Answer]:
+def change(handler: Change) -> Change:
     """The old fields go no further than this node, because the leader may run a release that lacks them."""
 
-    async def handle(request: cluster_pb2.ChangeRequest, deadline: float) -> Answer:
+    async def handle(
+        request: cluster_pb2.ChangeRequest, deadline: float, author: Author | None
+    ) -> cluster_pb2.ChangeResponse:
         if request.changes and request.operations:
             raise change_invalid("`changes` is the old name of `operations`: give only one of them")
         request.operations.extend(request.changes)
@@ -98,7 +102,7 @@ def change(handler: Unary[cluster_pb2.ChangeRequest, Answer]) -> Unary[cluster_p
                     operation.recommission = operation.keep
                 case "add":
                     operation.add_nodes = operation.add
-        return await handler(request, deadline)
+        return await handler(request, deadline, author)
 
     return handle
 

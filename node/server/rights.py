@@ -1,6 +1,7 @@
 """Which right each method needs. A method that is not in `CHECKS` can't be served.
 
-Rights are checked where a request enters the cluster. Nodes trust the requests that other nodes forward.
+Rights are checked where a request enters the cluster. Nodes trust the requests that other nodes forward, except for
+changes of the cluster and of its rules (rebalance/authors.py).
 The lists of a request have passed server/request_limits.py.
 """
 
@@ -157,10 +158,16 @@ class DeniedOperation:
     error: RingholdError
 
 
-async def run_batch(permissions: Permissions, request: kv_pb2.BatchRequest, run: Run) -> Message:
+async def run_batch(
+    permissions: Permissions,
+    request: kv_pb2.BatchRequest,
+    run: Run,
+    report_denied: Callable[[RingholdError, int], None] | None = None,
+) -> Message:
     """Run those operations of a batch that are allowed. Each other one gets the error PERMISSION_DENIED.
 
-    Operations fail one by one because a client may send those of several callers in one batch.
+    Operations fail one by one because a client may send those of several callers in one batch. `report_denied`
+    gets the first error and the number of denied operations.
     """
     denied = [
         each for at, operation in enumerate(request.operations) if (each := find_denied(permissions, at, operation))
@@ -168,6 +175,8 @@ async def run_batch(permissions: Permissions, request: kv_pb2.BatchRequest, run:
     if not denied:
         answer: Message = await run(request)
         return answer
+    if report_denied is not None:
+        report_denied(denied[0].error, len(denied))
     positions = {each.position for each in denied}
     allowed = [each for at, each in enumerate(request.operations) if at not in positions]
     results: list[kv_pb2.OperationResult] = []

@@ -4,10 +4,10 @@ import json
 
 import pytest
 from support.changing_cluster import changing_cluster
-from support.nodes import run_ringhold, wait_until
+from support.nodes import node_processes, run_ringhold, running_nodes, wait_until
 from support.releases import FORMAT_2
 
-from ringhold import __version__
+from ringhold import Client, Role, __version__
 
 
 def ringhold(node, *arguments):
@@ -82,3 +82,23 @@ def test_a_new_cluster_admits_only_nodes_with_its_level(tmp_path):
         joining.start()
         cluster.wait_until_settled()
         assert formats_of([joining]) == [3]
+
+
+@pytest.mark.long
+def test_a_leader_of_the_earlier_release_confirms_the_access_rules(tmp_path):
+    """A restarted node has no lease on its rules, and gets one although the leader does not know the request for it."""
+    nodes = node_processes(tmp_path, 3, ["--partitions", "8"])
+    for node in nodes:
+        node.release = FORMAT_2
+    with running_nodes(nodes):
+        with Client([nodes[0].grpc]) as client:
+            token = client.create_user("root", roles=["admin"])
+        for node in nodes:  # at least two of them are not the preferred leader of the system group
+            for release in (None, FORMAT_2):
+                assert node.terminate() == 0
+                node.release = release
+                node.start()
+                node.wait_until_ready()
+                with Client([node.grpc], token=token, timeout=60) as client:
+                    client.change_access(Role(f"{node.name}-{release is None}"))
+                    assert client.whoami().user == "root"

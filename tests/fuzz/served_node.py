@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from hashlib import sha256
 from types import SimpleNamespace
 from typing import Any, cast
@@ -136,7 +136,8 @@ async def served_node(rules: AccessRules) -> AsyncIterator[ServedNode]:
 
 def services_of(cluster: SmallCluster, rules: AccessRules, errors: list[BaseException]) -> Iterable[Any]:
     node, clock, limits = cluster.nodes["a"], cluster.clock, Limits()
-    changes: Any = LocalChanges(cluster.topology)
+    changes: Any = LocalChanges(replace(cluster.topology, access=rules))
+    confirming: Any = [SimpleNamespace(node=each, topology_epoch=2**63) for each in cluster.topology.nodes]
     calls = GrpcCalls(
         check_ready=lambda: None,
         cluster_id=lambda: cluster.topology.cluster_id,
@@ -177,7 +178,11 @@ def services_of(cluster: SmallCluster, rules: AccessRules, errors: list[BaseExce
             snapshot_bytes_per_s=1,
         ),
         access_commands=AccessCommands(
-            topology_changes=changes, rules=lambda: rules, router=changes, members=lambda: (), clock=clock
+            topology_changes=changes,
+            topology=lambda: changes.topology,
+            router=changes,
+            members=lambda: confirming,
+            clock=clock,
         ),
         scrub_reports=cast("Any", SimpleNamespace(scrub=None)),
     )

@@ -1,6 +1,7 @@
 """Which requests of clients are allowed, and what the audit log says."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import sha256
 from typing import Any
@@ -8,13 +9,13 @@ from typing import Any
 import pytest
 from google.protobuf.message import Message
 
-from ringhold.api.errors import AccessDenied, InvalidRequest, Unavailable
+from ringhold.api.errors import AccessDenied, InvalidRequest, RingholdError, Unavailable, error_for
 from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.server.access_control import AccessControl
 from ringhold.node.server.authentication import Authentication
-from ringhold.node.server.rights import run_batch, run_query
+from ringhold.node.server.rights import CHECKS, run_batch, run_query
 from ringhold.node.tls.subject import Subject
 from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User
 
@@ -153,24 +154,19 @@ def test_a_user_needs_the_right_of_each_method(method: str, request_: Message, i
         assert refused.value.reason == "PERMISSION_DENIED"
 
 
-def test_users_get_no_stale_reads_while_their_rights_are_unknown() -> None:
-    """A node that is cut off from the others refuses them. Other requests for data need the others anyway."""
-    stale, plain = (kv_pb2.GetRequest(key=b"orders/1", consistency=each) for each in ("CONSISTENCY_STALE", None))
-    query = kv_pb2.GetByIndexRequest(index="city", consistency="CONSISTENCY_STALE")
-    batch = kv_pb2.BatchRequest(operations=[kv_pb2.Operation(get=plain), kv_pb2.Operation(get=stale)])
-    requests: list[tuple[str, Message]] = [("Get", stale), ("GetByIndex", query), ("Batch", batch)]
-    for method, request in requests:
-        access_control(RULES).authorize(f"ringhold.v1.KV/{method}", request, Caller(SECRETS["shop"]))
-        with pytest.raises(Unavailable) as refused:
-            access_control(RULES, are_rules_current=False).authorize(
-                f"ringhold.v1.KV/{method}", request, Caller(SECRETS["shop"])
-            )
-        assert refused.value.reason == "RULES_OUTDATED"
-        access_control(AccessRules(), are_rules_current=False).authorize(f"ringhold.v1.KV/{method}", request, Caller())
+@pytest.mark.parametrize("method", sorted(CHECKS))
+def test_a_node_with_outdated_rules_serves_only_diagnostics(method: str) -> None:
+    """An unknown token gets the same error, because it may be new, and the client then tries another node."""
     access = access_control(RULES, are_rules_current=False)
-    assert access.authorize("ringhold.v1.KV/Get", plain, Caller(SECRETS["shop"])) == SHOP
-    status = cluster_pb2.StatusRequest()
-    assert access.authorize("ringhold.v1.Cluster/Status", status, Caller(SECRETS["root"])) is not None
+    if method in ("ringhold.v1.Cluster/Status", "ringhold.v1.Cluster/Topology", "/metrics"):
+        assert access.authenticate(method, Caller(SECRETS["root"])) is not None
+        with pytest.raises(AccessDenied):
+            access.authenticate(method, Caller("new"))
+        return
+    for token in (SECRETS["root"], "new"):
+        with pytest.raises(Unavailable) as refused:
+            access.authorize(method, kv_pb2.GetRequest(), Caller(token))
+        assert refused.value.reason == "RULES_OUTDATED"
 
 
 def test_a_certificate_names_the_user() -> None:
@@ -247,23 +243,47 @@ def test_other_machines_wait_for_the_first_user() -> None:
     assert with_users.authorize("ringhold.v1.KV/Get", request, Caller(SECRETS["shop"])) == SHOP
 
 
-def test_the_audit_log_has_administrative_requests_and_refusals() -> None:
-    """It has no tokens and no hashes of them. Repeated refusals are counted, not logged."""
+@pytest.mark.parametrize(
+    ("reason", "outcome"), [(None, "made"), ("CHANGE_REFUSED", "refused"), ("NO_QUORUM", "unknown")]
+)
+async def test_the_audit_log_has_whole_changes_and_their_outcomes(reason: str | None, outcome: str) -> None:
+    """It has no tokens and no hashes of them. The handler gets the user and the id of the token."""
     events: list[tuple[str, dict[str, Any]]] = []
     access = access_control(RULES, lambda event, /, **figures: events.append((event, figures)))
-    token = auth_pb2.Token(user="shop", sha256=b"x" * 32)
-    change = auth_pb2.ChangeAccessRequest(operations=[auth_pb2.AccessOperation(put_token=token)])
-    access.authorize("ringhold.v1.Auth/ChangeAccess", change, Caller(SECRETS["root"]))
-    access.authorize("ringhold.v1.KV/Get", kv_pb2.GetRequest(key=b"orders/1"), Caller(SECRETS["shop"]))
+    roles = [{"put_role": {"name": f"role-{number}"}} for number in range(50)]
+    change = auth_pb2.ChangeAccessRequest(operations=[*roles, {"put_token": {"user": "shop", "sha256": b"x" * 32}}])
+
+    async def run(author):
+        assert (author.user, author.token_id) == ("root", sha256(SECRETS["root"].encode()).hexdigest()[:12])
+        if reason:
+            raise error_for(reason, "no")
+        return auth_pb2.ChangeAccessResponse(epoch=3)
+
+    method, caller = "ringhold.v1.Auth/ChangeAccess", Caller(SECRETS["root"])
+    with suppress(RingholdError):
+        await access.run_change(method, access.authorize(method, change, caller), change, caller, run)
+    allowed, ended = (dict(events)[name] for name in ("request_allowed", "change_ended"))
+    assert len(events) == 2
+    assert 'put_token { user: "shop" }' in allowed["operation"]
+    assert (ended["user"], ended["number"], ended["outcome"]) == ("root", allowed["number"], outcome)
+    assert change.operations[-1].put_token.sha256 == b"x" * 32
+
+
+async def test_the_audit_log_has_refusals_also_in_batches() -> None:
+    """Repeated refusals are counted, not logged."""
+    events: list[tuple[str, dict[str, Any]]] = []
+    access = access_control(RULES, lambda event, /, **figures: events.append((event, figures)))
+    caller, batch = Caller(SECRETS["shop"]), kv_pb2.BatchRequest(operations=[{"get": {"key": b"users/1"}}] * 2)
+    access.authorize("ringhold.v1.KV/Get", kv_pb2.GetRequest(key=b"orders/1"), caller)
     for _ in range(3):
         with pytest.raises(AccessDenied):
-            access.authorize("ringhold.v1.Auth/ChangeAccess", change, Caller(SECRETS["shop"]))
-    assert [(event, figures["user"]) for event, figures in events] == [
-        ("request_allowed", "root"),
-        ("request_refused", "shop"),
+            access.authorize("ringhold.v1.Auth/ChangeAccess", auth_pb2.ChangeAccessRequest(), caller)
+        await access.run_restricted("ringhold.v1.KV/Batch", SHOP, batch, caller, pytest.fail)
+    assert [(event, figures["user"], figures.get("operations")) for event, figures in events] == [
+        ("request_refused", "shop", None),
+        ("request_refused", "shop", 2),
     ]
-    assert 'put_token { user: "shop" }' in events[0][1]["operation"]
-    assert change.operations[0].put_token.sha256 == b"x" * 32
+    assert "users/1" in events[1][1]["reason"]
 
 
 async def test_operations_of_a_batch_are_refused_one_by_one() -> None:

@@ -195,7 +195,7 @@ class StoredRow(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class Request(_message.Message):
-    __slots__ = ("id", "timeout_ms", "read", "propose", "query", "describe", "placement", "change_replicas", "membership", "change_topology", "change_access", "relay", "history")
+    __slots__ = ("id", "timeout_ms", "read", "propose", "query", "describe", "placement", "change_replicas", "membership", "change_topology", "change_access", "relay", "history", "epoch")
     ID_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
@@ -209,6 +209,7 @@ class Request(_message.Message):
     CHANGE_ACCESS_FIELD_NUMBER: _ClassVar[int]
     RELAY_FIELD_NUMBER: _ClassVar[int]
     HISTORY_FIELD_NUMBER: _ClassVar[int]
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
     id: int
     timeout_ms: int
     read: ReadRequest
@@ -222,7 +223,8 @@ class Request(_message.Message):
     change_access: ChangeAccessRequest
     relay: RelayRequest
     history: HistoryRequest
-    def __init__(self, id: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., read: _Optional[_Union[ReadRequest, _Mapping]] = ..., propose: _Optional[_Union[ProposeRequest, _Mapping]] = ..., query: _Optional[_Union[QueryRequest, _Mapping]] = ..., describe: _Optional[_Union[DescribeRequest, _Mapping]] = ..., placement: _Optional[_Union[PlacementRequest, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasRequest, _Mapping]] = ..., membership: _Optional[_Union[MembershipRequest, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyRequest, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessRequest, _Mapping]] = ..., relay: _Optional[_Union[RelayRequest, _Mapping]] = ..., history: _Optional[_Union[HistoryRequest, _Mapping]] = ...) -> None: ...
+    epoch: EpochRequest
+    def __init__(self, id: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., read: _Optional[_Union[ReadRequest, _Mapping]] = ..., propose: _Optional[_Union[ProposeRequest, _Mapping]] = ..., query: _Optional[_Union[QueryRequest, _Mapping]] = ..., describe: _Optional[_Union[DescribeRequest, _Mapping]] = ..., placement: _Optional[_Union[PlacementRequest, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasRequest, _Mapping]] = ..., membership: _Optional[_Union[MembershipRequest, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyRequest, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessRequest, _Mapping]] = ..., relay: _Optional[_Union[RelayRequest, _Mapping]] = ..., history: _Optional[_Union[HistoryRequest, _Mapping]] = ..., epoch: _Optional[_Union[EpochRequest, _Mapping]] = ...) -> None: ...
 
 class RelayRequest(_message.Message):
     __slots__ = ("node_id", "request")
@@ -233,7 +235,7 @@ class RelayRequest(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., request: _Optional[_Union[Request, _Mapping]] = ...) -> None: ...
 
 class Reply(_message.Message):
-    __slots__ = ("id", "read", "propose", "query", "describe", "failure", "placement", "change_replicas", "membership", "change_topology", "change_access", "history")
+    __slots__ = ("id", "read", "propose", "query", "describe", "failure", "placement", "change_replicas", "membership", "change_topology", "change_access", "history", "epoch")
     ID_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
     PROPOSE_FIELD_NUMBER: _ClassVar[int]
@@ -246,6 +248,7 @@ class Reply(_message.Message):
     CHANGE_TOPOLOGY_FIELD_NUMBER: _ClassVar[int]
     CHANGE_ACCESS_FIELD_NUMBER: _ClassVar[int]
     HISTORY_FIELD_NUMBER: _ClassVar[int]
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
     id: int
     read: ReadReply
     propose: ProposeReply
@@ -258,7 +261,8 @@ class Reply(_message.Message):
     change_topology: ChangeTopologyReply
     change_access: ChangeAccessReply
     history: HistoryReply
-    def __init__(self, id: _Optional[int] = ..., read: _Optional[_Union[ReadReply, _Mapping]] = ..., propose: _Optional[_Union[ProposeReply, _Mapping]] = ..., query: _Optional[_Union[QueryReply, _Mapping]] = ..., describe: _Optional[_Union[DescribeReply, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., placement: _Optional[_Union[PlacementReply, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasReply, _Mapping]] = ..., membership: _Optional[_Union[MembershipReply, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyReply, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessReply, _Mapping]] = ..., history: _Optional[_Union[HistoryReply, _Mapping]] = ...) -> None: ...
+    epoch: EpochReply
+    def __init__(self, id: _Optional[int] = ..., read: _Optional[_Union[ReadReply, _Mapping]] = ..., propose: _Optional[_Union[ProposeReply, _Mapping]] = ..., query: _Optional[_Union[QueryReply, _Mapping]] = ..., describe: _Optional[_Union[DescribeReply, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., placement: _Optional[_Union[PlacementReply, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasReply, _Mapping]] = ..., membership: _Optional[_Union[MembershipReply, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyReply, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessReply, _Mapping]] = ..., history: _Optional[_Union[HistoryReply, _Mapping]] = ..., epoch: _Optional[_Union[EpochReply, _Mapping]] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
     __slots__ = ("group", "keys", "stale")
@@ -594,11 +598,31 @@ class MembershipReply(_message.Message):
     configuration_index: int
     def __init__(self, is_removed: bool = ..., configuration_index: _Optional[int] = ...) -> None: ...
 
+class EpochRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class EpochReply(_message.Message):
+    __slots__ = ("epoch",)
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
+    epoch: int
+    def __init__(self, epoch: _Optional[int] = ...) -> None: ...
+
+class Author(_message.Message):
+    __slots__ = ("user", "token_id")
+    USER_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_ID_FIELD_NUMBER: _ClassVar[int]
+    user: str
+    token_id: str
+    def __init__(self, user: _Optional[str] = ..., token_id: _Optional[str] = ...) -> None: ...
+
 class ChangeTopologyRequest(_message.Message):
-    __slots__ = ("change",)
+    __slots__ = ("change", "author")
     CHANGE_FIELD_NUMBER: _ClassVar[int]
+    AUTHOR_FIELD_NUMBER: _ClassVar[int]
     change: bytes
-    def __init__(self, change: _Optional[bytes] = ...) -> None: ...
+    author: Author
+    def __init__(self, change: _Optional[bytes] = ..., author: _Optional[_Union[Author, _Mapping]] = ...) -> None: ...
 
 class ChangeTopologyReply(_message.Message):
     __slots__ = ("answer",)
@@ -607,10 +631,12 @@ class ChangeTopologyReply(_message.Message):
     def __init__(self, answer: _Optional[bytes] = ...) -> None: ...
 
 class ChangeAccessRequest(_message.Message):
-    __slots__ = ("change",)
+    __slots__ = ("change", "author")
     CHANGE_FIELD_NUMBER: _ClassVar[int]
+    AUTHOR_FIELD_NUMBER: _ClassVar[int]
     change: bytes
-    def __init__(self, change: _Optional[bytes] = ...) -> None: ...
+    author: Author
+    def __init__(self, change: _Optional[bytes] = ..., author: _Optional[_Union[Author, _Mapping]] = ...) -> None: ...
 
 class ChangeAccessReply(_message.Message):
     __slots__ = ("epoch",)

@@ -1,0 +1,87 @@
+"""A revocation holds on whole simulated nodes, also on one that has missed it."""
+
+from hashlib import sha256
+
+import pytest
+from simulation.fault_free import FaultFreeCluster, run_without_faults
+from simulation.network import Channel
+from support.virtual_time import pass_time
+
+from ringhold.api.access import message_of
+from ringhold.api.errors import AccessDenied
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
+from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import ChangeRequest
+from ringhold.node.membership.topology_contact import LEASE_S
+from ringhold.ring.access import DeleteAllUsers, DeleteUser, RevokeToken, Token, User
+from ringhold.ring.topology import SYSTEM_GROUP
+
+TOKEN = Token(sha256(b"old").digest(), "old")
+USERS = (User("root", ("admin",)), User("old", ("admin",)), TOKEN)
+OLD = Author(user="old", token_id=TOKEN.id)
+
+
+async def change_access(cluster: FaultFreeCluster, through: str, *operations, author=None):
+    request = ChangeAccessRequest(operations=map(message_of, operations))
+    deadline = cluster.machine(through).clock.now() + 10
+    return await cluster.run_on(through, lambda node: node.access_commands.change_access(request, deadline, author))
+
+
+@pytest.mark.parametrize(
+    ("revocation", "author"),
+    [(DeleteUser("old"), OLD), (RevokeToken(TOKEN.id), OLD), (User("old"), OLD), (User("shop"), Author())],
+)
+def test_the_leader_checks_the_author_of_a_change(revocation, author) -> None:
+    """Whichever node has admitted it, and also if that node knew no users yet."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await change_access(cluster, "n1", *USERS, author=Author())
+        await change_access(cluster, "n2", revocation, author=OLD)
+        before = cluster.topology
+        for machine in cluster.machines:
+            with pytest.raises(AccessDenied):
+                await change_access(cluster, machine.name, User("back", ("admin",)), author=author)
+            for operation in ({"cordon": "n1"}, {"raise_feature_level": True}):
+                change = machine.node.admin_commands.execute(
+                    ChangeRequest(operations=[operation]), machine.clock.now() + 10, author
+                )
+                with pytest.raises(AccessDenied):
+                    await cluster.run_on(machine.name, lambda _, change=change: change)
+        assert cluster.topology == before
+
+    run_without_faults(scenario)
+
+
+def test_a_change_that_takes_the_right_of_its_author_can_be_repeated() -> None:
+    """A gateway repeats it if the reply is lost, and must not report a refusal of what was done."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        for operations, author in ((USERS, Author()), ((DeleteAllUsers(),), OLD)):
+            first, again = [await change_access(cluster, "n1", *operations, author=author) for _ in range(2)]
+            assert first.epoch == again.epoch
+
+    run_without_faults(scenario)
+
+
+@pytest.mark.parametrize("channels", [tuple(Channel), (Channel.CALLS, Channel.RAFT)], ids=["cut off", "without HTTP"])
+def test_a_node_that_misses_a_revocation_is_named_and_loses_its_lease(channels) -> None:
+    """It gets the lease back with the rules. The others keep theirs."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await change_access(cluster, "n1", *USERS)
+        late = next(each for each in cluster.machines if not each.node.groups.is_leader(SYSTEM_GROUP))
+        others, network = [each for each in cluster.machines if each is not late], cluster.simulator.network
+        for other in others:
+            network.block(late.name, other.name, *channels)
+            network.block(other.name, late.name, *channels)
+        await pass_time(10)
+        changed = await change_access(cluster, others[0].name, DeleteUser("old"))
+        await pass_time(LEASE_S)
+        assert all(each.node.topology_contact.are_rules_current() for each in others)
+        assert list(changed.unconfirmed_nodes) == [late.name]
+        assert not late.node.topology_contact.are_rules_current()
+        network.heal_all()
+        await cluster.wait_until(late.node.topology_contact.are_rules_current)
+        assert late.node.access_rules == cluster.topology.access
+
+    run_without_faults(scenario)
