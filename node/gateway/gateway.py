@@ -7,6 +7,7 @@ anything else happens (P9). Errors are those of api/errors.py.
 import asyncio
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, TypeAlias
 
 import msgspec
@@ -48,6 +49,15 @@ from .transactions import only_partition, operations_of
 from .watches import Watches
 
 OPERATIONS_PER_SLICE = 128
+
+READS_PER_WAVE = 64
+"""Partitions that a batch reads at a time. The leader of each may read one record in vain, to learn its size."""
+
+WAVE_S_MAX = 0.25
+"""Then the next wave begins in any case, so that partitions without a leader do not fail the reads of others."""
+
+READ_OVERCOMMIT = 4
+"""The shares of a wave add up to this multiple of the room in the response. Lowering it: more reads need a turn."""
 
 REQUEST_OUTCOMES: Mapping[Verdict, kv_pb2.RequestOutcome] = {
     Verdict.APPLIED: kv_pb2.REQUEST_OUTCOME_APPLIED,
@@ -180,10 +190,13 @@ class Gateway:
         call as a whole exceeds a limit.
         """
         check_batch(request, self._limits)
-        batch = BatchInProgress(len(request.operations))
+        batch = BatchInProgress(len(request.operations), self._limits.batch_bytes_max)
         await self._sort_operations(request, batch)
         independent, ordered = batch.independent_and_ordered()
-        tasks = [self._read_for_batch(*where, items, batch, deadline) for where, items in batch.reads.items()]
+        if len(batch.reads) > READS_PER_WAVE:
+            tasks = [self._read_in_waves(batch, deadline)]
+        else:
+            tasks = [self._read_for_batch(*where, items, batch, deadline) for where, items in batch.reads.items()]
         tasks += [self._run_in_order(in_order, batch, deadline) for in_order in ordered]
         tasks += [self._run_at_once(independent, batch, deadline)]
         await asyncio.gather(*tasks)
@@ -217,41 +230,77 @@ class Gateway:
             except RingholdError as error:
                 batch.fail((position,), error)
 
+    async def _read_in_waves(self, batch: "BatchInProgress", deadline: float) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            wave: list[asyncio.Task[None]] = []
+            for where, items in batch.reads.items():
+                if len(wave) == READS_PER_WAVE:
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(WAVE_S_MAX):
+                            await asyncio.shield(asyncio.gather(*wave, return_exceptions=True))
+                    wave = []
+                wave.append(tasks.create_task(self._read_for_batch(*where, items, batch, deadline)))
+
     async def _read_for_batch(
         self, partition: int, stale: bool, items: list[tuple[int, bytes]], batch: "BatchInProgress", deadline: float
     ) -> None:
+        """Read the keys of a batch in one partition, while the response has room (P12).
+
+        Partitions are read concurrently, each up to its share of the room. Those that need more then take turns. The
+        first record that does not fit ends all reading.
+        """
+        share = batch.bytes_max * READ_OVERCOMMIT // min(len(batch.reads), READS_PER_WAVE)
+        if unread := await self._read_within(share, partition, stale, items, batch, deadline):
+            async with batch.large_read:
+                unread = await self._read_within(batch.bytes_max, partition, stale, unread, batch, deadline)
+                batch.is_full |= bool(unread)
+            batch.fail((position for position, _ in unread), batch.no_room())
+
+    async def _read_within(
+        self,
+        bytes_max: int,
+        partition: int,
+        stale: bool,
+        items: list[tuple[int, bytes]],
+        batch: "BatchInProgress",
+        deadline: float,
+    ) -> list[tuple[int, bytes]]:
+        """Fill the results of the first items, whose records fit into `bytes_max`. Returns the others."""
+        if batch.is_full:
+            return items
         try:
             read = self._read_stale if stale else self._read_newest
-            header, rows = await read(partition, [key for _, key in items], deadline)
+            bytes_max = max(1, min(bytes_max, batch.bytes_max - batch.response_bytes))
+            header, rows = await read(partition, [key for _, key in items], deadline, bytes_max)
         except RingholdError as error:
             if len(items) > 1 and isinstance(error, DataLoss) and "records" in error.details:
-                await self._read_in_halves(partition, stale, items, batch, deadline)
-                return
+                middle = len(items) // 2  # a lost record must not fail the reads of the others
+                unread = await self._read_within(bytes_max, partition, stale, items[:middle], batch, deadline)
+                return unread + await self._read_within(bytes_max, partition, stale, items[middle:], batch, deadline)
             batch.fail((position for position, _ in items), error)
-            return
-        for (position, _), row in zip(items, rows, strict=True):
+            return []
+        rows = batch.reserve(rows)
+        for (position, _), row in zip(items, rows, strict=False):
+            if batch.read_in_slice == OPERATIONS_PER_SLICE:
+                await next_slice()
+                batch.read_in_slice = 0
+            batch.read_in_slice += 1
             try:
-                batch.reserve_bytes(len(row or b""), self._limits.batch_bytes_max)
                 batch.results[position].get.CopyFrom(get_response(row, header))
             except RingholdError as error:
                 batch.fail((position,), error)
+        return items[len(rows) :]
 
-    async def _read_in_halves(
-        self, partition: int, stale: bool, items: list[tuple[int, bytes]], batch: "BatchInProgress", deadline: float
-    ) -> None:
-        """Read each half on its own: a lost record must not fail the reads of the others."""
-        middle = len(items) // 2
-        for half in (items[:middle], items[middle:]):
-            await self._read_for_batch(partition, stale, half, batch, deadline)
-
-    async def _read_newest(self, partition: int, keys: Sequence[bytes], deadline: float) -> RowsRead:
+    async def _read_newest(
+        self, partition: int, keys: Sequence[bytes], deadline: float, bytes_max: int = 0
+    ) -> RowsRead:
         topology = self._topology()
-        answer = await self._router.read(group_of_partition(partition), keys, deadline)
+        answer = await self._router.read(group_of_partition(partition), keys, deadline, bytes_max)
         return header_of(partition, topology, answer.log_time_ms), answer.rows
 
-    async def _read_stale(self, partition: int, keys: Sequence[bytes], deadline: float) -> RowsRead:
+    async def _read_stale(self, partition: int, keys: Sequence[bytes], deadline: float, bytes_max: int = 0) -> RowsRead:
         topology = self._topology()
-        answer = await self._router.read_stale(group_of_partition(partition), keys, deadline)
+        answer = await self._router.read_stale(group_of_partition(partition), keys, deadline, bytes_max)
         return stale_header_of(partition, topology, answer.behind_ms), answer.rows
 
     async def _run_in_order(
@@ -360,12 +409,16 @@ class BatchCommand(msgspec.Struct):
 class BatchInProgress:
     """The operations of a batch, grouped by partition, and their results by position."""
 
-    def __init__(self, operations: int) -> None:
+    def __init__(self, operations: int, bytes_max: int) -> None:
         self.is_large = operations > OPERATIONS_PER_SLICE
         self.response = kv_pb2.BatchResponse()
         self.results = [self.response.results.add() for _ in range(operations)]
         self.reads: dict[tuple[int, bool], list[tuple[int, bytes]]] = {}
+        self.bytes_max = bytes_max
         self.response_bytes = 0
+        self.is_full = False
+        self.large_read = asyncio.Lock()
+        self.read_in_slice = 0
         self.commands: list[BatchCommand] = []
         self._open: dict[tuple[int, bytes], BatchCommand] = {}
 
@@ -404,15 +457,26 @@ class BatchInProgress:
                 independent += batch_commands
         return independent, ordered
 
-    def reserve_bytes(self, size: int, bytes_max: int) -> None:
-        """Reserve room for a record in the response. Raises InvalidRequest if the response would become too large."""
-        if self.response_bytes + size > bytes_max:
-            raise too_large("ANSWER_TOO_LARGE", "the answer to this batch", self.response_bytes + size, bytes_max)
-        self.response_bytes += size
+    def reserve(self, rows: Sequence[bytes | None]) -> Sequence[bytes | None]:
+        """Reserve room in the response for the first rows that fit, and return them."""
+        for count, row in enumerate(rows):
+            size = self.response_bytes + len(row or b"")
+            if size > self.bytes_max:
+                self.is_full = True
+                return rows[:count]
+            self.response_bytes = size
+        return rows
+
+    def no_room(self) -> InvalidRequest:
+        """The error of the reads that were left out. Their size is not known."""
+        message = f"the answer to this batch has no room for more records, at most {self.bytes_max} bytes are allowed"
+        details = {"size": str(self.bytes_max + 1), "limit": str(self.bytes_max)}
+        return InvalidRequest("ANSWER_TOO_LARGE", message, details)
 
     def fail(self, positions: Iterable[int], error: RingholdError) -> None:
+        encoded = to_operation_error(error)
         for position in positions:
-            self.results[position].error.CopyFrom(to_operation_error(error))
+            self.results[position].error.CopyFrom(encoded)
 
 
 def check_batch(request: kv_pb2.BatchRequest, limits: Limits) -> None:

@@ -103,19 +103,20 @@ class PeerService:
 
     def _read(self, request: Request, respond: Respond) -> None:
         """Answer immediately, unless this node is a leader without a lease and must confirm its leadership first."""
-        group, keys = request.read.group, request.read.keys
+        group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
         if request.read.stale:
-            respond(Reply(read=read_reply(self._groups.read_stale(group, keys))))
+            respond(Reply(read=read_reply(self._groups.read_stale(group, keys, bytes_max), keys)))
         elif self._groups.is_leader(group) and not self._groups.has_read_lease(group):
             self._answer_later("read that needs confirmation", self._read_confirmed(request, respond), respond)
         else:
-            respond(Reply(read=read_reply(self._groups.read(group, keys))))
+            respond(Reply(read=read_reply(self._groups.read(group, keys, bytes_max), keys)))
 
     async def _read_confirmed(self, request: Request, respond: Respond) -> None:
+        group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
         try:
             async with asyncio.timeout(request.timeout_ms / 1000):
-                await self._groups.confirm_leadership(request.read.group)
-            respond(Reply(read=read_reply(self._groups.read_confirmed(request.read.group, request.read.keys))))
+                await self._groups.confirm_leadership(group)
+            respond(Reply(read=read_reply(self._groups.read_confirmed(group, keys, bytes_max), keys)))
         except TimeoutError:
             respond(Reply(failure=to_failure(RequestLost("no majority has confirmed this leader in time"))))
         except (NotLeader, RingholdError) as error:
@@ -176,9 +177,15 @@ def check_query(request: QueryRequest) -> None:
         raise RingholdError("UNKNOWN_REQUEST", "the query has invalid conditions")
 
 
-def read_reply(answer: ReadAnswer) -> ReadReply:
+def read_reply(answer: ReadAnswer, keys: Sequence[bytes]) -> ReadReply:
     rows = [row or b"" for row in answer.rows]
-    return ReadReply(rows=rows, term=answer.term, log_time_ms=answer.log_time_ms, behind_ms=answer.behind_ms)
+    return ReadReply(
+        rows=rows,
+        term=answer.term,
+        log_time_ms=answer.log_time_ms,
+        behind_ms=answer.behind_ms,
+        has_more=len(rows) < len(keys),
+    )
 
 
 def propose_reply(pending: "Sequence[asyncio.Future[Applied]]") -> Reply:

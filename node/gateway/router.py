@@ -99,15 +99,19 @@ class Router:
         self._clock = clock
         self._rng = rng
 
-    async def read(self, group: int, keys: Sequence[bytes], deadline: float) -> ReadAnswer:
-        """Read rows of one group, linearizably. Raises DataLoss, and Unavailable if no leader answers in time."""
-        answer = self._read_local(group, keys)
+    async def read(self, group: int, keys: Sequence[bytes], deadline: float, bytes_max: int = 0) -> ReadAnswer:
+        """Read rows of one group, linearizably. Raises DataLoss, and Unavailable if no leader answers in time.
+
+        With `bytes_max`, the answer may have only the first rows: see `Groups.read`.
+        """
+        answer = self._read_local(group, keys, bytes_max)
         if answer is not None:
             return answer
         attempts = self._attempts(group, deadline)
         while True:
             try:
-                return await self._read_once(self._pick_target(group, attempts), group, keys, attempts.timeout_s())
+                leader = self._pick_target(group, attempts)
+                return await self._read_once(leader, group, keys, bytes_max, attempts.timeout_s())
             except (NotLeader, RequestNotSent, RequestLost, Unavailable) as error:
                 await attempts.handle_failure(error, is_hopeless=self._is_hopeless(group))
 
@@ -130,7 +134,7 @@ class Router:
             except (NotLeader, RequestNotSent, RequestLost, Unavailable) as error:
                 await attempts.handle_failure(error, is_hopeless=self._is_hopeless(group))
 
-    async def read_stale(self, group: int, keys: Sequence[bytes], deadline: float) -> ReadAnswer:
+    async def read_stale(self, group: int, keys: Sequence[bytes], deadline: float, bytes_max: int = 0) -> ReadAnswer:
         """Read rows from the replica on this node, or from the first other replica that answers.
 
         Raises Unavailable if none answers in time, and DataLoss if all of them answer that they have no healthy
@@ -141,7 +145,7 @@ class Router:
             failures: dict[str, Exception] = {}
             for replica in self._nearest(group):
                 try:
-                    return await self._read_stale_once(replica, group, keys, attempts.timeout_s())
+                    return await self._read_stale_once(replica, group, keys, bytes_max, attempts.timeout_s())
                 except (NotLeader, RequestNotSent, RequestLost, DataLoss, Unavailable) as error:
                     failures[replica] = error
             if all(reports_lost_replica(failures.get(replica)) for replica in self._leader_cache.replicas(group)):
@@ -304,22 +308,24 @@ class Router:
             return self._groups.log_time_ms(group)
         return max(1, self._leader_cache.get(group).log_time_at(self._clock.now()))
 
-    def _read_local(self, group: int, keys: Sequence[bytes]) -> ReadAnswer | None:
+    def _read_local(self, group: int, keys: Sequence[bytes], bytes_max: int) -> ReadAnswer | None:
         """The rows, if this node can answer immediately: it has a lease, and no row is damaged."""
         if not self._groups.is_leader(group):
             return None
         try:
-            return self._groups.read(group, keys)
+            return self._groups.read(group, keys, bytes_max)
         except NotLeader:
             return None
 
-    async def _read_once(self, leader: str, group: int, keys: Sequence[bytes], timeout_s: float) -> ReadAnswer:
+    async def _read_once(
+        self, leader: str, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float
+    ) -> ReadAnswer:
         if leader == self._node_id:
             await self._confirm(group, timeout_s)
-            return self._groups.read_confirmed(group, keys)
-        request = Request(read=ReadRequest(group=group, keys=keys))
+            return self._groups.read_confirmed(group, keys, bytes_max)
+        request = Request(read=ReadRequest(group=group, keys=keys, bytes_max=bytes_max))
         reply = await self.request(leader, group, request, timeout_s)
-        answer, rows = reply.read, rows_in(reply, keys)
+        answer, rows = reply.read, rows_in(reply, keys, bytes_max)
         self._leader_cache.record_reply(group, leader, answer.term, answer.log_time_ms, self._clock.now())
         return ReadAnswer(rows, answer.term, answer.log_time_ms)
 
@@ -337,15 +343,16 @@ class Router:
         self._rng.shuffle(others)
         return [self._node_id, *sorted(others, key=self.is_reachable, reverse=True)]
 
-    async def _read_stale_once(self, replica: str, group: int, keys: Sequence[bytes], timeout_s: float) -> ReadAnswer:
+    async def _read_stale_once(
+        self, replica: str, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float
+    ) -> ReadAnswer:
         if replica == self._node_id:
-            return self._groups.read_stale(group, keys)
-        reply = await self.request(
-            replica, group, Request(read=ReadRequest(group=group, keys=keys, stale=True)), timeout_s
-        )
+            return self._groups.read_stale(group, keys, bytes_max)
+        request = Request(read=ReadRequest(group=group, keys=keys, stale=True, bytes_max=bytes_max))
+        reply = await self.request(replica, group, request, timeout_s)
         answer = reply.read
         behind_ms = answer.behind_ms if answer.HasField("behind_ms") else None
-        return ReadAnswer(rows_in(reply, keys), answer.term, answer.log_time_ms, behind_ms)
+        return ReadAnswer(rows_in(reply, keys, bytes_max), answer.term, answer.log_time_ms, behind_ms)
 
     def _start_attempts(self, leader: str, proposals: Sequence[Proposal], timeout_s: float) -> None:
         """Start attempts on one node without waiting, so that they share a write cycle or a frame.
@@ -497,10 +504,10 @@ def check_reply(reply: Reply, group: int) -> Reply:
     return reply
 
 
-def rows_in(reply: Reply, keys: Sequence[bytes]) -> list[bytes | None]:
-    """The rows in the reply to a read. Raises RequestLost unless there is one for each key."""
+def rows_in(reply: Reply, keys: Sequence[bytes], bytes_max: int) -> list[bytes | None]:
+    """The rows in the reply to a read. Raises RequestLost unless there is one for each key that had room."""
     rows = reply.read.rows
-    if len(rows) != len(keys):
+    if len(rows) != len(keys) and not (bytes_max and reply.read.has_more and len(rows) < len(keys)):
         raise RequestLost(f"the reply has {len(rows)} rows for {len(keys)} keys")
     return [row or None for row in rows]
 

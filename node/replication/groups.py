@@ -13,7 +13,7 @@ from math import ceil, inf
 from xxhash import xxh3_64_digest
 
 from ...api.errors import Overloaded, Unavailable
-from ...api.limits import MIB
+from ...api.limits import MIB, too_large
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ...ring.topology import SYSTEM_GROUP
 from ..raft.log import Entry
@@ -53,7 +53,6 @@ from .pending import (
     NotLeader,
     PendingCommand,
     ReadAnswer,
-    check_answer_size,
     only_copy_damaged,
 )
 from .repair import ReplicaRepair
@@ -344,8 +343,10 @@ class Groups:
         self._write_loop.carry_out(replica, replica.read_index(read, now))
         await read.future
 
-    def read(self, group: int, keys: Sequence[bytes]) -> ReadAnswer:
+    def read(self, group: int, keys: Sequence[bytes], bytes_max: int = 0) -> ReadAnswer:
         """The newest rows under `keys`. The group must have a read lease.
+
+        With `bytes_max`, the answer has only the first rows that fit into it, which may be none.
 
         Raises NotLeader without a lease, or if a row is damaged and will be rebuilt; DataLoss if the damaged row is the
         only copy; InvalidRequest if the rows are too large for one answer.
@@ -354,9 +355,9 @@ class Groups:
         replica = self._replicas.get(group)
         if replica is None or not replica.has_read_lease(now):
             raise self._not_leader(group)
-        return ReadAnswer(self._read_rows(group, keys), replica.term, replica.log_time_ms(now))
+        return ReadAnswer(self._read_rows(group, keys, bytes_max), replica.term, replica.log_time_ms(now))
 
-    def read_confirmed(self, group: int, keys: Sequence[bytes]) -> ReadAnswer:
+    def read_confirmed(self, group: int, keys: Sequence[bytes], bytes_max: int = 0) -> ReadAnswer:
         """The newest rows under `keys`, right after `confirm_leadership` has returned, without an await in between.
 
         Raises the errors of `read`. NotLeader if the leadership was lost at that moment: the replica may then already
@@ -365,15 +366,15 @@ class Groups:
         replica = self._replicas.get(group)
         if replica is None or not replica.has_applied_current_term:
             raise self._not_leader(group)
-        return ReadAnswer(self._read_rows(group, keys), replica.term, replica.log_time_ms(self._clock.now()))
+        return ReadAnswer(self._read_rows(group, keys, bytes_max), replica.term, replica.log_time_ms(self._clock.now()))
 
-    def read_stale(self, group: int, keys: Sequence[bytes]) -> ReadAnswer:
+    def read_stale(self, group: int, keys: Sequence[bytes], bytes_max: int = 0) -> ReadAnswer:
         """The rows that the local replica has. Raises NotLeader if it is not healthy, DataLoss, or InvalidRequest."""
         replica = self._replicas.get(group)
         if replica is None or not replica.is_healthy:
             raise self._not_leader(group)
-        now = self._clock.now()
-        return ReadAnswer(self._read_rows(group, keys), replica.term, replica.log_time_ms(now), self.behind_ms(group))
+        now, rows = self._clock.now(), self._read_rows(group, keys, bytes_max)
+        return ReadAnswer(rows, replica.term, replica.log_time_ms(now), self.behind_ms(group))
 
     def behind_ms(self, group: int) -> int | None:
         """The staleness bound: the local rows include every write that was acknowledged at least this long ago.
@@ -610,12 +611,20 @@ class Groups:
             return NotLeader(group, None, 0, is_replica_lost=self.is_replica_lost(group))
         return not_leader(replica)
 
-    def _read_rows(self, group: int, keys: Sequence[bytes]) -> list[bytes | None]:
-        if len(keys) == 1:
-            stored: Sequence[bytes | None] = (self._engine.get(keyspace.row_key(group, keys[0])),)
-        else:
-            stored = self._engine.get_many([keyspace.row_key(group, key) for key in keys])
-            check_answer_size(stored, self._config.answer_bytes_max)
+    def _read_rows(self, group: int, keys: Sequence[bytes], bytes_max: int) -> list[bytes | None]:
+        """One row after the other, because the size of each is known only when it has been read (P12)."""
+        stored: list[bytes | None] = []
+        size, answer_bytes_max = 0, self._config.answer_bytes_max
+        for key in keys:
+            row = self._engine.get(keyspace.row_key(group, key))
+            size += len(row) if row else 0
+            if 0 < bytes_max < size:
+                break
+            if size > answer_bytes_max and stored:
+                if bytes_max:
+                    break
+                raise too_large("ANSWER_TOO_LARGE", "the answer so far", size, answer_bytes_max)
+            stored.append(row)
         try:
             rows = [None if row is None else verify_checksum(row) for row in stored]
         except Damaged as error:

@@ -7,7 +7,6 @@ from typing import Any, TypeAlias
 import msgspec
 
 from ...api.errors import DataLoss, Overloaded
-from ...api.limits import too_large
 from ...ring.topology import partition_of_group
 from ..storage.checksums import Damaged
 from .command_latency import CommandLatency
@@ -131,13 +130,6 @@ class CommandAdmission:
                 future.set_result(outcome)
         if self.pending_commands == 0:
             self.idle.set()
-
-
-def check_answer_size(stored: Sequence[bytes | None], bytes_max: int) -> None:
-    """Raises InvalidRequest if the rows of a batch are too large for one answer. A single row is never too large."""
-    size = sum(len(row) for row in stored if row is not None)
-    if size > bytes_max:
-        raise too_large("ANSWER_TOO_LARGE", "the answer to this batch", size, bytes_max)
 
 
 def only_copy_damaged(group: int, error: Damaged) -> DataLoss:

@@ -42,6 +42,12 @@ PAIRS_PER_SLICE = 512
 BYTES_PER_SLICE = 64 * 1024
 """Scans that read adjacent rows pause after this many bytes."""
 
+ROWS_PER_READ = 8
+"""Rows that are not adjacent are read this many at a time, because their size is known only afterwards."""
+
+TESTED_BYTES_PER_PAGE_MAX = 64 * 1024 * 1024
+"""A page ends early, and may be empty, when a node has read this many bytes of records only to test them (P12)."""
+
 ROWS_PER_SEEK_MIN = 4
 """If a page of a scan has fewer rows for each group, they are read one by one."""
 
@@ -154,7 +160,7 @@ def query_in_slices(
         if rows:
             some = [(key, _row_of(key, group, rows[key], times)) for key, group in pairs]
         else:
-            some = _matches(view, pairs, spec, times)
+            some = _matches(view, pairs, spec, times, spec.bytes_max - size)
         matches += some
         size += response_bytes(some)
         if size > spec.bytes_max:
@@ -232,24 +238,25 @@ def count_in_slices(
 ) -> Generator[None, None, NodeCounts]:
     """Count the pairs of one group after the other, and yield after each slice of a few milliseconds.
 
-    Ends when `spec.limit` pairs were examined. The groups after that one have no count.
+    Ends when `spec.limit` pairs were examined, or too many bytes tested. The groups after that one have no count.
     """
     assert spec.limit > 0, "a count of nothing"
     skip = spec.pair_offset()
     counts: list[GroupCount] = []
-    left, names_left = spec.limit, INDEX_NAMES_PER_PAGE_MAX
+    left, names_left, tested_bytes = spec.limit, INDEX_NAMES_PER_PAGE_MAX, 0
     for group, bounds in zip(groups, spec.stored_ranges(groups), strict=True):
         counted, rest = 0, bounds
         indexes: list[IndexCount] = []
         while True:
-            chunk = min(left, PAIRS_PER_SLICE)
+            chunk = min(left, 2 * ROWS_PER_SLICE if spec.where else PAIRS_PER_SLICE)
             (keys,) = view.scan_keys([rest], limit=chunk, reverse=spec.descending)
             if spec.all_indexes:
                 indexes = sum_indexes([*indexes, *_indexes_of(group, keys)])
             else:
-                counted += len((yield from _matching(view, group, keys, spec, times)))
+                live, size = yield from _matching(view, group, keys, spec, times)
+                counted, tested_bytes = counted + len(live), tested_bytes + size
             left -= len(keys)
-            if not left or len(indexes) >= names_left:
+            if not left or len(indexes) >= names_left or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX:
                 return NodeCounts(
                     [*counts, GroupCount(group, counted, keys[-1][skip:], indexes or ())], spec.limit - left
                 )
@@ -290,7 +297,7 @@ def _first_pairs(
     left = dict(zip(groups, spec.stored_ranges(groups), strict=True))
     skip = spec.pair_offset()
     found: list[GroupPair] = []
-    examined = expired = 0
+    examined = expired = tested_bytes = 0
     while left:
         last_keys: dict[int, bytes] = {}  # of the groups that may have more
         for some in _slices_of(list(left)):
@@ -299,7 +306,10 @@ def _first_pairs(
                 examined += len(keys)
                 if spec.where and examined > spec.examined_max:
                     raise _too_many_examined(spec)
-                live = (yield from _matching(view, group, keys, spec, times)) if spec.where or group in times else keys
+                live = keys
+                if spec.where or group in times:
+                    live, size = yield from _matching(view, group, keys, spec, times)
+                    tested_bytes += size
                 if _has_expired_rows(group, times):
                     expired += len(keys) - len(live)
                 found += [(key[skip:], group) for key in live]
@@ -314,7 +324,7 @@ def _first_pairs(
             for group, key in last_keys.items()
             if len(found) <= spec.limit or _precedes(key[skip:], found[-1][0], spec)
         }
-        if left and expired >= EXPIRED_PER_PAGE_MAX:
+        if left and (expired >= EXPIRED_PER_PAGE_MAX or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX):
             until = (max if spec.descending else min)(last_keys[group][skip:] for group in left)
             return [each for each in found if not _precedes(until, each[0], spec)], examined, until
         is_first_large = chunk == share >= LARGE_SHARE and not spec.where and not expired
@@ -333,24 +343,26 @@ def _too_many_examined(spec: QuerySpec) -> InvalidRequest:
 
 def _matching(
     view: EngineView, group: int, keys: list[bytes], spec: QuerySpec, times: ReadTimes
-) -> Generator[None, None, list[bytes]]:
-    """Return those stored keys whose records meet `spec.where` and have not expired.
+) -> Generator[None, None, tuple[list[bytes], int]]:
+    """Return those stored keys whose records meet `spec.where` and have not expired, and the bytes read for that.
 
     Without conditions, rows are read only while the removal of expired records is behind.
     """
     time = times.get(group)
     if not spec.where and (time is None or not time.has_expired_rows):
-        return keys
+        return keys, 0
     skip, with_records = spec.pair_offset(), replace(spec, with_records=True)
     live: list[bytes] = []
-    for start in range(0, len(keys), ROWS_PER_SLICE):
-        some = keys[start : start + ROWS_PER_SLICE]
-        matches = _matches(view, [(key[skip:], group) for key in some], with_records, NO_TTL)
-        for key, (_, row) in zip(some, matches, strict=True):
+    start = size = 0
+    while some := keys[start : start + ROWS_PER_SLICE]:
+        matches = _matches(view, [(key[skip:], group) for key in some], with_records, NO_TTL, BYTES_PER_SLICE)
+        start += len(matches)
+        for key, (_, row) in zip(some, matches, strict=False):
+            size += len(row)
             if (time is None or time.as_read(row) is not None) and _meets(group, row, spec.where):
                 live.append(key)
         yield
-    return live
+    return live, size
 
 
 def _meets(group: int, row: bytes, where: Sequence[Bounds]) -> bool:
@@ -375,15 +387,26 @@ def _precedes(pair: bytes, other: bytes, spec: QuerySpec) -> bool:
     return pair > other if spec.descending else pair < other
 
 
-def _matches(view: EngineView, found: Sequence[GroupPair], spec: QuerySpec, times: ReadTimes) -> list[Match]:
+def _matches(
+    view: EngineView, found: Sequence[GroupPair], spec: QuerySpec, times: ReadTimes, bytes_max: int
+) -> list[Match]:
+    """The matches of the pairs. With records, they end soon after those exceed `bytes_max`."""
     if spec.index:
         for pair, group in found:
             if END not in pair:
                 raise RowsDamaged(group, f"an index entry can't be read: {pair!r} has no end")
     if not spec.with_records:
         return [(pair, b"") for pair, _ in found]
-    stored = view.get_many([row_key(group, split_pair(pair)[1] if spec.index else pair) for pair, group in found])
-    return [(pair, _row_of(pair, group, row, times)) for (pair, group), row in zip(found, stored, strict=True)]
+    matches: list[Match] = []
+    for start in range(0, len(found), ROWS_PER_READ):
+        some = found[start : start + ROWS_PER_READ]
+        stored = view.get_many([row_key(group, split_pair(pair)[1] if spec.index else pair) for pair, group in some])
+        read = [(pair, _row_of(pair, group, row, times)) for (pair, group), row in zip(some, stored, strict=True)]
+        matches += read
+        bytes_max -= sum([len(row) for _, row in read])
+        if bytes_max < 0:
+            break
+    return matches
 
 
 def _row_of(pair: bytes, group: int, stored: bytes | None, times: ReadTimes) -> bytes:

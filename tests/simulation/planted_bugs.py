@@ -86,7 +86,9 @@ def reads_served_from_stale_cache() -> Iterator[None]:
     """A gateway answers reads from a cache that is never invalidated."""
 
     def make(original: Any) -> Any:
-        async def read(self: Router, group: int, keys: Sequence[bytes], deadline: float) -> ReadAnswer:
+        async def read(
+            self: Router, group: int, keys: Sequence[bytes], deadline: float, bytes_max: int = 0
+        ) -> ReadAnswer:
             cache: dict[Any, ReadAnswer] = self.__dict__.setdefault("cache", {})
             if len(cache) > CACHE_ENTRIES_MAX:
                 cache.clear()
@@ -136,7 +138,7 @@ def visible_before_commit() -> Iterator[None]:
     """A read sees commands that are in the log but not committed."""
 
     def make(original: Any) -> Any:
-        def read(self: Groups, group: int, keys: Sequence[bytes]) -> ReadAnswer:
+        def read(self: Groups, group: int, keys: Sequence[bytes], bytes_max: int = 0) -> ReadAnswer:
             answer: ReadAnswer = original(self, group, keys)
             newest = uncommitted(self, group)
             return ReadAnswer(

@@ -184,7 +184,7 @@ def rows_served_while_installing() -> Iterator[None]:
     """A replica answers stale reads while a snapshot is replacing its rows."""
 
     def make(original: Any) -> Any:
-        def read_stale(self: Groups, group: int, keys: Sequence[bytes]) -> ReadAnswer:
+        def read_stale(self: Groups, group: int, keys: Sequence[bytes], bytes_max: int = 0) -> ReadAnswer:
             replica = self._replicas.get(group)
             if replica is None or replica.is_healthy:
                 answer: ReadAnswer = original(self, group, keys)

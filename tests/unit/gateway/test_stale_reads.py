@@ -23,13 +23,13 @@ def group_of(cluster: SmallCluster, key: bytes) -> int:
 def hold(node: SmallNode, value: bytes | None, behind_ms: int | None) -> None:
     """The node has a replica of every group, with `value` under each key."""
     row = None if value is None else StoredRecord(value, 1, 1).encode()
-    node.groups.read_stale = lambda group, keys: ReadAnswer([row] * len(keys), 3, 77, behind_ms)  # type: ignore[method-assign]
+    node.groups.read_stale = lambda group, keys, _: ReadAnswer([row] * len(keys), 3, 77, behind_ms)  # type: ignore[method-assign]
 
 
 def lose(node: SmallNode) -> None:
     """The node's replica is damaged."""
 
-    def read_stale(group: int, keys: object) -> ReadAnswer:
+    def read_stale(group: int, keys: object, bytes_max: int = 0) -> ReadAnswer:
         raise DataLoss("NO_HEALTHY_REPLICA", "damaged")
 
     node.groups.read_stale = read_stale  # type: ignore[method-assign]

@@ -265,26 +265,30 @@ class Reply(_message.Message):
     def __init__(self, id: _Optional[int] = ..., read: _Optional[_Union[ReadReply, _Mapping]] = ..., propose: _Optional[_Union[ProposeReply, _Mapping]] = ..., query: _Optional[_Union[QueryReply, _Mapping]] = ..., describe: _Optional[_Union[DescribeReply, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., placement: _Optional[_Union[PlacementReply, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasReply, _Mapping]] = ..., membership: _Optional[_Union[MembershipReply, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyReply, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessReply, _Mapping]] = ..., history: _Optional[_Union[HistoryReply, _Mapping]] = ..., epoch: _Optional[_Union[EpochReply, _Mapping]] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
-    __slots__ = ("group", "keys", "stale")
+    __slots__ = ("group", "keys", "stale", "bytes_max")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
     STALE_FIELD_NUMBER: _ClassVar[int]
+    BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
     group: int
     keys: _containers.RepeatedScalarFieldContainer[bytes]
     stale: bool
-    def __init__(self, group: _Optional[int] = ..., keys: _Optional[_Iterable[bytes]] = ..., stale: bool = ...) -> None: ...
+    bytes_max: int
+    def __init__(self, group: _Optional[int] = ..., keys: _Optional[_Iterable[bytes]] = ..., stale: bool = ..., bytes_max: _Optional[int] = ...) -> None: ...
 
 class ReadReply(_message.Message):
-    __slots__ = ("rows", "term", "log_time_ms", "behind_ms")
+    __slots__ = ("rows", "term", "log_time_ms", "behind_ms", "has_more")
     ROWS_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     LOG_TIME_MS_FIELD_NUMBER: _ClassVar[int]
     BEHIND_MS_FIELD_NUMBER: _ClassVar[int]
+    HAS_MORE_FIELD_NUMBER: _ClassVar[int]
     rows: _containers.RepeatedScalarFieldContainer[bytes]
     term: int
     log_time_ms: int
     behind_ms: int
-    def __init__(self, rows: _Optional[_Iterable[bytes]] = ..., term: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., behind_ms: _Optional[int] = ...) -> None: ...
+    has_more: bool
+    def __init__(self, rows: _Optional[_Iterable[bytes]] = ..., term: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., behind_ms: _Optional[int] = ..., has_more: bool = ...) -> None: ...
 
 class ProposeRequest(_message.Message):
     __slots__ = ("groups", "commands", "in_order")
