@@ -30,7 +30,7 @@ from ..replication.pending import NotLeader
 from .authors import check_author
 from .cluster_upgrade import ClusterUpgrade
 from .moves import node_names
-from .rebalancer import PlacementCollector
+from .rebalancer import CollectedPlacements, PlacementCollector
 from .topology_changes import RunInThread, TopologyChanges, errors_for_clients
 
 
@@ -102,12 +102,17 @@ class AdminCommands:
     async def _execute_at_leader(
         self, request: cluster_pb2.ChangeRequest, author: Author | None
     ) -> cluster_pb2.ChangeResponse:
+        placements: CollectedPlacements | None = None
+
         def allowed(topology: Topology) -> Topology:
             check_author(author, Right.CLUSTER_CHANGE, topology.access)
             return topology
 
         def change(topology: Topology) -> Topology:
-            return self._apply_operations(request, allowed(topology))
+            after = self._apply_operations(request, allowed(topology))
+            if placements is not None:
+                check_majorities(topology, after, placements)
+            return after
 
         with errors_for_clients():
             if request.operations[0].raise_feature_level:
@@ -116,6 +121,9 @@ class AdminCommands:
             elif request.dry_run:
                 before, after = await self._topology_changes.dry_run(change)
             else:
+                if any(operation.remove for operation in request.operations):
+                    before, _ = await self._topology_changes.dry_run(allowed)
+                    placements = await self._placement_collector.collect(before)
                 before, after = await self._topology_changes.commit(change)
         return await self._response(before, after, before.epoch if request.dry_run else after.epoch)
 
@@ -160,6 +168,45 @@ def check_dead(name: str, member: Member | None) -> None:
             f"node {name} does not answer, but may still be alive; repeat the command in a few seconds"
         )
     raise changes.TopologyChangeRefused(f"node {name} is alive: decommission it instead, which moves its data first")
+
+
+def check_majorities(before: Topology, after: Topology, placements: CollectedPlacements) -> None:
+    """Raises ChangeRefused if nodes become REMOVED without which a group can never have a majority again.
+
+    A node that is only down counts as a voter, because it may return. The voters of a group that is moving are known
+    only from its leader. Without one, no node that may be among them can be removed.
+    """
+    remaining = {node.id for node in after.nodes if node.state is not NodeState.REMOVED}
+    removing = {node.id for node in before.nodes if node.state is not NodeState.REMOVED} - remaining
+    holders = dict(before.moving)
+    destroyed, unknown = [], []
+    for group in before.groups:
+        if group in placements.unsettled:
+            voters = set(placements.unsettled[group].voters)
+        elif group in placements.settled_groups:
+            voters = set(placements.topology.targets_of(group))
+        elif group not in holders:
+            voters = set(before.targets_of(group))
+        else:
+            if removing.intersection((*holders[group], *before.targets_of(group))):
+                unknown.append(group)
+            continue
+        if voters & removing and 2 * len(voters & remaining) <= len(voters):
+            destroyed.append(group)
+    if not destroyed and not unknown:
+        return
+    names = ", ".join(sorted(node.name for node in before.nodes if node.id in removing))
+    groups = destroyed or unknown
+    first = "the system group" if groups[0] == SYSTEM_GROUP else f"partition {partition_of_group(groups[0])}"
+    which = f"{first} and {len(groups) - 1} more" if len(groups) > 1 else first
+    if destroyed:
+        problem = f"without {names}, {which} would never have a majority again"
+    else:
+        problem = f"{which} may need {names} for a majority: replicas are moving, and no leader answers for them"
+    raise changes.TopologyChangeRefused(
+        f"{problem}. Start the nodes that are down with their data, and decommission those that should leave. "
+        "If their disks are lost, stop the other nodes and run `ringhold recover`"
+    )
 
 
 NODE_OPERATIONS: Mapping[str, Callable[[Topology, str], Topology]] = {

@@ -205,6 +205,25 @@ def test_replicas_of_a_removed_dead_node_are_replaced() -> None:
     run_without_faults(scenario)
 
 
+def test_a_removal_that_would_destroy_a_majority_is_refused() -> None:
+    """With two replicas each group needs both. The node stays a member, so that it can return."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.write_records(20)
+        await cluster.join()
+        await cluster.change_topology(ClusterOperation(replication_factor=2))
+        await cluster.wait_until_settled()
+        lost = next(each for each in cluster.machines if each.node_id not in cluster.topology.system_voters)
+        other = next(each for each in cluster.machines if each is not lost)
+        lost.crash(0.0, silently=True)
+        await pass_time(10)  # until gossip reports the node as dead
+        with pytest.raises(RingholdError, match="would never have a majority again"):
+            await cluster.change_topology(ClusterOperation(remove=lost.name), through=other.name)
+        assert cluster.state(lost.name) is NodeState.NORMAL
+
+    run_without_faults(scenario)
+
+
 def test_a_new_node_replaces_the_dead_node_of_its_name() -> None:
     """A new node with the name of a dead one replaces it without a command. The old node id is removed."""
 

@@ -87,7 +87,8 @@ def remove_node(
 ) -> None:
     """Remove a dead node that will never come back.
 
-    Its replicas are rebuilt on other nodes. Data that only this node had is lost. Rejected while the node is alive.
+    Its replicas are rebuilt on other nodes. Rejected while the node is alive, and if a partition needs it for a
+    majority.
     """
     from ....api.changes import check_node_name
     from ....api.client import RemoveNode

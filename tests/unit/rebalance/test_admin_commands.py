@@ -1,11 +1,17 @@
-"""`remove` is refused unless gossip reports the node as dead."""
+"""`remove` is refused unless gossip reports the node as dead, and all groups can do without it."""
+
+from contextlib import nullcontext
 
 import pytest
 from support.gossip import member
+from support.ring_nodes import node_records
 
 from ringhold.gossip.core.member import MemberState
-from ringhold.node.rebalance.admin_commands import check_dead
-from ringhold.ring.changes import TopologyChangeRefused
+from ringhold.node.rebalance.admin_commands import check_dead, check_majorities
+from ringhold.node.rebalance.rebalancer import CollectedPlacements
+from ringhold.node.rebalance.steps import Placement
+from ringhold.ring.changes import TopologyChangeRefused, remove
+from ringhold.ring.placement import initial_topology
 
 
 def test_a_dead_node_can_be_removed() -> None:
@@ -27,3 +33,38 @@ def test_a_suspect_node_cannot_be_removed_yet() -> None:
         TopologyChangeRefused, match="node-1 does not answer, but may still be alive; repeat the command"
     ):
         check_dead("node-1", member("node-1", state=MemberState.SUSPECT))
+
+
+def founded(nodes, replication_factor):
+    return initial_topology("demo", "c1", 32, replication_factor, node_records(nodes))
+
+
+@pytest.mark.parametrize(
+    ("replication_factor", "count", "is_refused"),
+    [(1, 1, True), (2, 1, True), (3, 1, False), (3, 2, True), (4, 2, True), (5, 2, False), (5, 3, True)],
+)
+def test_a_removal_must_leave_each_group_a_majority(replication_factor, count, is_refused):
+    """Several nodes in one change count together, and the refusal says what to do instead."""
+    after = before = founded(5, replication_factor)
+    for node in before.nodes[-count:]:
+        after = remove(after, node.id)
+    refusal = pytest.raises(TopologyChangeRefused, match=r"never have a majority again.*`ringhold recover`")
+    with refusal if is_refused else nullcontext():
+        check_majorities(before, after, CollectedPlacements(before))
+
+
+def test_a_second_removal_waits_until_the_first_node_is_replaced():
+    """The targets no longer name the first node, but the groups still count it as a voter."""
+    first, second, third, fourth = (node.id for node in founded(4, 3).nodes)
+    before = remove(founded(4, 3), first)
+    after = remove(before, second)
+
+    def with_voters(*voters):
+        unsettled = {group: Placement(group, third, 1, True, voters) for group, _ in before.moving}
+        return CollectedPlacements(before, unsettled)
+
+    with pytest.raises(TopologyChangeRefused, match="no leader answers"):
+        check_majorities(before, after, CollectedPlacements(before))
+    with pytest.raises(TopologyChangeRefused, match="never have a majority"):
+        check_majorities(before, after, with_voters(first, second, third))
+    check_majorities(before, after, with_voters(second, third, fourth))
