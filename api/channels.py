@@ -45,6 +45,19 @@ def proxy_option(use_proxy: bool) -> tuple[str, int]:
     return ("grpc.enable_http_proxy", int(use_proxy))
 
 
+def reconnection(*, connect_timeout_s: float, pause_s_max: float) -> Options:
+    """Options for a channel that connects again soon after a failure, but gives each attempt enough time.
+
+    Despite its name, `grpc.min_reconnect_backoff_ms` is the timeout of an attempt, with the handshakes of TCP, TLS and
+    HTTP/2: three round trips. It does not delay the next attempt after one that was refused.
+    """
+    return (
+        ("grpc.min_reconnect_backoff_ms", int(connect_timeout_s * 1000)),
+        ("grpc.initial_reconnect_backoff_ms", 100),
+        ("grpc.max_reconnect_backoff_ms", int(pause_s_max * 1000)),
+    )
+
+
 def keepalive(silence_s: float, timeout_s: float) -> Options:
     """Options for a channel or server. It pings after `silence_s`, and closes the connection `timeout_s` later.
 

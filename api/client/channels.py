@@ -8,14 +8,13 @@ import grpc
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from ..channels import keepalive
+from ..channels import keepalive, reconnection
 from ..proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from .config import ClientConfig
 
 Stubs: TypeAlias = Mapping[type[Message], Callable[..., Any]]
 
-RECONNECT_MS_MIN = 100
-RECONNECT_MS_MAX = 2_000
+RECONNECT_S_MAX = 2.0
 
 
 class Method(NamedTuple):
@@ -54,9 +53,7 @@ def channel_options(config: ClientConfig) -> Sequence[tuple[str, Any]]:
         ("grpc.max_metadata_size", config.metadata_bytes_max),
         ("grpc.absolute_max_metadata_size", config.metadata_bytes_max),
         *keepalive(config.keepalive_s, config.keepalive_timeout_s),
-        ("grpc.initial_reconnect_backoff_ms", RECONNECT_MS_MIN),
-        ("grpc.min_reconnect_backoff_ms", RECONNECT_MS_MIN),
-        ("grpc.max_reconnect_backoff_ms", RECONNECT_MS_MAX),
+        *reconnection(connect_timeout_s=config.connect_timeout_s, pause_s_max=RECONNECT_S_MAX),
         ("grpc.enable_retries", 0),  # the client retries itself: only it knows whether a mutation may be applied
     )
 

@@ -90,6 +90,10 @@ class ClientConfig:
     """The longest time that an operation waits to share a call. It bounds the delay that a hanging call causes.
     Lowering it: smaller calls and more CPU when the cluster is slow."""
 
+    connect_timeout_s: float = 5.0
+    """How long a new connection may take, which is three round trips with TLS. Raising it: a machine that dropped all
+    packets is noticed later when it returns. Lowering it: distant nodes can't be reached."""
+
     def __post_init__(self) -> None:
         """Raises TypeError for a value of the wrong type and InvalidRequest for a negative one."""
         for each in fields(self):

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 import grpc
 
-from ...api.channels import ChannelTls, keepalive, open_async_channel
+from ...api.channels import ChannelTls, keepalive, open_async_channel, reconnection
 from .peer_methods import ByteCall, PeerMethod, call_peer
 
 CHANNEL_OPTIONS = (
@@ -13,9 +13,7 @@ CHANNEL_OPTIONS = (
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.max_send_message_length", -1),
     ("grpc.max_receive_message_length", -1),
-    ("grpc.min_reconnect_backoff_ms", 100),
-    ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.max_reconnect_backoff_ms", 1_000),
+    *reconnection(connect_timeout_s=5.0, pause_s_max=1.0),  # the timeout of the hello ends an attempt earlier
     ("grpc.use_local_subchannel_pool", 1),
 )
 

@@ -1,4 +1,4 @@
-"""A TCP relay that can stop forwarding, so that the server behind it seems to hang."""
+"""A TCP relay that makes the server behind it seem far away, or seem to hang."""
 
 import asyncio
 from collections.abc import AsyncIterator, Coroutine
@@ -10,14 +10,17 @@ READ_BYTES = 64 * 1024
 class Relay:
     """Forwards all connections in both directions. While `is_silent`, connections stay open but bytes are dropped."""
 
-    def __init__(self, target_port: int) -> None:
+    def __init__(self, target_port: int, round_trip_s: float) -> None:
         self.port = 0
+        self.connections = 0
         self.is_silent = False
         self._target_port = target_port
+        self._round_trip_s = round_trip_s
         self._writers: list[asyncio.StreamWriter] = []
         self._tasks: set[asyncio.Task[None]] = set()
 
     def accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.connections += 1
         self._writers.append(writer)
         self._spawn(self._connect(reader, writer))
 
@@ -27,6 +30,7 @@ class Relay:
         task.add_done_callback(self._tasks.discard)
 
     async def _connect(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await asyncio.sleep(self._round_trip_s)  # the handshake of TCP
         there, here = await asyncio.open_connection("127.0.0.1", self._target_port)
         self._writers.append(here)
         self._spawn(self._pass_on(reader, here))
@@ -35,6 +39,7 @@ class Relay:
     async def _pass_on(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             while received := await reader.read(READ_BYTES):
+                await asyncio.sleep(self._round_trip_s / 2)
                 if not self.is_silent:
                     writer.write(received)
         except ConnectionError:
@@ -51,9 +56,9 @@ class Relay:
 
 
 @asynccontextmanager
-async def relay_to(port: int) -> AsyncIterator[Relay]:
+async def relay_to(port: int, round_trip_s: float = 0.0) -> AsyncIterator[Relay]:
     """A relay on a free port of this machine."""
-    relay = Relay(port)
+    relay = Relay(port, round_trip_s)
     server = await asyncio.start_server(relay.accept, "127.0.0.1", 0)
     relay.port = server.sockets[0].getsockname()[1]
     try:

@@ -56,6 +56,15 @@ async def test_clients_ignore_a_proxy() -> None:
             assert (await client_of_loop.get("k")).value == b"v"
 
 
+async def test_a_client_waits_for_a_distant_node() -> None:
+    """At round trips of 800 ms its first connection succeeds."""
+    with fake_cluster(1) as cluster:
+        async with relay_to(int(cluster.endpoints[0].rpartition(":")[2]), 0.8) as relay:
+            async with open_async_channel(f"127.0.0.1:{relay.port}", channel_options(ClientConfig())) as channel:
+                await asyncio.wait_for(channel.channel_ready(), 30)
+            assert relay.connections == 1
+
+
 def test_a_client_can_use_a_proxy(proxy: socket.socket) -> None:
     """With `use_proxy` it connects through the proxy."""
     with (

@@ -9,6 +9,7 @@ import pytest
 from support.cluster_secrets import authenticator
 from support.network_peers import KINDS, Peer, connect_all, exchange_heartbeats, start, wait_for
 from support.node_certificates import certificates, tls_of
+from support.relay import relay_to
 
 
 @pytest.fixture
@@ -36,6 +37,15 @@ async def test_nodes_connect_over_tls(folder: Path, client_auth: bool) -> None:
     async with two_peers(folder, "a", "b", client_auth=client_auth) as (a, b):
         connect_all(a, b)
         await wait_for(lambda: all(peer.of(kind).open for peer in (a, b) for kind in KINDS))
+        await exchange_heartbeats(a, b)
+
+
+async def test_distant_nodes_connect(folder: Path) -> None:
+    """At round trips of 150 ms the handshakes take longer than the pause between two attempts."""
+    async with two_peers(folder, "a", "b") as (a, b), relay_to(int(b.address.grpc.rpartition(":")[2]), 0.15) as relay:
+        a.transport.set_peers({"b": replace(b.address, grpc=f"127.0.0.1:{relay.port}")})
+        b.transport.set_peers({"a": a.address})
+        await wait_for(lambda: a.requests.open and b.requests.open)
         await exchange_heartbeats(a, b)
 
 
