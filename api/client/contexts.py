@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import InvalidRequest
+from ..files import read_at_most
 from .tls import Tls
 
 DEFAULT_ENDPOINT = "127.0.0.1:50051"
@@ -130,13 +131,9 @@ def home_expanded(path: Path, file: str) -> Path:
 def read_text(path: Path, bytes_max: int) -> str:
     """Raises InvalidRequest if the file can't be read or is too large."""
     try:
-        with path.open("rb") as file:
-            content = file.read(bytes_max + 1)
+        return read_at_most(path, bytes_max).decode(errors="replace")
     except OSError as error:
         raise invalid(path, error.strerror or str(error)) from error
-    if len(content) > bytes_max:
-        raise invalid(path, f"it has more than {bytes_max} bytes")
-    return content.decode(errors="replace")
 
 
 def invalid(path: Path, reason: str) -> InvalidRequest:

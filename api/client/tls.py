@@ -1,5 +1,6 @@
 """The TLS of a client: which files it uses, and what a failed handshake says about its settings."""
 
+import errno
 import os
 import ssl
 from dataclasses import dataclass, field
@@ -10,6 +11,7 @@ import grpc
 
 from ..channels import ChannelTls
 from ..errors import InvalidRequest, RingholdError, error_for
+from ..files import PEM_BYTES_MAX, read_at_most
 from .arguments import wrong_type
 
 FilePath: TypeAlias = str | os.PathLike[str]
@@ -53,8 +55,13 @@ class ClientTls:
         if tls is False:
             return None
         files = Tls() if tls is True else tls
+        try:
+            contents = read_contents(files)
+        except OSError as error:
+            if error.errno != errno.EFBIG:
+                make_context(files)  # its errors say what the file is for
+            raise unusable(f"{error.filename} can't be used: {error.strerror}") from error
         make_context(files)
-        contents = read_contents(files)
         return cls(files, contents, ChannelTls(grpc.ssl_channel_credentials(*contents)))
 
     def changed(self) -> "ClientTls | None":
@@ -68,7 +75,7 @@ class ClientTls:
 def read_contents(files: Tls) -> Contents:
     """The CAs, the key and the certificate. Raises OSError."""
     paths = (root_file(files), files.key_file, files.cert_file)
-    roots, key, certificate = (None if path is None else Path(path).read_bytes() for path in paths)
+    roots, key, certificate = (None if path is None else read_at_most(path, PEM_BYTES_MAX) for path in paths)
     return roots, key, certificate
 
 

@@ -78,7 +78,8 @@ def given_settings(flags: Mapping[str, str], file: Path | None) -> Mapping[str, 
 
 def settings_in_file(file: Path) -> dict[str, Given]:
     try:
-        text = file.read_text(encoding="utf-8-sig")
+        with file.open(encoding="utf-8-sig") as opened:
+            text = opened.read(FILE_CHARACTERS_MAX + 1)
         if len(text) > FILE_CHARACTERS_MAX:
             raise usage_error(f"{file} has more than {FILE_CHARACTERS_MAX:,} characters")
         document, lines = tomllib.loads(text), key_lines(text)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from aiohttp import ClientError, ClientSession, ClientTimeout, DummyCookieJar, TCPConnector
 
+from ...api.files import read_at_most
 from ..runtime.clock import Clock
 from .policy import MalformedAnswer, StatefulSet, StopAction, StopActionUnknown, decide_stop_action, parse_stateful_set
 
@@ -68,7 +69,7 @@ class ServiceAccount:
 
     def _read(self, file: str) -> str:
         try:
-            text = (self.folder / file).read_bytes()[:TOKEN_BYTES_MAX].decode("ascii").strip()
+            text = read_at_most(self.folder / file, TOKEN_BYTES_MAX).decode("ascii").strip()
         except (OSError, UnicodeDecodeError) as error:
             raise self._unreadable(file, error) from error
         if not text or not text.isprintable():

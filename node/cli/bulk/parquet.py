@@ -36,6 +36,14 @@ READ_ROWS_MAX = 256
 READ_BYTES_MAX = 4 * MIB
 """How much is converted to Python objects at a time. The size is estimated from the mean of a row group."""
 
+EXPANDED_BYTES_MAX = 64 * MIB
+"""How much one read may take if each of its cells repeats the largest value of its column."""
+
+COMPRESSION_RATIO_MAX = 1_000
+"""A column that is larger than EXPANDED_BYTES_MAX in a row group may be compressed by this factor."""
+
+CELL_BYTES = 8
+
 READ_ERRORS = (pa.ArrowException, OSError, ValueError, OverflowError, LookupError)
 """pyarrow reports damage in many ways, also by values that Python can't represent."""
 
@@ -86,8 +94,7 @@ def parquet_fields(source: BinaryIO, required: Sequence[str]) -> Iterator[tuple[
             file = pq.ParquetFile(source, buffer_size=MIB, pre_buffer=False, page_checksum_verification=True)
             check_field_names(file.schema_arrow.names, required)
             for group in range(file.num_row_groups):
-                sizes = file.metadata.row_group(group)
-                rows = min(READ_ROWS_MAX, max(1, READ_BYTES_MAX * sizes.num_rows // max(1, sizes.total_byte_size)))
+                rows = rows_per_read(file.metadata.row_group(group), source, number + 1)
                 for batch in file.iter_batches(rows, row_groups=[group], use_threads=False):
                     for fields in without_nanoseconds(batch).to_pylist():
                         number += 1
@@ -97,6 +104,42 @@ def parquet_fields(source: BinaryIO, required: Sequence[str]) -> Iterator[tuple[
         except READ_ERRORS as error:
             where = f" after row {number}" if number else ""
             raise RowError(f"the file can't be read as Parquet{where}: {str(error)[:200]!r}") from error
+
+
+def rows_per_read(group: Any, source: BinaryIO, first_row: int) -> int:
+    """How many rows of a row group to decode at a time. Raises RowError if its sizes show that even one is too many.
+
+    The stored size is no bound: a dictionary, or a shared prefix, stores a value once for any number of cells.
+    """
+    mean_bytes = worst_bytes = 0
+    for column in map(group.column, range(group.num_columns)):
+        size, cells = column.total_uncompressed_size, -(-column.num_values // max(1, group.num_rows))
+        mean_bytes += size // max(1, group.num_rows) + cells * CELL_BYTES
+        is_inflated = size > max(EXPANDED_BYTES_MAX, COMPRESSION_RATIO_MAX * column.total_compressed_size)
+        if is_inflated or mean_bytes > EXPANDED_BYTES_MAX:
+            raise RowError(
+                f"from row {first_row} on, column {column.path_in_schema[:100]!r} unpacks to too much memory: remove "
+                "its largest values, or write the file with smaller row groups"
+            )
+        if "DELTA_BYTE_ARRAY" in column.encodings:
+            worst_bytes += cells * size
+        elif column.has_dictionary_page and column.physical_type.endswith("BYTE_ARRAY"):
+            worst_bytes += cells * page_bytes(source, column.dictionary_page_offset)
+    return max(1, min(READ_ROWS_MAX, READ_BYTES_MAX // max(1, mean_bytes), EXPANDED_BYTES_MAX // max(1, worst_bytes)))
+
+
+def page_bytes(source: BinaryIO, offset: int) -> int:
+    """The uncompressed size of a page, which pyarrow does not tell.
+
+    It is the second field of the page's header, a zigzag varint of Thrift's compact protocol, after three bytes.
+    """
+    source.seek(offset + 3)
+    number = 0
+    for position, byte in enumerate(source.read(5)):
+        number |= (byte & 0x7F) << 7 * position
+        if byte < 0x80:
+            break
+    return number >> 1
 
 
 def without_nanoseconds(batch: Any) -> Any:

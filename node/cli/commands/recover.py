@@ -247,10 +247,10 @@ def apply_to_nodes(plan: "RecoveryPlan", nodes: "Sequence[StoppedNode]") -> None
 
 def read_document(kind: "type[Content]", path: Path) -> "Content":
     """The report or plan in a file. Raises CommandFailed."""
-    from ...quorum_recovery.documents import MalformedDocument, decode_document
+    from ...quorum_recovery.documents import DOCUMENT_BYTES_MAX, MalformedDocument, decode_document
 
     try:
         with open_input(str(path)) as file:
-            return decode_document(kind, file.read())
+            return decode_document(kind, file.read(DOCUMENT_BYTES_MAX + 1))
     except MalformedDocument as error:
         raise CommandFailed(f"{path} is not a valid {kind.KIND}: {error}", ExitCode.USAGE) from error

@@ -16,6 +16,7 @@ from support.exports import assert_read_back, exported, imported
 
 from ringhold import Record
 from ringhold.api.client import encode_index_value
+from ringhold.node.cli.bulk import parquet
 from ringhold.node.cli.bulk.formats import Format
 from ringhold.node.cli.bulk.reading import FileLayout
 from ringhold.node.cli.bulk.record_fields import json_lines_for_terminal
@@ -153,6 +154,28 @@ def test_parquet_columns_are_checked_first() -> None:
         imported(parquet_of(pa.table({"id": [1]})), FileLayout(Format.PARQUET))
     with pytest.raises(RowError, match="two fields named 'id'"):
         imported(parquet_of(pa.table([[1], [2]], names=["id", "id"])), FileLayout(Format.PARQUET, "id"))
+
+
+@pytest.mark.parametrize("options", [{}, {"use_dictionary": False, "column_encoding": {"text": "DELTA_BYTE_ARRAY"}}])
+def test_a_repeated_parquet_value_is_not_expanded_for_many_rows_at_once(options, monkeypatch) -> None:
+    """The file stores it once, so its size says nothing about the memory that its rows need."""
+    monkeypatch.setattr(parquet, "EXPANDED_BYTES_MAX", 1_000_000)
+    content = BytesIO()
+    pq.write_table(pa.table({"text": ["x" * 100_000] * 256}), content, compression="zstd", **options)
+    before = pa.total_allocated_bytes()
+    held = [pa.total_allocated_bytes() - before for _ in parquet.parquet_fields(content, [])]
+    assert len(held) == 256
+    assert max(held) < 8_000_000
+
+
+@pytest.mark.parametrize("cells", [["x" * 2_000_000, *"abc"], [[0] * 200_000]], ids=["compressed", "many items"])
+def test_a_parquet_row_group_that_unpacks_to_too_much_is_refused(cells, monkeypatch) -> None:
+    """Its sizes are checked before it is read."""
+    monkeypatch.setattr(parquet, "EXPANDED_BYTES_MAX", 1_000_000)
+    content = BytesIO()
+    pq.write_table(pa.table({"id": cells}), content, compression="zstd")
+    with pytest.raises(RowError, match=r"from row 1 on, column 'id.*' unpacks to too much memory"):
+        imported(content.getvalue(), FileLayout(Format.PARQUET, "id"))
 
 
 def test_damaged_parquet_is_reported() -> None:
