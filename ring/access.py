@@ -5,7 +5,7 @@ long as there are no users, every request is allowed. See docs/guide/access.md.
 """
 
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from operator import attrgetter
@@ -197,11 +197,7 @@ class AccessRules:
 
     def permissions(self) -> Mapping[str, Permissions]:
         """The rights of each user, by name."""
-        grants = {role.name: role.grants for role in (ADMIN_ROLE, *self.roles)}
-        return {
-            user.name: permissions_of(user.name, [grant for role in user.roles for grant in grants[role]])
-            for user in self.users
-        }
+        return PermissionsByUser(self)
 
     def changed(self, operations: Iterable[AccessOperation]) -> "AccessRules":
         """The rules after all operations. Deleting what does not exist has no effect. Raises InvalidAccessRules."""
@@ -235,13 +231,39 @@ class AccessRules:
         )
 
 
+class PermissionsByUser(Mapping[str, Permissions]):
+    """Computes the rights of a user when they are first needed: for all at once it would take users times grants."""
+
+    def __init__(self, rules: AccessRules) -> None:
+        self._grants = {role.name: role.grants for role in (ADMIN_ROLE, *rules.roles)}
+        self._roles = {user.name: user.roles for user in rules.users}
+        self._prefixes: dict[tuple[str, ...], Mapping[Right, tuple[bytes, ...]]] = {}
+        """Shared by the users with the same roles."""
+        self._known: dict[str, Permissions] = {}
+
+    def __getitem__(self, user: str) -> Permissions:
+        if user not in self._known:
+            roles = tuple(dict.fromkeys(self._roles[user]))
+            if roles not in self._prefixes:
+                grants = (grant for role in roles for grant in self._grants[role])
+                self._prefixes[roles] = permissions_of(user, grants).prefixes
+            self._known[user] = Permissions(user, self._prefixes[roles])
+        return self._known[user]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._roles)
+
+    def __len__(self) -> int:
+        return len(self._roles)
+
+
 def permissions_of(user: str, grants: Iterable[Grant]) -> Permissions:
     """The rights of a user with these grants."""
-    prefixes: dict[Right, tuple[bytes, ...]] = dict.fromkeys(Right, ())
+    prefixes: dict[Right, list[bytes]] = {right: [] for right in Right}
     for grant in grants:
         for right in Right if grant.right is Right.ADMIN else (grant.right,):
-            prefixes[right] = (*prefixes[right], grant.prefix)
-    return Permissions(user, prefixes)
+            prefixes[right].append(grant.prefix)
+    return Permissions(user, {right: tuple(some) for right, some in prefixes.items()})
 
 
 def _check_ordered(what: str, items: Sequence[Any], key: Callable[[Any], Any]) -> None:

@@ -27,7 +27,7 @@ class Authentication:
         self._permissions: Mapping[str, Permissions] = {}
         self._known_credentials: dict[str | bytes, tuple[int, Permissions]] = {}
         """The headers of valid tokens that have been used, so that they are not hashed again."""
-        self._tokens: Mapping[bytes, tuple[int, Permissions]] = {}
+        self._tokens: Mapping[bytes, tuple[int, str]] = {}
 
     def user_of(
         self, metadata: Iterable[tuple[str, str | bytes]], certificate_user: Callable[[], str | None]
@@ -58,15 +58,17 @@ class Authentication:
 
     def _index(self, rules: AccessRules) -> None:
         self._permissions = rules.permissions()
-        self._tokens = {each.sha256: (each.expires_at_ms, self._permissions[each.user]) for each in rules.tokens}
+        self._tokens = {each.sha256: (each.expires_at_ms, each.user) for each in rules.tokens}
         self._known_credentials.clear()
         self._indexed = rules
 
     def _find_token(self, header: str | bytes) -> tuple[int, Permissions]:
         """The expiry and the user of the token in a header. Raises AccessDenied (UNAUTHENTICATED)."""
-        found = self._tokens.get(token_hash(header))
-        if found is None:
+        token = self._tokens.get(token_hash(header))
+        if token is None:
             raise error_for("UNAUTHENTICATED", "the token is not valid: it was revoked, or belongs to another cluster")
+        expires_at_ms, user = token
+        found = expires_at_ms, self._permissions[user]
         if len(self._known_credentials) < CREDENTIALS_MAX:
             self._known_credentials[header] = found
         return found

@@ -110,3 +110,12 @@ def test_the_topology_has_the_rules() -> None:
     later = replace(after, epoch=after.epoch + 1, replication_factor=4)
     assert TopologyChange.between(after, later).access is None
     assert TopologyChange.between(after, later).applied_to(after).access == rules()
+
+
+def test_permissions_are_linear_in_the_size_of_the_rules() -> None:
+    """Users with the same roles share their prefixes, and a role that is named twice counts once."""
+    wide = Role("wide", tuple(Grant(Right.READ, b"%d/" % number) for number in range(1_000)))
+    permissions = rules(wide, User("a", ("wide",)), User("b", ("wide",) * 100)).permissions()
+    assert permissions["a"].prefixes is permissions["b"].prefixes
+    assert (permissions["b"].user, len(permissions["b"].prefixes[Right.READ])) == ("b", 1_000)
+    assert (list(permissions), permissions.get("c")) == (["a", "b", "root"], None)
