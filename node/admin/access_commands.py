@@ -22,7 +22,7 @@ from ...ring import changes
 from ...ring.access import AccessOperation, Right
 from ...ring.topology import SYSTEM_GROUP, NodeState, Topology
 from ..gateway.router import Router, to_failure
-from ..membership.topology_follower import ADOPTION_POLL_S, ADOPTION_S_MAX
+from ..membership.topology_follower import wait_until_adopted
 from ..peers.exchange import Respond
 from ..rebalance.authors import check_author
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
@@ -67,9 +67,7 @@ class AccessCommands:
 
         commit = partial(self._commit, operations, author)
         epoch = await self._router.call_leader(SYSTEM_GROUP, deadline, commit, forward)
-        give_up_at = min(deadline, self._clock.now() + ADOPTION_S_MAX)
-        while (unconfirmed := self._nodes_without(epoch)) and self._clock.now() < give_up_at:
-            await self._clock.sleep(ADOPTION_POLL_S)
+        unconfirmed = await wait_until_adopted(partial(self._nodes_without, epoch), self._clock, deadline)
         return auth_pb2.ChangeAccessResponse(epoch=epoch, unconfirmed_nodes=unconfirmed)
 
     def _nodes_without(self, epoch: int) -> list[str]:

@@ -12,7 +12,7 @@ from .bootstrap import Bootstrap
 RETRY_S = 0.2
 
 ADOPTION_S_MAX = 2.0
-"""How long a change waits until all reachable nodes have its topology."""
+"""How long a change waits until the nodes have its topology."""
 
 ADOPTION_POLL_S = 0.02
 
@@ -54,12 +54,10 @@ class TopologyFollower:
 
 
 async def wait_until_adopted(
-    epoch: int, members: Callable[[], Sequence[Member]], clock: Clock, deadline: float = math.inf
+    late_nodes: Callable[[], list[str]], clock: Clock, deadline: float = math.inf
 ) -> list[str]:
-    """Wait until all reachable nodes have adopted a topology epoch. Return the names of those that have not."""
+    """Wait until no node lacks a new topology, for at most `ADOPTION_S_MAX`. Returns the nodes that still do."""
     deadline = min(deadline, clock.now() + ADOPTION_S_MAX)
-    while True:
-        late = [each.node.name for each in members() if each.is_reachable and each.topology_epoch < epoch]
-        if not late or clock.now() >= deadline:
-            return sorted(late)
+    while (late := late_nodes()) and clock.now() < deadline:
         await clock.sleep(ADOPTION_POLL_S)
+    return late

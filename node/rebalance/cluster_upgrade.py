@@ -83,7 +83,10 @@ class ClusterUpgrade:
 
         before, after = await self._topology_changes.commit(raise_if_all_pinned)
         # A gateway refuses the new features until it has the topology.
-        await wait_until_adopted(after.epoch, self._members, self._clock)
+        await wait_until_adopted(
+            lambda: [m.node.name for m in self._members() if m.is_reachable and m.topology_epoch < after.epoch],
+            self._clock,
+        )
         return before, after
 
     def _nodes(self, topology: Topology) -> list[NodeDescriptor]:
