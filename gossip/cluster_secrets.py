@@ -5,6 +5,7 @@ are in authentication.py, those of other connections in node/peers/authenticatio
 """
 
 import hmac
+from codecs import BOM_UTF8
 from collections.abc import Sequence
 
 
@@ -17,6 +18,9 @@ class ClusterSecrets:
 
     So a secret can be replaced while the cluster runs: the nodes learn the new one before any node uses it. HashiCorp's
     memberlist and MongoDB's key files work in the same way.
+
+    A secret is accepted with and without the byte order mark that some editors put before it. It is used as the file
+    has it, because the nodes of commit 8549a2d take the mark for a part of the secret.
     """
 
     def __init__(self, secrets: Sequence[bytes]) -> None:
@@ -26,10 +30,16 @@ class ClusterSecrets:
         """Use these secrets from now on. There must be at least one."""
         assert secrets, "a cluster has at least one secret"
         self._secrets = tuple(secrets)
+        bare = [secret.removeprefix(BOM_UTF8) for secret in secrets]
+        self._accepted = tuple(dict.fromkeys([*secrets, *bare, *(BOM_UTF8 + secret for secret in bare)]))
 
     @property
     def all(self) -> tuple[bytes, ...]:
         return self._secrets
+
+    @property
+    def accepted(self) -> tuple[bytes, ...]:
+        return self._accepted
 
     @property
     def first(self) -> bytes:
@@ -37,7 +47,7 @@ class ClusterSecrets:
 
     def find(self, proof: bytes, *parts: bytes) -> bytes | None:
         """The secret by which the other side has proved these parts; None if it is none of this cluster."""
-        return next((secret for secret in self._secrets if is_proof(proof, secret, *parts)), None)
+        return next((secret for secret in self._accepted if is_proof(proof, secret, *parts)), None)
 
 
 def prove(secret: bytes, *parts: bytes) -> bytes:

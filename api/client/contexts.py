@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import InvalidRequest
-from ..files import read_at_most
+from ..files import read_plain_utf8
 from .tls import Tls
 
 DEFAULT_ENDPOINT = "127.0.0.1:50051"
@@ -131,7 +131,7 @@ def home_expanded(path: Path, file: str) -> Path:
 def read_text(path: Path, bytes_max: int) -> str:
     """Raises InvalidRequest if the file can't be read or is too large."""
     try:
-        return read_at_most(path, bytes_max).decode(errors="replace")
+        return read_plain_utf8(path, bytes_max).decode(errors="replace")
     except OSError as error:
         raise invalid(path, error.strerror or str(error)) from error
 

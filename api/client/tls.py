@@ -11,7 +11,7 @@ import grpc
 
 from ..channels import ChannelTls
 from ..errors import InvalidRequest, RingholdError, error_for
-from ..files import PEM_BYTES_MAX, read_at_most
+from ..files import read_pem
 from .arguments import wrong_type
 
 FilePath: TypeAlias = str | os.PathLike[str]
@@ -58,7 +58,7 @@ class ClientTls:
         try:
             contents = read_contents(files)
         except OSError as error:
-            if error.errno != errno.EFBIG:
+            if error.errno not in (errno.EFBIG, errno.EILSEQ):
                 make_context(files)  # its errors say what the file is for
             raise unusable(f"{error.filename} can't be used: {error.strerror}") from error
         make_context(files)
@@ -75,7 +75,7 @@ class ClientTls:
 def read_contents(files: Tls) -> Contents:
     """The CAs, the key and the certificate. Raises OSError."""
     paths = (root_file(files), files.key_file, files.cert_file)
-    roots, key, certificate = (None if path is None else read_at_most(path, PEM_BYTES_MAX) for path in paths)
+    roots, key, certificate = (None if path is None else read_pem(path) for path in paths)
     return roots, key, certificate
 
 

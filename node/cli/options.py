@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, Concatenate, ParamSp
 import typer
 from typer.core import HAS_RICH
 
+from ...api.files import plain_utf8
 from ...api.limits import MIB
 from .endpoints import check_endpoints
 from .errors import CommandFailed, ExitCode, cannot_read
@@ -211,6 +212,14 @@ def read_input(path: str, what: str) -> bytes:
         name = "stdin" if path == "-" else path
         raise CommandFailed(f"{what} in {name} is larger than {INPUT_BYTES_MAX // MIB} MiB", ExitCode.USAGE)
     return content
+
+
+def edited_text(content: bytes, what: str) -> bytes:
+    """Text that a person may have edited, as plain UTF-8. `what` names it in an error. Raises CommandFailed."""
+    try:
+        return plain_utf8(content)
+    except OSError as error:
+        raise cannot_read(what, error) from error
 
 
 def open_input(path: str) -> AbstractContextManager[BinaryIO]:

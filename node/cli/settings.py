@@ -14,6 +14,7 @@ from typing import Any
 
 from pydantic import ValidationError
 
+from ...api.files import read_plain_utf8
 from ..config import ConfigError, NodeConfig
 from . import deprecated
 from .described_settings import PREFIX, described_settings
@@ -29,7 +30,7 @@ OTHER_VARIABLES = (
 )
 """Variables with the prefix that are not settings of a node."""
 
-FILE_CHARACTERS_MAX = 64 * 1024
+FILE_BYTES_MAX = 64 * 1024
 
 STATEMENT_END = re.compile("|".join(('"""', "'''", "]", "}")))
 """A statement of several lines ends with one of these."""
@@ -78,10 +79,7 @@ def given_settings(flags: Mapping[str, str], file: Path | None) -> Mapping[str, 
 
 def settings_in_file(file: Path) -> dict[str, Given]:
     try:
-        with file.open(encoding="utf-8-sig") as opened:
-            text = opened.read(FILE_CHARACTERS_MAX + 1)
-        if len(text) > FILE_CHARACTERS_MAX:
-            raise usage_error(f"{file} has more than {FILE_CHARACTERS_MAX:,} characters")
+        text = read_plain_utf8(file, FILE_BYTES_MAX).decode()
         document, lines = tomllib.loads(text), key_lines(text)
     except OSError as error:
         raise usage_error(f"{file} can't be read: {error.strerror}") from error

@@ -7,10 +7,12 @@ import asyncio
 import os
 import secrets
 import stat
+from codecs import BOM_UTF8
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from ...api.files import UTF_16_MARKS, plain_utf8
 from ...gossip.cluster_secrets import ClusterSecrets
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
@@ -38,21 +40,33 @@ def read_cluster_secrets(path: Path) -> Sequence[bytes]:
         with path.open("rb") as file:
             check_access(path, os.fstat(file.fileno()))
             content = file.read(FILE_BYTES_MAX + 1)
+        if len(content) > FILE_BYTES_MAX:
+            raise ClusterSecretError(f"the cluster secret file {path} has more than {FILE_BYTES_MAX} bytes")
+        found = secrets_in(content)
     except FileNotFoundError as error:
         raise ClusterSecretError(f"the cluster secret file {path} does not exist; {CREATION}") from error
     except OSError as error:
         raise ClusterSecretError(f"the cluster secret file {path} can't be read: {error.strerror}") from error
-    found = [line for line in (line.strip() for line in content.splitlines()) if line]
     if not found:
         raise ClusterSecretError(f"the cluster secret file {path} is empty; {CREATION}")
-    if len(content) > FILE_BYTES_MAX:
-        raise ClusterSecretError(f"the cluster secret file {path} has more than {FILE_BYTES_MAX} bytes")
     for number, secret in enumerate(found, 1):
         if len(secret) < SECRET_LENGTH_MIN:
             raise ClusterSecretError(
                 f"secret {number} in the cluster secret file {path} has {len(secret)} characters, but needs at least "
                 f"{SECRET_LENGTH_MIN}; {CREATION}"
             )
+    return found
+
+
+def secrets_in(content: bytes) -> list[bytes]:
+    """The lines that are not empty. Raises OSError.
+
+    Any bytes are a secret, so the content is read as UTF-16 only if its lines are too short otherwise: in UTF-16, half
+    of a line end is left over as a line. ClusterSecrets knows the byte order mark of UTF-8.
+    """
+    found = [line.strip() for line in content.splitlines() if line.removeprefix(BOM_UTF8).strip()]
+    if content.startswith(UTF_16_MARKS) and min(map(len, found)) < SECRET_LENGTH_MIN:
+        return secrets_in(plain_utf8(content))
     return found
 
 

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from ...api.addresses import is_host
-from ...api.files import PEM_BYTES_MAX, read_at_most
+from ...api.files import read_pem
 from ..storage.durable_files import make_folder, write_durably
 from .credentials import current_time
 from .errors import CertificateError
@@ -87,8 +87,8 @@ class CertificateAuthority:
         """The CA that `create_authority` has created in `folder`. Raises CertificateError."""
         files = CertificateFiles.of(folder, "ca")
         try:
-            certificate = x509.load_pem_x509_certificate(read_at_most(files.certificate, PEM_BYTES_MAX))
-            key = serialization.load_pem_private_key(read_at_most(files.key, PEM_BYTES_MAX), password=None)
+            certificate = x509.load_pem_x509_certificate(read_pem(files.certificate))
+            key = serialization.load_pem_private_key(read_pem(files.key), password=None)
         except FileNotFoundError as error:
             raise CertificateError(
                 f"{error.filename} does not exist: run `ringhold certs create-ca`, or set --dir to the folder of the CA"
@@ -202,7 +202,7 @@ def uris_of(certificate: x509.Certificate) -> Sequence[str]:
 def hosts_in(path: Path) -> Sequence[x509.GeneralName]:
     """The DNS names and IP addresses in a certificate. None if the file does not exist. Raises CertificateError."""
     try:
-        certificate = x509.load_pem_x509_certificate(read_at_most(path, PEM_BYTES_MAX))
+        certificate = x509.load_pem_x509_certificate(read_pem(path))
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except FileNotFoundError:
         return []

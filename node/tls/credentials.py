@@ -8,11 +8,10 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from functools import partial
 from pathlib import Path
 from typing import Any
 
-from ...api.files import PEM_BYTES_MAX, read_at_most
+from ...api.files import read_pem
 from .errors import CertificateError
 from .subject import Subject, cluster_server_name, node_server_name
 
@@ -80,8 +79,7 @@ def load_credentials(files: TlsFiles, cluster: str, *, client_auth: bool) -> Cre
 def read_files(files: TlsFiles) -> tuple[bytes, bytes, bytes]:
     """The contents of the certificate, the key and the CA. Raises CertificateError."""
     try:
-        read = partial(read_at_most, bytes_max=PEM_BYTES_MAX)
-        return read(files.certificate), read(files.key), read(files.authority)
+        return read_pem(files.certificate), read_pem(files.key), read_pem(files.authority)
     except OSError as error:
         raise CertificateError(f"{error.filename} can't be read: {error.strerror}") from error
 

@@ -121,8 +121,14 @@ def test_txn(ringhold: RunCommand, tmp_path: Path) -> None:
     assert [result["operation"] for result in first["results"]] == ["set", "incr", "touch"]
     assert (first["results"][1]["number"], first["results"][2]["ttl_s"]) == (5, 3_600)
     file = tmp_path / "t.txn"
-    file.write_bytes(text)
-    assert ringhold("txn", str(file), "-o", "plain") == CommandResult(6, b"FAILURE\n{t}a\tx y\n{t}b\n0\n", "")
+    failure = b"FAILURE\n{t}a\tx y\n{t}b\n0\n"
+    note = "skipped set {t}a, incr {t}n, touch {t}n: a comparison failed\n"
+    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+        file.write_text(text.decode(), encoding, newline="\r\n")
+        assert ringhold("txn", str(file), "-o", "plain") == CommandResult(6, failure, note)
+    note = "skipped incr {t}n: what follows the second empty line runs only after FAILURE\n"
+    text = b'version("{t}a") > 0\n\n\nincr {t}n\n'
+    assert ringhold("txn", "-o", "plain", stdin=text) == CommandResult(0, b"SUCCESS\n", note)
     assert ringhold("txn", stdin=b"\nincr {t}n\nincr {t}a").code == 1
     assert ringhold("get", "{t}n", "-o", "plain").out == b"5"
 

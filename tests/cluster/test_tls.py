@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from dataclasses import replace
+from dataclasses import astuple, replace
 from operator import gt
 from pathlib import Path
 from threading import Event
@@ -24,7 +24,7 @@ from support.node_certificates import certificates
 from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_until
 from support.ports import free_ports
 
-from ringhold import AsyncClient, Client, Set, Tls, Unavailable
+from ringhold import AsyncClient, Client, InvalidRequest, Set, Tls, Unavailable
 from ringhold.node.tls.creation import CertificateAuthority
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -203,3 +203,18 @@ def test_a_certificate_is_replaced_under_load(three_with_tls: Sequence[NodeProce
     assert "ringhold_certificate_expires_in_seconds 3.1" in metrics_of(three_with_tls[0])
     with Client(endpoints, tls=tls) as client:
         assert [round((each.certificate_expires_in_s or 0) / 86_400) for each in client.status().nodes] == [365] * 3
+
+
+def test_pem_files_as_windows_saves_them(three_with_tls: Sequence[NodeProcess], tmp_path: Path) -> None:
+    """A byte order mark and CRLF change nothing. UTF-16 is named."""
+
+    def saved(encoding: str) -> Tls:
+        for path in paths:
+            (tmp_path / path.name).write_text(path.read_text(), encoding, newline="\r\n")
+        return Tls(*(tmp_path / path.name for path in paths))
+
+    paths = list(map(Path, astuple(tls_of_user(three_with_tls))))
+    with Client(three_with_tls[0].grpc, tls=saved("utf-8-sig")) as client:
+        assert client.count(prefix="never written") == 0
+    with pytest.raises(InvalidRequest, match=r"ca\.crt can't be used: it is in UTF-16; save it as UTF-8"):
+        Client(three_with_tls[0].grpc, tls=saved("utf-16"))

@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from ..errors import ExitCode, print_note
-from ..options import ClientOptions, examples, read_input, with_client_options
+from ..options import ClientOptions, edited_text, examples, read_input, with_client_options
 from .records import PANEL
 
 app = typer.Typer()
@@ -41,13 +41,15 @@ def run_transaction(
     Operations are `get`, `set`, `delete`, `incr` and `touch`. The exit code is 6 if a comparison does not hold.
     """
     from ..transaction_format import parse_transaction
-    from ..views.transactions import transaction_view
+    from ..views.transactions import skipped_text, transaction_view
 
     if file == "-" and sys.stdin.isatty():
         print_note("Type comparisons, an empty line, operations, an empty line, operations for a failure, then Ctrl-D.")
-    parts = parse_transaction(read_input(file, "the transaction"))
+    parts = parse_transaction(edited_text(read_input(file, "the transaction"), "the transaction"))
     with options.connect() as client:
         result = client.transact().when(*parts.when).then(*parts.then).otherwise(*parts.otherwise).commit()
     options.show(transaction_view(parts.then if result.succeeded else parts.otherwise, result))
+    if skipped := parts.otherwise if result.succeeded else parts.then:
+        print_note(skipped_text(skipped, result))
     if not result.succeeded:
         raise typer.Exit(ExitCode.CONDITION_NOT_MET)

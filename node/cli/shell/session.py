@@ -3,14 +3,16 @@
 import io
 import os
 import sys
+from codecs import BOM_UTF8
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
 from ....api.errors import RingholdError
+from ....api.files import UTF_16_MARKS
 from ....api.limits import MIB
 from ..errors import CommandFailed, ExitCode, report_failure
-from ..options import INPUT_BYTES_MAX
+from ..options import INPUT_BYTES_MAX, edited_text, read_input
 from ..output import field_table, show_table
 from .entries import OUTSIDE_ONLY, ShellEntry, command_words, entries_of, named_command, shell_commands
 
@@ -77,8 +79,12 @@ def run_script(session: ShellSession, failures_max: float) -> int:
 
 
 def lines_of_stdin() -> Iterator[str]:
-    """Raises CommandFailed if a line is too long."""
+    """Raises CommandFailed if a line is too long. Does not read ahead, because a command may read the rest."""
     while line := sys.stdin.buffer.readline(INPUT_BYTES_MAX + 1):
         if len(line) > INPUT_BYTES_MAX:
             raise CommandFailed(f"a line is longer than {INPUT_BYTES_MAX // MIB} MiB", ExitCode.USAGE)
-        yield os.fsdecode(line.removesuffix(b"\n"))
+        if line.startswith(UTF_16_MARKS):  # its lines don't end at the byte of a line feed
+            script = line + read_input("-", "a script in UTF-16")
+            yield from map(os.fsdecode, edited_text(script, "the script").splitlines())
+        else:
+            yield os.fsdecode(line.removeprefix(BOM_UTF8).removesuffix(b"\n").removesuffix(b"\r"))

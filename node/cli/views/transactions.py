@@ -5,9 +5,11 @@ from collections.abc import Sequence
 from ....api.client import Delete, Get, Increment, Operation, Record, Set, Touch, TransactionResult
 from ....api.client.arguments import to_bytes
 from ..output import OutputView, stacked, styled, tab_separated
+from ..words import quoted_word
 from .records import delete_view, increment_view, operation_read_view, set_view, touch_view
 
 VERBS = {Get: "get", Set: "set", Delete: "delete", Increment: "incr", Touch: "touch"}
+SKIPPED_SHOWN_MAX = 10
 
 
 def transaction_view(operations: Sequence[Operation], result: TransactionResult) -> OutputView:
@@ -25,6 +27,14 @@ def transaction_view(operations: Sequence[Operation], result: TransactionResult)
         },
         plain=lambda: tab_separated([[verdict]]) + b"".join(view.plain() for view in views),
     )
+
+
+def skipped_text(skipped: Sequence[Operation], result: TransactionResult) -> str:
+    """Names the operations of the other section, because one empty line too many moves an operation there."""
+    named = [f"{VERBS[type(each)]} {quoted_word(to_bytes('key', each.key))}" for each in skipped[:SKIPPED_SHOWN_MAX]]
+    more = f" and {len(skipped) - len(named)} more" if len(skipped) > len(named) else ""
+    reason = "what follows the second empty line runs only after FAILURE" if result.succeeded else "a comparison failed"
+    return f"skipped {', '.join(named)}{more}: {reason}"
 
 
 def operation_view(operation: Operation, result: Record | int | None) -> OutputView:

@@ -397,5 +397,5 @@ def test_a_long_file_is_read_once_or_refused(tmp_path: Path) -> None:
     file.write_text("seeds = [" + "\n" * 60_000 + "]\nzone = 'a'")
     assert settings_in_file(file)["zone"].source == f"{file}:60002"
     file.write_text("\n" * 70_000)
-    with pytest.raises(CommandFailed, match="has more than 65,536 characters"):
+    with pytest.raises(CommandFailed, match="has more than 65536 bytes"):
         settings_in_file(file)

@@ -290,6 +290,13 @@ def test_files_that_are_not_plans_are_refused() -> None:
             decode_document(RecoveryPlan, text)
 
 
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_plan_may_have_passed_through_windows(encoding: str) -> None:
+    """Its checksum covers the content, not the bytes."""
+    plan = make_plan(report("b", THREE))
+    assert decode_document(RecoveryPlan, encode_document(plan).decode().replace("\n", "\r\n").encode(encoding)) == plan
+
+
 def test_a_modified_plan_is_refused() -> None:
     """Also a truncated one, and a report in place of a plan."""
     written = encode_document(make_plan(report("b", THREE)))

@@ -1,0 +1,88 @@
+"""Files that a person edits mean the same however an editor or a shell has saved them."""
+
+from codecs import BOM_UTF8
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+from support.command_line import CommandResult, RunCommand, command_runner
+from support.fake_server import FakeCluster, fake_cluster
+
+from ringhold.api.client.contexts import ConnectionSettings, read_contexts
+from ringhold.api.errors import InvalidRequest
+from ringhold.gossip.cluster_secrets import ClusterSecrets, is_proof, prove
+from ringhold.node.cli.settings import settings_in_file
+from ringhold.node.datadir.cluster_secret import read_cluster_secrets
+from ringhold.node.server.token_cipher import decrypt_token, encrypt_token
+
+Saved = Callable[[str], Path]
+SECRET, NEW_SECRET = "a" * 64, "b" * 64
+
+
+@pytest.fixture(params=["utf-8", "utf-8-sig", "utf-16"])
+def saved(request: pytest.FixtureRequest, tmp_path: Path) -> Saved:
+    """Saves a text with CRLF, as Notepad and PowerShell do."""
+
+    def save(text: str) -> Path:
+        path = tmp_path / "saved"
+        path.write_text(text, request.param, newline="\r\n")
+        path.chmod(0o600)
+        return path
+
+    return save
+
+
+@pytest.fixture
+def cluster() -> Iterator[FakeCluster]:
+    with fake_cluster(nodes=1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def ringhold(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, capsysbinary: pytest.CaptureFixture[bytes]
+) -> RunCommand:
+    return command_runner(cluster, monkeypatch, capsysbinary)
+
+
+def test_contexts_tokens_and_settings(saved: Saved) -> None:
+    """The mark and the line ends are no part of a value."""
+    contexts = saved('context = "zürich"\n[contexts."zürich"]\nendpoints = "a:1"\n')
+    assert read_contexts(contexts) == ("zürich", {"zürich": {"endpoints": "a:1"}})
+    assert ConnectionSettings(token_file=str(saved("rh_token\n"))).read_token() == "rh_token"
+    setting = settings_in_file(saved('# a node\nname = "n1"\n'))["name"]
+    assert (setting.value, "saved:2" in setting.origin) == ("n1", True)
+
+
+def test_damaged_utf_16_is_named(tmp_path: Path) -> None:
+    """`>>` of another shell appends UTF-8 to it."""
+    (tmp_path / "token").write_bytes("rh_token".encode("utf-16") + b"\n")
+    with pytest.raises(InvalidRequest, match="begins like UTF-16, but is not; save it as UTF-8"):
+        ConnectionSettings(token_file=str(tmp_path / "token")).read_token()
+
+
+def test_a_script_of_the_shell(saved: Saved, ringhold: RunCommand) -> None:
+    """The second byte of `Ċ` in UTF-16 is that of a line feed."""
+    script = saved('# a comment\nset k "Ċ"\nget k\n').read_bytes()
+    assert ringhold("shell", "-o", "plain", stdin=script) == CommandResult(0, "1\nĊ".encode(), "")
+
+
+def test_a_secret_is_the_same_secret(saved: Saved) -> None:
+    """Nodes with such a file and with a clean one accept each other's proofs and page tokens."""
+    clean = ClusterSecrets([SECRET.encode()])
+    edited = ClusterSecrets(read_cluster_secrets(saved(f"{SECRET}\n{NEW_SECRET}\n")))
+    for sender, receiver in ((clean, edited), (edited, clean)):
+        assert receiver.find(prove(sender.first, b"hello"), b"hello") == sender.first
+        assert decrypt_token(encrypt_token(b"page", sender), receiver) == b"page"
+    assert edited.find(prove(NEW_SECRET.encode(), b"hello"), b"hello")
+    assert not clean.find(prove(BOM_UTF8 + NEW_SECRET.encode(), b"hello"), b"hello")
+
+
+@pytest.mark.parametrize("line", [BOM_UTF8 + SECRET.encode(), SECRET.encode("utf-16"), b"\xff\xfe" + b"\xd8" * 63])
+def test_a_secret_of_an_earlier_release_is_still_used(line: bytes, tmp_path: Path) -> None:
+    """Its nodes take all bytes of a line for the secret, and must accept an upgraded node with the same file."""
+    (path := tmp_path / "secret").write_bytes(line)
+    path.chmod(0o600)
+    upgraded = ClusterSecrets(read_cluster_secrets(path))
+    assert is_proof(prove(upgraded.first, b"hello"), line, b"hello")
+    assert upgraded.find(prove(line, b"hello"), b"hello") == line
