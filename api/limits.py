@@ -55,6 +55,8 @@ class Limits:
     requests_in_flight_max: int = limit(4_096)
     """Requests that the node processes at a time. More are rejected as `OVERLOADED`. If one client uses them up, others
     can exceed the limit by a quarter."""
+    request_bytes_in_flight_max: int = limit(64 * MIB)
+    """Size of the commands that wait for their commit on the node. More are rejected as `OVERLOADED`."""
     requests_waiting_max: int = limit(8_192)
     """Requests that wait while the event loop of the node is busy. More are cancelled by gRPC."""
     unread_answer_bytes_max: int = limit(128 * MIB)

@@ -226,7 +226,10 @@ class RunningNode:
             rng=parts.rng,
             transport=self._raft_exchange,
             publish=self._handle_event,
-            config=GroupsConfig(replica=ReplicaConfig(uses_leases=self.settings.reads == "lease")),
+            config=GroupsConfig(
+                pending_bytes_max=self.settings.limits.request_bytes_in_flight_max,
+                replica=ReplicaConfig(uses_leases=self.settings.reads == "lease"),
+            ),
         )
         self._leadership_log = LeadershipLog(log=parts.log, clock=parts.clock, supervisor=self.supervisor)
         self.disk_space = DiskSpaceMonitor(
