@@ -73,10 +73,16 @@ def note_records(client, keys, notes):
         }
 
 
+def wait_until(condition, what):
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline, f"not within a minute: {what}"
+        time.sleep(0.1)
+
+
 def depose(client, followers):
     """Leave entries in the logs of node-1 that its `followers` never get."""
-    while not any(client.explain(key).leader == "node-1" for key in CONTESTED):
-        time.sleep(0.1)
+    wait_until(lambda: any(client.explain(key).leader == "node-1" for key in CONTESTED), "node-1 leads")
     write_all(client, [Delete(f"absent/{number}") for number in range(24)])  # the client learns leaders and anchors
     for pid in followers:
         os.kill(pid, signal.SIGSTOP)
@@ -120,10 +126,16 @@ def finish(client, notes, pids):
         notes["deleted"][key.hex()] = version
 
 
+def plan(client, notes):
+    """Note a node that would get a replica of node-1. Which one depends on the random ids of the nodes."""
+    moves = client.plan(decommission="node-1", timeout_s=60).moves
+    notes["target"] = next(name for move in moves if move.partition is not None for name in move.adding)
+
+
 def decommission(client):
-    """Start moves that can't end."""
+    """Start moves that can't end. The node that answers `status` may learn of them a moment later."""
     client.decommission("node-1", timeout_s=60)
-    assert client.status(timeout_s=60).moves
+    wait_until(lambda: client.status(timeout_s=60).moves, "replicas are moving")
 
 
 def main():
@@ -137,6 +149,8 @@ def main():
             depose(client, [int(pid) for pid in pids])
         elif stage == "finish":
             finish(client, notes, [int(pid) for pid in pids])
+        elif stage == "plan":
+            plan(client, notes)
         elif stage == "decommission":
             decommission(client)
         else:

@@ -115,8 +115,10 @@ def test_moves_in_progress_are_completed(tmp_path):
     cluster = StoppedCluster(tmp_path, "sqlite")
     with running_nodes(cluster.nodes(5, host=FIXTURE_HOST, release=FORMAT_1)) as nodes:
         cluster.run_old_program("fill", nodes)
-        nodes[4].signal(signal.SIGSTOP)
-        cluster.run_old_program("decommission", nodes[:4])
+        cluster.run_old_program("plan", nodes)
+        (target,) = [node for node in nodes if node.name == cluster.notes["target"]]
+        target.signal(signal.SIGSTOP)
+        cluster.run_old_program("decommission", [node for node in nodes if node is not target])
     assert upgrade("--yes", tmp_path) == 0
     states = {node.name: node.state for node in topology_of(tmp_path / "node-2", "sqlite").nodes}
     assert states == {"node-1": "LEAVING"} | {f"node-{number}": "NORMAL" for number in range(2, 6)}
