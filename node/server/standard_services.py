@@ -3,15 +3,20 @@
 from typing import Any, cast
 
 import grpc
+from google.protobuf import text_format
 from google.protobuf.descriptor import FileDescriptor
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.descriptor_pool import Default, DescriptorPool
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_health.v1.health import aio
-from grpc_reflection.v1alpha import reflection
+from grpc_reflection.v1alpha import reflection, reflection_pb2
 
 from .services import SERVICES
 
 HEALTH = health_pb2.DESCRIPTOR.services_by_name["Health"].full_name
+REFLECTION_V1_FILE = "grpc/reflection/v1/reflection.proto"
+REFLECTION = ("grpc.reflection.v1.ServerReflection", reflection.SERVICE_NAME)
+"""The two versions differ only in their package. The library has only v1alpha, and newer tools ask only for v1."""
 
 
 class HealthService(aio.HealthServicer):
@@ -33,7 +38,7 @@ class HealthService(aio.HealthServicer):
 
 
 class SymbolPool:
-    """A descriptor pool that also finds the file of a method.
+    """A descriptor pool that also finds the file of a method, and that of reflection v1.
 
     In the reflection protocol methods are symbols, and ghz and `grpcurl describe` request them. The pool of protobuf
     does not find them (github.com/grpc/grpc/issues/34743).
@@ -41,16 +46,33 @@ class SymbolPool:
 
     def __init__(self, pool: DescriptorPool) -> None:
         self._pool = pool
+        # In a pool of its own, because a later release of the library may add the same symbols to the default one.
+        self._v1 = DescriptorPool()
+        self._v1.Add(reflection_v1_file())
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._pool, name)
 
     def FindFileContainingSymbol(self, symbol: str) -> FileDescriptor:  # noqa: N802 - the name is protobuf's
         """Raises KeyError if there is no such symbol."""
+        pool = self._v1 if symbol.startswith("grpc.reflection.v1.") else self._pool
         try:
-            return self._pool.FindFileContainingSymbol(symbol)
+            return pool.FindFileContainingSymbol(symbol)
         except KeyError:
-            return self._pool.FindMethodByName(symbol).containing_service.file
+            return pool.FindMethodByName(symbol).containing_service.file
+
+    def FindFileByName(self, name: str) -> FileDescriptor:  # noqa: N802 - the name is protobuf's
+        """Raises KeyError if there is no such file."""
+        return (self._v1 if name == REFLECTION_V1_FILE else self._pool).FindFileByName(name)
+
+
+def reflection_v1_file() -> FileDescriptorProto:
+    """The descriptor of v1alpha, renamed."""
+    text = text_format.MessageToString(FileDescriptorProto.FromString(reflection_pb2.DESCRIPTOR.serialized_pb))
+    file = text_format.Parse(text.replace("v1alpha", "v1"), FileDescriptorProto())
+    file.name = REFLECTION_V1_FILE
+    file.options.ClearField("deprecated")
+    return file
 
 
 async def add_standard_services(server: grpc.aio.Server) -> HealthService:
@@ -59,5 +81,12 @@ async def add_standard_services(server: grpc.aio.Server) -> HealthService:
     await health.set_ready(False)
     health_pb2_grpc.add_HealthServicer_to_server(health, server)
     symbols = cast("DescriptorPool", SymbolPool(Default()))
-    reflection.enable_server_reflection((*SERVICES, HEALTH, reflection.SERVICE_NAME), server, symbols)
+    describe = grpc.stream_stream_rpc_method_handler(
+        reflection.aio.ReflectionServicer((*SERVICES, HEALTH, *REFLECTION), pool=symbols).ServerReflectionInfo,
+        request_deserializer=reflection_pb2.ServerReflectionRequest.FromString,
+        response_serializer=reflection_pb2.ServerReflectionResponse.SerializeToString,
+    )
+    server.add_generic_rpc_handlers(
+        [grpc.method_handlers_generic_handler(name, {"ServerReflectionInfo": describe}) for name in REFLECTION]
+    )
     return health

@@ -21,7 +21,7 @@ SERVICES = {
     for module in (auth_pb2, cluster_pb2, kv_pb2, distributed_storage_engine_pb2)
     for service in module.DESCRIPTOR.services_by_name.values()
 }
-OPEN_SERVICES = {"grpc.health.v1.Health", "grpc.reflection.v1alpha.ServerReflection"}
+OPEN_SERVICES = {"grpc.health.v1.Health", *(f"grpc.reflection.{v}.ServerReflection" for v in ("v1", "v1alpha"))}
 """They have no data of users."""
 
 

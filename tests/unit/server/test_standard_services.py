@@ -15,6 +15,7 @@ from ringhold.node.server.services import SERVICES
 from ringhold.node.server.standard_services import HealthService, add_standard_services
 
 KV_FILE = "ringhold/api/proto/ringhold/v1/kv.proto"
+V1_FILE = "grpc/reflection/v1/reflection.proto"
 NOT_FOUND = 5
 
 
@@ -77,6 +78,19 @@ async def test_reflection_describes_all_listed_services(served: tuple[HealthServ
     assert names >= {*SERVICES, "grpc.health.v1.Health", "grpc.reflection.v1alpha.ServerReflection"}
     for name in names:
         assert (await reflected(served[1], file_containing_symbol=name)).HasField("file_descriptor_response")
+
+
+async def test_reflection_v1_is_served_and_describes_itself(served):
+    """Tools that know only v1 get the same answers."""
+    ask = served[1].stream_stream("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo")
+    for question, file in (
+        ({"file_containing_symbol": "ringhold.v1.KV"}, KV_FILE),
+        ({"file_containing_symbol": "grpc.reflection.v1.ServerReflection.ServerReflectionInfo"}, V1_FILE),
+        ({"file_by_filename": V1_FILE}, V1_FILE),
+    ):
+        request = reflection_pb2.ServerReflectionRequest(**question).SerializeToString()
+        (answer,) = [reflection_pb2.ServerReflectionResponse.FromString(each) async for each in ask(iter([request]))]
+        assert FileDescriptorProto.FromString(answer.file_descriptor_response.file_descriptor_proto[0]).name == file
 
 
 async def test_health_lists_every_service(
