@@ -251,8 +251,8 @@ install_missing = @missing=$$(for pair in $(1); do \
 
 .PHONY: test-tools
 test-tools: power-tools ## Install the programs without which tests are skipped (Debian, Ubuntu).
-	$(call install_missing,curl:curl etcd:etcd-server go:golang-go ip:iproute2 mount:mount npm:npm openssl:openssl \
-		unshare:util-linux valgrind:valgrind)
+	$(call install_missing,curl:curl etcd:etcd-server go:golang-go ip:iproute2 mount:mount nginx:nginx-light npm:npm \
+		openssl:openssl unshare:util-linux valgrind:valgrind)
 
 .PHONY: system-tools
 system-tools: ## Install what only the benchmarks need (Debian, Ubuntu): h2load, valgrind; etcd and Redis to compare with.

@@ -9,9 +9,10 @@ from typing import Any, get_args, get_type_hints
 import msgspec
 
 from ringhold.node.server.rest import models, parameters, routes
+from ringhold.node.server.rest.events import EVENTS_TYPE
 from ringhold.node.server.rest.parsing import Parameter, ParameterParser
 from ringhold.node.server.rest.problems import PROBLEM_TYPE, STATUS_BY_CODE, STATUS_BY_REASON
-from ringhold.node.server.rest.routes import EVENTS_TYPE, JSON_TYPE, RAW_TYPE, ROUTES, Route
+from ringhold.node.server.rest.routes import JSON_TYPE, RAW_TYPE, ROUTES, Route
 
 DOCUMENT = Path(__file__).resolve().parent.parent / "api" / "openapi.json"
 REFERENCE = "#/components/schemas/{name}"
@@ -21,7 +22,7 @@ ANSWER_HEADERS = {
     parameters.ANCHOR: "The anchor for the next mutation of this key that has a request id.",
     parameters.CREATE_VERSION: "The version with which the record was created.",
     parameters.TTL: "The time until the record expires, such as 1500ms.",
-    parameters.INDEX: "Index entries: NAME=VALUE, percent-encoded.",
+    parameters.INDEX: "Index entries: NAME=VALUE, percent-encoded. Or `omitted`: see index_headers.",
     parameters.TYPED_INDEX: "Index entries with a type: NAME=TYPE:VALUE.",
     parameters.BEHIND: "Only after a stale read: how far it may be behind, such as 20ms, or `unknown`.",
     parameters.CLUSTER_ID: "The id of the node's cluster.",
@@ -88,6 +89,7 @@ def event_schema(components: Components) -> Json:
     fields = {
         "id": components.schema(models.Token),
         "event": {"const": "problem"},
+        "retry": {"type": "integer"},
         "data": {"type": "string", "contentMediaType": JSON_TYPE, "contentSchema": data},
     }
     return {"type": "object", "description": "One event.", "properties": fields}

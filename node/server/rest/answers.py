@@ -9,6 +9,7 @@ from ....api.proto.ringhold.v1 import kv_pb2
 from ....api.status import from_operation_error
 from ...runtime.event_loop import next_slice
 from . import models
+from .etags import tag_of
 from .parameters import ANCHOR, BEHIND, CREATE_VERSION, INDEX, TTL, TYPED_INDEX
 from .problems import problem_json
 
@@ -80,20 +81,24 @@ def describe_age(answer: models.ReadModel, source: kv_pb2.Header | PageResponse)
         answer.stale, answer.behind_ms = True, source.behind_ms if source.HasField("behind_ms") else None
 
 
-def record_headers(record: kv_pb2.GetResponse) -> list[tuple[str, str]]:
-    """All of a record but its value. A PUT with these headers stores the same TTL and index entries."""
+def record_headers(record: kv_pb2.GetResponse, index_bytes_max: float) -> list[tuple[str, str]]:
+    """All of a record but its value. A PUT with these headers stores the same TTL and index entries, or is refused."""
     header = record.header
-    headers = [("ETag", f'"{record.version}"'), (CREATE_VERSION, str(record.create_version))]
+    headers = [("ETag", tag_of(record.version)), (CREATE_VERSION, str(record.create_version))]
     if not header.stale:
         headers.append((ANCHOR, str(max(1, header.log_time_ms))))
     else:
         headers.append((BEHIND, f"{header.behind_ms}ms" if header.HasField("behind_ms") else "unknown"))
     if record.ttl_ms:
         headers.append((TTL, f"{record.ttl_ms}ms"))
+    entries = []
     for entry in record.indexes:
         name, typed = quote(entry.name), typed_text(entry.value)
-        headers.append((TYPED_INDEX, f"{name}={':'.join(typed)}") if typed else (INDEX, f"{name}={quote(entry.value)}"))
-    return headers
+        entries.append((TYPED_INDEX, f"{name}={':'.join(typed)}") if typed else (INDEX, f"{name}={quote(entry.value)}"))
+    if sum(len(f"{name}: {value}\r\n") for name, value in entries) > index_bytes_max:
+        # Not a valid entry, so that a program that copies the record by its headers can't drop the entries unnoticed.
+        return [*headers, (INDEX, "omitted")]
+    return headers + entries
 
 
 def mutation_json(key: bytes, response: MutationResponse) -> models.ResultJson:

@@ -22,6 +22,7 @@ from ..services import KV
 from ..unread_answers import SMALL_ANSWER_BYTES_MAX
 from .browsers import PROTECTIVE_HEADERS, BrowserPolicy
 from .call import MethodHandler, RestCall
+from .events import retry_response
 from .parameters import CLUSTER_ID
 from .parsing import ParameterParser
 from .problems import malformed, problem_response
@@ -31,8 +32,21 @@ PREFIX = "/v1/"
 NO_METHOD = "REST"
 """Stands for the method in the metrics of a request that has none."""
 
+WATCH = f"{KV}/Watch"
+
 PREFLIGHT_S = 600
 """How long a browser may remember which requests are allowed."""
+
+
+BODY_HEADERS = frozenset({"content-encoding", "content-range", "transfer-encoding"})
+
+
+def check_whole_body(name: str, value: str) -> None:
+    """Raises InvalidRequest if a header says that the body is not the value itself, which would be stored wrongly."""
+    if name == "content-range":  # RFC 9110, section 14.5
+        raise malformed("a part of a value can't be written: send the whole value, without Content-Range")
+    if value.lower() not in ("identity", "chunked"):
+        raise error_for("ENCODING_UNSUPPORTED", f"a body that is compressed by {name.title()} is not accepted")
 
 
 class MethodLookup(NamedTuple):
@@ -89,7 +103,10 @@ class RestApi:
         self._routes: dict[str, dict[str, ServedRoute]] = {}
         """By the path up to its parameter, and by the HTTP method."""
         for route in ROUTES:
-            self._routes.setdefault(route.path.partition("{")[0], {})[route.method] = serve(route, services)
+            by_method = self._routes.setdefault(route.path.partition("{")[0], {})
+            by_method[route.method] = serve(route, services)
+            if route.method == "GET":
+                by_method["HEAD"] = by_method["GET"]  # RFC 9110, section 9.1
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         """Answer a request whose path `is_rest`."""
@@ -120,7 +137,8 @@ class RestApi:
         except RingholdError as error:
             if not call.is_counted:
                 self._calls.counters.count(method, error.reason)
-            response = problem_response(error, call.headers)
+            retry = retry_response(call, error) if method == WATCH else None
+            response = problem_response(error, call.headers) if retry is None else retry
             if not request.content.is_eof() or error.reason == "DRAINING":
                 response.force_close()  # the rest of the body may never come; a new connection may reach another node
             return response
@@ -144,8 +162,8 @@ class RestApi:
                 self._browsers.check_host(value)
             elif lower == "origin":
                 call.headers += self._browsers.check_origin(value)
-            elif lower == "content-encoding":
-                raise error_for("ENCODING_UNSUPPORTED", "a body with Content-Encoding is not accepted")
+            elif lower in BODY_HEADERS:
+                check_whole_body(lower, value)
             elif lower == CLUSTER_ID_KEY and not value.isascii():
                 raise malformed(f"the header {CLUSTER_ID} is not the id of a cluster")
             else:

@@ -48,7 +48,8 @@ class BrowserPolicy:
         if origin not in self.origins:
             message = f"pages of {origin[:SHOWN_MAX]!r} may not use this node; the setting cors_origins allows it"
             raise error_for("PERMISSION_DENIED", message)
-        return [("Access-Control-Allow-Origin", origin), ("Access-Control-Expose-Headers", EXPOSED_HEADERS)]
+        exposed = ("Access-Control-Expose-Headers", EXPOSED_HEADERS)
+        return [("Access-Control-Allow-Origin", origin), exposed, ("Vary", "Origin")]
 
     def check_host(self, header: str) -> None:
         """Raises AccessDenied if the Host may be a name that an attacker has pointed at this node (DNS rebinding)."""

@@ -10,6 +10,7 @@ from msgspec import Meta, Struct, field
 
 from ....api.durations import DURATION, NEVER
 from ....api.json_forms import TypeName
+from .etags import TAG, VERSION
 from .models import INT64_MAX, INT64_MIN, Token
 
 ANCHOR = "Ringhold-Anchor"
@@ -25,7 +26,6 @@ TYPED_INDEX = "Ringhold-Typed-Index"
 NAME = r"([!-$&-+\x2d-<>-~]|%[0-9A-Fa-f]{2})+"
 """Escapes, and visible ASCII characters except for `,` and `=`. Clients do not agree on the encoding of others."""
 VALUE = r"([!-$&-+\x2d-~]|%[0-9A-Fa-f]{2})"
-VERSION = "[1-9][0-9]{0,17}"
 
 
 def text(description: str, pattern: str, *examples: str) -> Meta:
@@ -66,6 +66,10 @@ class GetParameters(Parameters, kw_only=True):
     key: Key
     stale: Stale = False
     output: Annotated[Literal["raw", "json"], Meta(description="`raw` is the value, `json` the whole record.")] = "raw"
+    index_headers: (
+        Annotated[bool, Meta(description="Send the index entries as headers. By default, unless they are too large.")]
+        | None
+    ) = None
     if_match: EntityTags = field(default="", name="If-Match")
     if_none_match: EntityTags = field(default="", name="If-None-Match")
 
@@ -81,11 +85,12 @@ class TransactionParameters(BatchParameters, kw_only=True):
 class MutationParameters(TransactionParameters, kw_only=True):
     key: Key
     if_match: Annotated[
-        str, text("Only if the record has this version, or with * if it exists.", f'\\*|{VERSION}|"{VERSION}"')
+        str,
+        text('Only if the record has this one ETag, such as "17", or with * if it exists.', f"\\*|{VERSION}|{TAG}"),
     ] = field(default="", name="If-Match")
-    if_none_match: Annotated[Literal["*"], Meta(description="With *: only if there is no record.")] | None = field(
-        default=None, name="If-None-Match"
-    )
+    if_none_match: (
+        Annotated[Literal["*"], Meta(description="A write takes only *: there must be no record.")] | None
+    ) = field(default=None, name="If-None-Match")
 
 
 class DeleteParameters(MutationParameters, kw_only=True):

@@ -71,6 +71,8 @@ def problem_response(error: RingholdError, headers: list[tuple[str, str]]) -> we
     response = web.Response(status=problem.status, body=body, headers=headers, content_type=PROBLEM_TYPE)
     if problem.status == HTTPStatus.UNAUTHORIZED:
         response.headers["WWW-Authenticate"] = "Bearer"
+    if problem.status == HTTPStatus.UNSUPPORTED_MEDIA_TYPE:
+        response.headers["Accept-Encoding"] = "identity"
     if "allow" in error.details:
         response.headers["Allow"] = error.details["allow"]
     if (retry_after_ms := number_in(error.details, "retry_after_ms")) is not None:

@@ -19,6 +19,7 @@ from ....api.json_forms import TypeName, parse_index_value, parse_token
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from . import models
+from .etags import version_in
 from .parameters import (
     ANCHOR,
     REQUEST_ID,
@@ -148,11 +149,11 @@ def identity_fields(parameters: TransactionParameters) -> Fields:
 
 def mutation_fields(parameters: MutationParameters) -> Fields:
     """What the requests of all mutations have."""
-    expected = parameters.if_match.strip('"')
+    expected = parameters.if_match
     choices = {
         "absent": bool(parameters.if_none_match) or None,
         "present": expected == "*" or None,
-        "version": int(expected) if expected.isdecimal() else None,
+        "version": None if expected in ("", "*") else version_in(expected),
     }
     condition = only_one(choices, "CONDITION_INVALID", "If-Match and If-None-Match")
     return {"key": raw_bytes(parameters.key), "condition": condition or None, **identity_fields(parameters)}

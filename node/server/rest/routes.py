@@ -4,33 +4,31 @@ The docstring of a handler is its description in api/openapi.json. Handlers rais
 """
 
 import asyncio
-import re
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, partial
 from importlib.resources import files
 from typing import Any, Final, TypeVar
 
-import msgspec
 from aiohttp import web
 from google.protobuf.message import Message
 
 from ....api.durations import parse_duration
-from ....api.errors import TRANSIENT_ERRORS, InvalidRequest, RingholdError, error_for
+from ....api.errors import TRANSIENT_ERRORS, InvalidRequest, error_for
 from ....api.json_forms import parse_token, token_text
 from ....api.limits import KIB
 from ....api.proto.ringhold.v1 import kv_pb2
 from ...runtime.event_loop import next_slice
 from . import answers, models, parameters, requests
 from .call import RestCall
+from .etags import has_tag, tag_of
+from .events import stream_events
+from .header_room import index_bytes_max
 from .parameters import ANCHOR, Parameters
-from .problems import problem_json
 from .requests import raw_bytes
 
 JSON_TYPE: Final = "application/json"
 RAW_TYPE: Final = "application/octet-stream"
-EVENTS_TYPE: Final = "text/event-stream"
 OPENAPI_PATH: Final = "/v1/openapi.json"
 SMALL_BODY_BYTES_MAX = 16 * KIB
 
@@ -50,22 +48,13 @@ async def get(call: RestCall, given: parameters.GetParameters) -> web.Response |
     if given.if_match and not has_tag(given.if_match, record.version):
         message = f"the condition is not met: the key has version {record.version}"
         raise error_for("CONDITION_NOT_MET", message, {"current_version": str(record.version)})
-    call.headers += answers.record_headers(record)
+    call.headers += answers.record_headers(record, index_bytes_max(call.request, given.index_headers))
     if given.if_none_match and has_tag(given.if_none_match, record.version):
         return web.Response(status=304, headers=call.headers)
     if given.output != "raw":
         return answers.keyed_record_json(key, record)
     call.headers.append(("Content-Type", RAW_TYPE))
     return web.Response(body=record.value, headers=call.headers)
-
-
-def has_tag(header: str, version: int) -> bool:
-    """Whether a list of ETags includes a version.
-
-    >>> has_tag('"3", W/"17"', 17), has_tag("*", 17), has_tag('"170"', 17)
-    (True, True, False)
-    """
-    return header == "*" or str(version) in re.findall("[0-9]+", header)
 
 
 async def put(call: RestCall, given: parameters.SetParameters) -> models.ResultJson:
@@ -114,7 +103,7 @@ def mutation_answer(
     answer = answers.mutation_json(raw_bytes(given.key), response)
     call.headers.append((ANCHOR, str(response.header.log_time_ms)))
     if not isinstance(response, kv_pb2.DeleteResponse):
-        call.headers.append(("ETag", f'"{response.version}"'))
+        call.headers.append(("ETag", tag_of(response.version)))
     if not isinstance(response, kv_pb2.TouchResponse) and getattr(given, "return_previous", False):
         answer.previous = answers.record_json(response.previous) if response.HasField("previous") else None
     return answer
@@ -288,35 +277,8 @@ async def watch(call: RestCall, given: parameters.WatchParameters) -> web.Stream
     The data of an event is an array of changes, and its id the position after them. An error ends the stream with an
     event of the type `problem`.
     """
-    request = requests.watch_request(given)
     duration_s = parse_duration(given.duration).total_seconds() if given.duration else None
-    stream, last_token = web.StreamResponse(headers=[*call.headers, ("Content-Type", EVENTS_TYPE)]), b""
-    end = asyncio.timeout(None)
-
-    async def write(encoded: bytes) -> None:
-        nonlocal last_token
-        page = kv_pb2.WatchResponse.FromString(encoded)
-        event = b":\n" if page.token == last_token else b"id: %s\n" % token_text(page.token).encode()
-        if page.changes:
-            changes = await answers.in_slices(answers.change_json, page.changes)
-            event += b"data: %s\n" % msgspec.json.encode(changes)
-        if duration_s is not None and not stream.prepared:
-            end.reschedule(asyncio.get_running_loop().time() + duration_s)
-        last_token = page.token
-        await stream.prepare(call.request)
-        await stream.write(event + b"\n")
-
-    try:
-        async with end:
-            await call.run_stream(request, write)
-    except RingholdError as error:
-        if not stream.prepared:
-            raise
-        with suppress(ConnectionError):  # the client has gone
-            await stream.write(b"event: problem\ndata: %s\n\n" % msgspec.json.encode(problem_json(error)))
-    except TimeoutError:
-        assert end.expired()
-    return stream
+    return await stream_events(call, requests.watch_request(given), duration_s)
 
 
 async def about(_call: RestCall, _given: Parameters) -> models.AboutJson:
