@@ -43,6 +43,7 @@ ONE_PARAMETER_PER_CONDITION = {
     "node/cli/commands/queries.py: find_records",
     "node/cli/commands/queries.py: scan_records",
     "node/cli/commands/records.py: delete_records",
+    "node/cli/commands/records.py: increment_record",
     "node/cli/commands/records.py: set_record",
     "node/cli/commands/watches.py: watch_records",
 }

@@ -208,6 +208,7 @@ class AsyncClient:
         indexes: Indexes | None = None,
         *,
         ttl: Duration | None = None,
+        keep_ttl: bool = False,
         if_absent: bool = False,
         if_present: bool = False,
         if_version: int | None = None,
@@ -223,6 +224,7 @@ class AsyncClient:
         which has the `current_version`.
 
         The record expires after `ttl`, in seconds or as a timedelta. Without it, it does not, even if it had a TTL.
+        With `keep_ttl` a record that exists expires when it would have, and `ttl` is only for a new one.
 
         With `return_previous` the result is a pair of the version and the record before, None if there was none.
 
@@ -231,11 +233,19 @@ class AsyncClient:
         """
         condition = condition_of(if_absent, if_present, if_version)
         if return_previous is not False and check_bool("return_previous", return_previous):
-            request = wire.set_request(key, value, indexes, ttl)
+            request = wire.set_request(key, value, indexes, ttl, keep_ttl)
             return await self._run(self._core.mutate_with_previous(request, request_id, anchor, timeout, condition))
         return await self._run(
             self._core.set(
-                key, value, indexes, request_id=request_id, anchor=anchor, timeout=timeout, condition=condition, ttl=ttl
+                key,
+                value,
+                indexes,
+                request_id=request_id,
+                anchor=anchor,
+                timeout=timeout,
+                condition=condition,
+                ttl=ttl,
+                keep_ttl=keep_ttl,
             )
         )
 
@@ -285,6 +295,7 @@ class AsyncClient:
         key: Text,
         by: int = 1,
         *,
+        ttl: Duration | None = None,
         if_absent: bool = False,
         if_present: bool = False,
         if_version: int | None = None,
@@ -295,15 +306,15 @@ class AsyncClient:
     ) -> int | WithPrevious:
         """Adds `by`, which may be negative, to the number in the record of `key`. Returns the new number.
 
-        The value is the number in decimal digits. A key without a record counts from 0. Index entries and the TTL are
-        kept. Raises Conflict if the value is not a number, or if the sum does not fit into 64 bits. See `set` for the
-        conditions, `return_previous` and InDoubt.
+        The value is the number in decimal digits. A key without a record counts from 0, and expires after `ttl`. A
+        record that exists keeps its index entries and its TTL. Raises Conflict if the value is not a number, or if the
+        sum does not fit into 64 bits. See `set` for the conditions, `return_previous` and InDoubt.
         """
         condition = condition_of(if_absent, if_present, if_version)
         if return_previous is not False and check_bool("return_previous", return_previous):
-            request = wire.increment_request(key, by)
+            request = wire.increment_request(key, by, ttl)
             return await self._run(self._core.mutate_with_previous(request, request_id, anchor, timeout, condition))
-        return await self._run(self._core.increment(key, by, request_id, anchor, timeout, condition))
+        return await self._run(self._core.increment(key, by, request_id, anchor, timeout, condition, ttl))
 
     async def touch(
         self,

@@ -11,7 +11,7 @@ from .calls import ENDPOINT_FAILURES, Call, CallContext, Effect, Fail, Finish
 from .operations import Operation
 from .retry_groups import OperationResult, RetryGroup, group_operations
 from .retry_state import MutationRetryState, ReadRetryState, log_time_in
-from .wire import OPERATION_KINDS, add_operation, error_in, record_of
+from .wire import OPERATION_KINDS, add_operation, error_in, explained, record_of
 
 
 class BatchCall(Call[list[OperationResult]]):
@@ -166,7 +166,7 @@ class BatchCall(Call[list[OperationResult]]):
         return results
 
     def _error_of(self, position: int, result: kv_pb2.OperationResult, now: float) -> RingholdError:
-        error = error_in(result)
+        error = explained(error_in(result), self._requests[position])
         partition = self._context.routing.partition_of(self._keys[position])
         if partition is not None:
             self._context.routing.observe_log_time(partition, log_time_in(error), now)

@@ -19,7 +19,7 @@ from ..proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, ScanRequest, Tra
 from .config import ClientConfig
 from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_time_in, without_doubt
 from .routing import Routing
-from .wire import MutationRequest
+from .wire import MutationRequest, explained
 
 Result = TypeVar("Result")
 
@@ -422,7 +422,7 @@ class MutationCall(Call[Result]):
         return Finish(self._parse(response))
 
     def _handle_error(self, error: RingholdError, now: float) -> Effect[Result]:
-        final = self._retries.record_error(error)
+        final = self._retries.record_error(explained(error, self._request))
         if isinstance(final, KeyNotFound) and not isinstance(self._request, TransactRequest):
             final = final.with_key(self._request.key)
         return self._retry(error, now) if final is None else Fail(final)

@@ -183,8 +183,10 @@ class ClientCore:
         timeout: Duration | None = None,
         condition: Conditional = UNCONDITIONAL,
         ttl: Duration | None = None,
+        keep_ttl: bool = False,
     ) -> Call[int]:
-        return self._mutation_call(wire.set_request(key, value, indexes, ttl), request_id, anchor, timeout, condition)
+        request = wire.set_request(key, value, indexes, ttl, keep_ttl)
+        return self._mutation_call(request, request_id, anchor, timeout, condition)
 
     def delete(
         self,
@@ -204,8 +206,9 @@ class ClientCore:
         anchor: int | None,
         timeout: Duration | None,
         condition: Conditional = UNCONDITIONAL,
+        ttl: Duration | None = None,
     ) -> Call[int]:
-        return self._mutation_call(wire.increment_request(key, by), request_id, anchor, timeout, condition)
+        return self._mutation_call(wire.increment_request(key, by, ttl), request_id, anchor, timeout, condition)
 
     def touch(
         self,

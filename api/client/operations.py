@@ -59,7 +59,7 @@ class Set(Conditional):
     """Creates a record, or replaces its value and all index entries. The result is the new version.
 
     `request_id` and `anchor` are needed only to retry a mutation that failed with InDoubt. Without them the mutation
-    uses the request_id of the batch.
+    uses the request_id of the batch. See `Client.set` for `ttl` and `keep_ttl`.
     """
 
     key: Text
@@ -68,6 +68,7 @@ class Set(Conditional):
     request_id: bytes | None = None
     anchor: int | None = None
     ttl: Duration | None = None
+    keep_ttl: bool = field(default=False, kw_only=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +88,7 @@ class Increment(Conditional):
     by: int = 1
     request_id: bytes | None = None
     anchor: int | None = None
+    ttl: Duration | None = field(default=None, kw_only=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,12 +160,13 @@ class IncrementOptions(DeleteOptions, total=False):
     """The same for `Client.increment`."""
 
     if_absent: bool
+    ttl: Duration | None
 
 
 class SetOptions(IncrementOptions, total=False):
     """The same for `Client.set`."""
 
-    ttl: Duration | None
+    keep_ttl: bool
 
 
 class ReadOptions(TypedDict, total=False):

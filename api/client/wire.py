@@ -105,12 +105,17 @@ OUTCOMES: Mapping[int, RequestOutcome] = {
 }
 
 
-def fill_set(request: kv_pb2.SetRequest, key: Text, value: Text, indexes: Indexes | None, ttl: Duration | None) -> None:
+def fill_set(
+    request: kv_pb2.SetRequest, key: Text, value: Text, indexes: Indexes | None, ttl: Duration | None, keep_ttl: bool
+) -> None:
     """Sets the fields of an empty request in place, which costs less than creating nested messages."""
     request.key = to_bytes("key", key)
     request.value = to_bytes("value", value)
     if ttl is not None:
         request.ttl_ms = to_ttl_ms(ttl)
+    if keep_ttl is not False:
+        request.keep_ttl = check_bool("keep_ttl", keep_ttl)
+        request.condition.wrapped.SetInParent()
     if indexes is None:
         return
     if type(indexes) is not dict and not isinstance(indexes, Mapping):  # the second test is slow
@@ -136,23 +141,28 @@ def index_values(name: str, values: IndexValue | Iterable[IndexValue]) -> Iterab
     return values
 
 
-def set_request(key: Text, value: Text, indexes: Indexes | None, ttl: Duration | None = None) -> kv_pb2.SetRequest:
+def set_request(
+    key: Text, value: Text, indexes: Indexes | None, ttl: Duration | None = None, keep_ttl: bool = False
+) -> kv_pb2.SetRequest:
     request = kv_pb2.SetRequest()
-    fill_set(request, key, value, indexes, ttl)
+    fill_set(request, key, value, indexes, ttl, keep_ttl)
     return request
 
 
-def fill_increment(request: kv_pb2.IncrementRequest, key: Text, by: int) -> None:
+def fill_increment(request: kv_pb2.IncrementRequest, key: Text, by: int, ttl: Duration | None) -> None:
     """As `fill_set`. Raises InvalidRequest if `by` is not a number of 64 bits."""
     request.key = to_bytes("key", key)
     if not NUMBER_MIN <= check_int("by", by) <= NUMBER_MAX:
         raise InvalidRequest("ARGUMENT_INVALID", f"by is {by}, it must fit into 64 bits")
     request.delta = by
+    if ttl is not None:
+        request.ttl_ms = to_ttl_ms(ttl)
+        request.condition.wrapped.SetInParent()
 
 
-def increment_request(key: Text, by: int) -> kv_pb2.IncrementRequest:
+def increment_request(key: Text, by: int, ttl: Duration | None = None) -> kv_pb2.IncrementRequest:
     request = kv_pb2.IncrementRequest()
-    fill_increment(request, key, by)
+    fill_increment(request, key, by, ttl)
     return request
 
 
@@ -200,14 +210,31 @@ def add_condition(request: MutationRequest | kv_pb2.Comparison, condition: Condi
     is_present = check_bool("if_present", condition.if_present)
     if is_absent + is_present + (version is not None) > 1:
         raise InvalidRequest("CONDITION_INVALID", "a mutation takes only one of if_absent, if_present and if_version")
+    target = request.condition.wrapped if request.condition.HasField("wrapped") else request.condition
     if is_absent:
-        request.condition.absent = True
+        target.absent = True
     elif is_present:
-        request.condition.present = True
+        target.present = True
     elif version is not None and 0 < check_int("if_version", version) <= VERSION_MAX:
-        request.condition.version = version
+        target.version = version
     else:
         raise InvalidRequest("CONDITION_INVALID", f"if_version is {version}, which no record has (see if_absent)")
+
+
+def explained(error: RingholdError, request: OperationRequest | kv_pb2.TransactRequest) -> RingholdError:
+    """Names the cause if a node of an earlier release has refused `Condition.wrapped`. Returns other errors."""
+    if error.reason != "CONDITION_INVALID" or not has_wrapped_condition(request):
+        return error
+    message = "keep_ttl, update and the ttl of an increment need feature level 2, and this node runs an earlier release"
+    advice = "upgrade all nodes, then run `ringhold cluster upgrade`"
+    return error_for("FEATURE_NOT_ENABLED", f"{message}: {advice}", {"needed_level": "2", "feature_level": "1"})
+
+
+def has_wrapped_condition(request: OperationRequest | kv_pb2.TransactRequest) -> bool:
+    if isinstance(request, kv_pb2.TransactRequest):
+        operations = (*request.then, *request.otherwise)
+        return any(has_wrapped_condition(each.set) or has_wrapped_condition(each.increment) for each in operations)
+    return not isinstance(request, kv_pb2.GetRequest) and request.condition.HasField("wrapped")
 
 
 def version_or_number(response: MutationResponse) -> int:
@@ -296,13 +323,13 @@ def add_operation(batch: kv_pb2.BatchRequest, operation: Operation) -> Operation
             return added.get
         case Set():
             request = added.set
-            fill_set(added.set, operation.key, operation.value, operation.indexes, operation.ttl)
+            fill_set(added.set, operation.key, operation.value, operation.indexes, operation.ttl, operation.keep_ttl)
         case Delete():
             request = added.delete
             request.key = to_bytes("key", operation.key)
         case Increment():
             request = added.increment
-            fill_increment(added.increment, operation.key, operation.by)
+            fill_increment(added.increment, operation.key, operation.by, operation.ttl)
         case Touch():
             request = added.touch
             added.touch.CopyFrom(touch_request(operation.key, operation.ttl))

@@ -11,6 +11,7 @@ from ..statemachine.encoding import (
     CONDITION_NOT_MET,
     DELETE,
     INCREMENT,
+    INCREMENT_WITH_TTL,
     NOT_A_NUMBER,
     NOT_FOUND,
     NUMBER_OUT_OF_RANGE,
@@ -22,6 +23,7 @@ from ..statemachine.encoding import (
     encode_delete,
     encode_increment,
     encode_set,
+    encode_set_keeping_ttl,
     encode_touch,
     kind_of,
 )
@@ -43,19 +45,38 @@ def operation_of(request: MutationRequest, limits: Limits) -> bytes:
     key = request.key
     limits.check_key(key)
     limits.check_request_id(request.request_id)
-    condition = condition_of(request.condition) if request.HasField("condition") else None
+    condition = optional_condition(request.condition) if request.HasField("condition") else None
     if isinstance(request, kv_pb2.SetRequest):
         value, indexes, ttl_ms = request.value, request.indexes, request.ttl_ms
         limits.check_value(value)
         if indexes:
             limits.check_indexes((entry.name, entry.value) for entry in indexes)
         entries = [(entry.name, entry.value) for entry in indexes] if indexes else ()
+        if request.keep_ttl:
+            require_wrapped(request, "keep_ttl")
+            return encode_set_keeping_ttl(key, value, entries, condition, checked_ttl(ttl_ms))
         return encode_set(key, value, entries, condition, ttl_ms and checked_ttl(ttl_ms))
     if isinstance(request, kv_pb2.DeleteRequest):
         return encode_delete(key, condition)
     if isinstance(request, kv_pb2.TouchRequest):
         return encode_touch(key, checked_ttl(request.ttl_ms), condition)
-    return encode_increment(key, request.delta, condition)
+    if request.ttl_ms:
+        require_wrapped(request, "ttl_ms")
+    return encode_increment(key, request.delta, condition, checked_ttl(request.ttl_ms))
+
+
+def require_wrapped(request: MutationRequest, field: str) -> None:
+    """Refuses a request that a gateway of an earlier release would execute without the field."""
+    if not request.condition.HasField("wrapped"):
+        message = f"{field} needs `condition.wrapped`, which may be empty, so that earlier releases refuse the request"
+        raise InvalidRequest("ARGUMENT_INVALID", message)
+
+
+def optional_condition(condition: kv_pb2.Condition) -> Condition | None:
+    """The condition of a mutation, None for an empty `wrapped`. Raises InvalidRequest."""
+    if not condition.HasField("wrapped"):
+        return condition_of(condition)
+    return condition_of(condition.wrapped) if condition.wrapped.ByteSize() else None
 
 
 def previous_not_allowed() -> InvalidRequest:
@@ -74,7 +95,7 @@ def checked_ttl(ttl_ms: int) -> int:
 def condition_of(condition: kv_pb2.Condition) -> Condition:
     """Raises InvalidRequest if it requires nothing."""
     kind = condition.WhichOneof("kind")
-    if kind is None or not getattr(condition, kind):
+    if kind is None or kind == "wrapped" or not getattr(condition, kind):
         raise InvalidRequest(
             "CONDITION_INVALID", "a condition is `absent: true`, `present: true`, or a `version` above 0"
         )
@@ -111,7 +132,7 @@ def fill_result(
     if kind == DELETE:
         response = target.delete
         response.existed = result.existed
-    elif kind == INCREMENT:
+    elif kind in (INCREMENT, INCREMENT_WITH_TTL):
         response = target.increment
         response.number = result.number
     else:

@@ -43,9 +43,14 @@ READ = 8
 TRANSACT = 9
 DELETE_RANGE = 10
 KEEP_HISTORY = 11
-"""The kinds of operations. Never reuse a value. Those from TRANSACT on act only as the first one of a command.
+SET_KEEPING_TTL = 12
+INCREMENT_WITH_TTL = 13
+"""The kinds of operations. Never reuse a value. Each has a feature level in levels.py.
 
-Each has a feature level in levels.py."""
+TRANSACT, DELETE_RANGE and KEEP_HISTORY act only as the first one of a command."""
+
+TTL_IF_NEW = {SET_KEEPING_TTL: SET, INCREMENT_WITH_TTL: INCREMENT}
+"""These have a TTL (8) for the case that they create the record, and then the content of the other kind."""
 
 CONDITIONAL = 0x80
 """Added to the kind of an operation that has a condition."""
@@ -243,6 +248,9 @@ def is_valid_operation(kind: int, content: bytes) -> bool:
         except ValueError:
             return False
         kind ^= CONDITIONAL
+    if kind in TTL_IF_NEW:
+        ttl_ms, content = split_ttl(content)
+        return ttl_ms <= TTL_MS_MAX and is_valid_operation(TTL_IF_NEW[kind], content)
     if kind == SET:
         return is_valid_content(content)
     if kind in (SET_WITH_TTL, TOUCH):
@@ -253,7 +261,7 @@ def is_valid_operation(kind: int, content: bytes) -> bool:
 
 
 def split_ttl(content: bytes) -> tuple[int, bytes]:
-    """The TTL in ms of a SET_WITH_TTL or TOUCH, 0 for none, and its content without it."""
+    """The TTL in ms of an operation that has one, 0 for none, and its content without it."""
     return int.from_bytes(content[:NUMBER_BYTES], "big"), content[NUMBER_BYTES:]
 
 
@@ -270,7 +278,7 @@ def record_content(kind: int, content: bytes) -> bytes:
     """What a valid operation stores as the content of its record. Only a Set has one, others return no bytes."""
     if kind & CONDITIONAL:
         _, content = split_condition(content)
-    if kind & ~CONDITIONAL == SET_WITH_TTL:
+    if kind & ~CONDITIONAL in (SET_WITH_TTL, SET_KEEPING_TTL):
         return split_ttl(content)[1]
     return content if kind & ~CONDITIONAL == SET else b""
 
@@ -298,14 +306,25 @@ def encode_set(
     return encode_operation(SET, key, encode_content(value, indexes), condition)
 
 
+def encode_set_keeping_ttl(
+    key: bytes, value: bytes, indexes: Iterable[IndexEntry] = (), condition: Condition | None = None, ttl_ms: int = 0
+) -> bytes:
+    """The operation that stores a record without changing its expiry. `ttl_ms` is for a new one."""
+    content = ttl_ms.to_bytes(NUMBER_BYTES, "big") + encode_content(value, indexes)
+    return encode_operation(SET_KEEPING_TTL, key, content, condition)
+
+
 def encode_delete(key: bytes, condition: Condition | None = None) -> bytes:
     """The operation that deletes a record."""
     return encode_operation(DELETE, key, b"", condition)
 
 
-def encode_increment(key: bytes, delta: int, condition: Condition | None = None) -> bytes:
-    """The operation that adds `delta`, a signed number of 64 bits, to the number in a record."""
-    return encode_operation(INCREMENT, key, delta.to_bytes(NUMBER_BYTES, "big", signed=True), condition)
+def encode_increment(key: bytes, delta: int, condition: Condition | None = None, ttl_ms: int = 0) -> bytes:
+    """The operation that adds `delta`, a signed number of 64 bits, to a record. `ttl_ms` is for a new one."""
+    content = delta.to_bytes(NUMBER_BYTES, "big", signed=True)
+    if ttl_ms:
+        return encode_operation(INCREMENT_WITH_TTL, key, ttl_ms.to_bytes(NUMBER_BYTES, "big") + content, condition)
+    return encode_operation(INCREMENT, key, content, condition)
 
 
 def encode_touch(key: bytes, ttl_ms: int, condition: Condition | None = None) -> bytes:

@@ -23,6 +23,8 @@ OPERATION_LEVELS: Mapping[int, int] = {
     encoding.TRANSACT: 1,
     encoding.DELETE_RANGE: 1,
     encoding.KEEP_HISTORY: 1,
+    encoding.SET_KEEPING_TTL: 2,
+    encoding.INCREMENT_WITH_TTL: 2,
 }
 
 

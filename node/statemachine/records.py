@@ -32,6 +32,7 @@ from .encoding import (
     ROW,
     ROW_HEAD_BYTES,
     SET,
+    SET_KEEPING_TTL,
     SET_WITH_TTL,
     SIZE_BYTES,
     THEN,
@@ -210,7 +211,7 @@ class RecordStateMachine:
             kind, content, number = to_plain_operation(kind, content, row)
         except Refused as refused:
             return refused.effect
-        if kind >= CHECK:
+        if CHECK <= kind <= KEEP_HISTORY:
             return NO_EFFECT
         old_expiry_ms = expiry_ms
         if expiry_ms:
@@ -218,7 +219,7 @@ class RecordStateMachine:
         if kind in (SET_WITH_TTL, TOUCH):
             ttl_ms, content = split_ttl(content)
             expiry_ms = ttl_ms and self.state.log_time_ms + ttl_ms
-        elif not number:  # only an increment keeps the expiry
+        elif kind != SET_KEEPING_TTL:
             expiry_ms = 0
         if kind == TOUCH:
             effect = encode_effect(TOUCHED, version_of(row))

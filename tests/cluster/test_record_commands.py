@@ -48,6 +48,14 @@ def test_previous_records(ringhold: RunCommand) -> None:
     assert ringhold("delete", "p", "--previous").out.startswith(b"deleted p\nprevious: 3 (version ")
 
 
+def test_a_ttl_can_be_kept(ringhold: RunCommand) -> None:
+    """That of `incr` is for a new record."""
+    ringhold("incr", "kept", "--ttl", "1h")
+    ringhold("set", "kept", "5", "--keep-ttl")
+    assert ringhold("incr", "kept", "--ttl", "1ms", "-o", "plain").out == b"6\n"
+    assert objects(ringhold("get", "kept", "-o", "json"))[0]["ttl_s"] == pytest.approx(3_600, abs=300)
+
+
 def test_ttls(ringhold: RunCommand) -> None:
     """`get` and `scan` show what is left. `touch` renews or removes it."""
     ringhold("set", "ttl", "v", "--ttl", "1h")

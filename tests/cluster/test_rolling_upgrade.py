@@ -7,7 +7,7 @@ from support.changing_cluster import changing_cluster
 from support.nodes import node_processes, run_ringhold, running_nodes, wait_until
 from support.releases import FORMAT_2
 
-from ringhold import Client, Role, __version__
+from ringhold import Client, Increment, Role, Set, Unsupported, __version__
 
 
 def ringhold(node, *arguments):
@@ -65,6 +65,26 @@ def test_nodes_are_upgraded_one_by_one_and_can_go_back_until_the_level_is_raised
         assert "has storage format 3" in third.output
         third.release = None
         third.start()
+
+
+@pytest.mark.long
+def test_the_earlier_release_ignores_no_option(tmp_path):
+    """Its node refuses what needs feature level 2 on every path, and the client names the cause."""
+    (node,) = nodes = node_processes(tmp_path, 1, ["--partitions", "1"])
+    node.release = FORMAT_2
+    with running_nodes(nodes), Client([node.grpc], timeout=60) as client:
+        version = client.set("k", "1", ttl=600)
+        operations = [Set("k", "2", keep_ttl=True, if_version=version), Increment("new", ttl=5)]
+        for call in (
+            lambda: client.set("k", "2", keep_ttl=True),
+            lambda: client.set("k", "2", keep_ttl=True, if_present=True, return_previous=True),
+            lambda: client.increment("new", ttl=5),
+            *(client.transact().then(each).commit for each in operations),
+        ):
+            with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
+                call()
+        assert [each.reason for each in client.batch(operations)] == ["FEATURE_NOT_ENABLED"] * 2
+        assert [(each.key, each.version) for each in client.scan()] == [(b"k", version)]
 
 
 @pytest.mark.long

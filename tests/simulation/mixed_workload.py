@@ -72,11 +72,11 @@ MakeCall: TypeAlias = Callable[[bytes | None, int | None], Call[Any]]
 def request_of(operation: Mutation) -> wire.MutationRequest:
     match operation:
         case Set():
-            return wire.set_request(operation.key, operation.value, None, operation.ttl)
+            return wire.set_request(operation.key, operation.value, None, operation.ttl, operation.keep_ttl)
         case Delete():
             return wire.delete_request(operation.key)
         case Increment():
-            return wire.increment_request(operation.key, operation.by)
+            return wire.increment_request(operation.key, operation.by, operation.ttl)
         case Touch():
             return wire.touch_request(operation.key, operation.ttl)
 
@@ -116,13 +116,13 @@ def steps_of(operation: Operation, result: Any, invoked: float) -> list[Step]:
     ttl_s = getattr(operation, "ttl", None)
     expires_at = inf if ttl_s is None else invoked + ttl_s / APART_MAX - ROUNDING_S
     match operation:
-        case Set(value=value):
+        case Set(value=value, keep_ttl=keep_ttl):
             assert isinstance(value, bytes)
-            return [*steps, Stored(value, expires_at, number)]
+            return [*steps, Stored(value, expires_at, number, keep_ttl)]
         case Delete():
             return [*steps, Deleted(number)]
         case Increment(by=by):
-            return [*steps, Incremented(by, number)]
+            return [*steps, Incremented(by, number, expires_at)]
         case Touch():
             return [*steps, Touched(expires_at, number)]
 
@@ -180,9 +180,9 @@ class MixedClient(WorkloadClient):
 
     def _new_operation(self, key: bytes) -> Set | Delete | Increment:
         """Few values, so that comparisons of them hold. One is not a number."""
-        rng = self._rng
-        stored = Set(key, rng.choice([b"0", b"10", b"20", b"30", b"text"]), ttl=rng.choice(TTLS_S))
-        choices: list[Set | Delete | Increment] = [stored, Delete(key), Increment(key, rng.randint(-3, 9))]
+        rng, ttl = self._rng, self._rng.choice(TTLS_S)
+        stored = Set(key, rng.choice([b"0", b"10", b"20", b"30", b"text"]), ttl=ttl, keep_ttl=rng.random() < 0.3)
+        choices: list[Set | Delete | Increment] = [stored, Delete(key), Increment(key, rng.randint(-3, 9), ttl=ttl)]
         return rng.choices(choices, weights=[5, 1, 4])[0]
 
     async def _mutate_one(self) -> None:

@@ -94,14 +94,16 @@ class Checked:
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """A Set. It replaces the TTL, too. In all steps a result of None is unknown."""
+    """A Set. It replaces the TTL, too, unless it `keeps_ttl` of a record. In all steps a result of None is unknown."""
 
     value: bytes
     expires_at: float = inf
     version: int | None = None
+    keeps_ttl: bool = False
 
     def apply(self, cell: Cell) -> Cell | None:
-        return cell.changed(self.value, self.version, self.expires_at)
+        is_kept = self.keeps_ttl and cell.value is not None
+        return cell.changed(self.value, self.version, cell.expires_at if is_kept else self.expires_at)
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,16 +120,18 @@ class Deleted:
 
 @dataclass(frozen=True, slots=True)
 class Incremented:
-    """An Increment with the result `number`. It counts from 0 without a record, and keeps the TTL."""
+    """An Increment with the result `number`. It keeps the TTL. A new record counts from 0 and `expires_at`."""
 
     by: int
     number: int | None = None
+    expires_at: float = inf
 
     def apply(self, cell: Cell) -> Cell | None:
         if is_text(cell.value):
             return None
         number = int(cell.value or 0) + self.by
-        return cell.changed(b"%d" % number, None, cell.expires_at) if self.number in (None, number) else None
+        expires_at = self.expires_at if cell.value is None else cell.expires_at
+        return cell.changed(b"%d" % number, None, expires_at) if self.number in (None, number) else None
 
 
 @dataclass(frozen=True, slots=True)

@@ -62,7 +62,7 @@ async def old_node_joins_a_new_cluster(simulator, releases):
     await start(simulator, releases)
     await upgrade_first_node(simulator, releases)
     assert await simulator.membership.change_topology(RAISE)
-    assert await releases.use_new_operation() == "KEY_NOT_FOUND"
+    assert await releases.use_new_operation() == "CONDITION_NOT_MET"
     releases.choose = lambda machine: OLD_LEVEL
     await simulator.membership.join()
     joining = simulator.machines[-1]

@@ -1,8 +1,7 @@
 """A run in which the nodes have two releases, and the feature level is raised while faults are injected.
 
-The earlier release is the product with `feature_level_max` 1. Touch stands for an operation that it lacks. At each
-start a machine picks a release, unless its data directory is pinned. After the faults the remaining nodes are upgraded
-one by one, and no operation may fail (P14).
+The earlier release is the product with `feature_level_max` 1. At each start a machine picks a release, unless its data
+directory is pinned. After the faults the remaining nodes are upgraded one by one, and no operation may fail (P14).
 """
 
 import asyncio
@@ -11,9 +10,8 @@ import random
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
-from ringhold.api.proto.ringhold.v1.kv_pb2 import TouchRequest
-from ringhold.node.statemachine import levels
-from ringhold.node.statemachine.encoding import CONDITIONAL, TOUCH, parse_command
+from ringhold.api.proto.ringhold.v1.kv_pb2 import IncrementRequest, SetRequest
+from ringhold.node.statemachine.encoding import CONDITIONAL, KEEP_HISTORY, parse_command
 from ringhold.node.statemachine.topology import decode_change
 from ringhold.node.storage.engine import EngineFailed
 from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP, NodeState
@@ -21,8 +19,6 @@ from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP, NodeState
 from .loop import holds_within
 from .machines import Machine
 from .membership_nemesis import newest_topology
-from .patches import patched
-from .seams import constant
 from .simulator import FAULT_FREE_S, RUN_S_MIN, RunResult, Simulator, run_scenario
 from .workload import WorkloadSettings
 
@@ -99,14 +95,19 @@ class MixedReleases:
         await trying
 
     async def use_new_operation(self) -> str | None:
-        """Touch a key that does not exist, through a node with the new release. Returns the reason of the error."""
+        """Send an operation of level 2 whose condition is not met to a new release. Returns the reason of the error."""
         able = [each for each in self._machines if each.is_ready and not self._runs_old_release(each)]
         if not able:
             return None
         machine = self._rng.choice(able)
         process, node = machine.process, machine.node
-        request = TouchRequest(key=b"absent %d" % self._rng.randrange(16), ttl_ms=1000)
-        call = process.run(asyncio.ensure_future, node.gateway.touch(request, machine.clock.now() + 2))
+        number = self._rng.randrange(16)
+        fields = {"key": b"absent %d" % number, "ttl_ms": 1000, "condition": {"wrapped": {"present": True}}}
+        if number % 2:
+            mutation = node.gateway.set(SetRequest(keep_ttl=True, **fields), machine.clock.now() + 2)
+        else:
+            mutation = node.gateway.increment(IncrementRequest(**fields), machine.clock.now() + 2)
+        call = process.run(asyncio.ensure_future, mutation)
         if not await holds_within(4, lambda: process.has_exited or call.done()) or not call.done():
             return None
         try:
@@ -116,7 +117,7 @@ class MixedReleases:
                 self._simulator.trace.count("operation above the feature level refused")
             return error.reason
         except EngineFailed as error:
-            node.supervisor.report_failure("touch", error)  # as the server's handlers do
+            node.supervisor.report_failure("mutation", error)  # as the server's handlers do
         return None
 
     def upgrade_refused_nodes(self) -> None:
@@ -145,15 +146,15 @@ class MixedReleases:
         if any(node.state is not NodeState.REMOVED and node.id not in present for node in topology.nodes):
             return  # a node is lost and was not removed, so the level must stay
         reason = await self.use_new_operation()
-        if (self.level, reason) != (FEATURE_LEVEL, "KEY_NOT_FOUND"):
-            simulator.history.add_violation(f"after the upgrade the level is {self.level}, and Touch gives {reason}")
+        if (self.level, reason) != (FEATURE_LEVEL, "CONDITION_NOT_MET"):
+            simulator.history.add_violation(f"after the upgrade the level is {self.level}, and its use gives {reason}")
 
 
 def needed_level(group: int, command: bytes) -> int:
     if group == SYSTEM_GROUP:
         return decode_change(command).feature_level or OLD_LEVEL
     kinds = (kind & ~CONDITIONAL for kind, _, _ in parse_command(command).operations)
-    return max((levels.OPERATION_LEVELS[kind] for kind in kinds), default=OLD_LEVEL)
+    return OLD_LEVEL if max(kinds, default=0) <= KEEP_HISTORY else FEATURE_LEVEL  # the last kind of that release
 
 
 async def upgrade_under_faults(simulator: Simulator, releases: MixedReleases) -> None:
@@ -179,5 +180,4 @@ async def upgrade_under_faults(simulator: Simulator, releases: MixedReleases) ->
 
 def run_upgrade(seed: int, script=upgrade_under_faults) -> RunResult:
     """Run `script(simulator, releases)` on a cluster with mixed releases."""
-    with patched(constant(levels, "OPERATION_LEVELS"), lambda table: {**table, TOUCH: FEATURE_LEVEL}):
-        return run_scenario(lambda simulator: script(simulator, MixedReleases(simulator, seed)), seed)
+    return run_scenario(lambda simulator: script(simulator, MixedReleases(simulator, seed)), seed)

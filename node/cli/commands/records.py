@@ -16,7 +16,7 @@ from ..output import OutputFormat, count_text, json_line, show_table, write_stdo
 
 if TYPE_CHECKING:
     from ....api.client import Consistency
-    from ....api.client.operations import IncrementOptions, RangeOptions
+    from ....api.client.operations import IncrementOptions, RangeOptions, SetOptions
 
 PANEL = "Records"
 ANSWER_BYTES_MAX = 4_096  # of the answer to a question: a line of a terminal
@@ -77,6 +77,9 @@ def set_record(
         ),
     ] = None,
     ttl: Ttl = NEVER,
+    keep_ttl: Annotated[
+        bool, typer.Option("--keep-ttl", help="Keep the TTL of the record. `--ttl` is then only for a new one.")
+    ] = False,
     if_absent: IfAbsent = False,
     if_present: IfPresent = False,
     if_version: IfVersion = None,
@@ -88,23 +91,23 @@ def set_record(
     """
     from ..views.records import previous_view, set_view
 
-    indexes, lifetime = indexes_of(index or [], typed_index or []), parse_ttl(ttl)
-    condition = condition_options(if_absent, if_present, if_version)
+    indexes = indexes_of(index or [], typed_index or [])
+    given: SetOptions = {**write_options(ttl, if_absent, if_present, if_version), "keep_ttl": keep_ttl}
     content = read_input(value.removeprefix("@"), "the value") if value == "-" or value[:1] == "@" else as_bytes(value)
     name = as_bytes(key)
     with options.connect() as client:
         if previous:
-            version, before = client.set(name, content, indexes, ttl=lifetime, return_previous=True, **condition)
+            version, before = client.set(name, content, indexes, return_previous=True, **given)
             options.show(previous_view(set_view(name, version), before))
         else:
-            options.show(set_view(name, client.set(name, content, indexes, ttl=lifetime, **condition)))
+            options.show(set_view(name, client.set(name, content, indexes, **given)))
 
 
-def condition_options(if_absent: bool, if_present: bool, if_version: int | None) -> "IncrementOptions":
-    """The condition as arguments for the client. Raises CommandFailed if there are several."""
+def write_options(ttl: str, if_absent: bool, if_present: bool, if_version: int | None) -> "IncrementOptions":
+    """The TTL and the condition as arguments for the client. Raises CommandFailed if there are several conditions."""
     if if_absent + if_present + (if_version is not None) > 1:
         raise CommandFailed("give only one of --if-absent, --if-present and --if-version", ExitCode.USAGE)
-    return {"if_absent": if_absent, "if_present": if_present, "if_version": if_version}
+    return {"ttl": parse_ttl(ttl), "if_absent": if_absent, "if_present": if_present, "if_version": if_version}
 
 
 @app.command(
@@ -239,13 +242,16 @@ def is_deletion_confirmed(count: int) -> bool:
     "incr",
     cls=RecordCommand,
     rich_help_panel=PANEL,
-    epilog=examples("ringhold incr visits", "ringhold incr stock:7 -3 --if-present"),
+    epilog=examples(
+        "ringhold incr visits", "ringhold incr stock:7 -3 --if-present", "ringhold incr logins:ada --ttl 1h"
+    ),
 )
 @with_client_options
 def increment_record(
     options: ClientOptions,
     key: Key,
     by: Annotated[int, typer.Argument(metavar="BY", help="The number to add. It may be negative.")] = 1,
+    ttl: Ttl = NEVER,
     if_absent: IfAbsent = False,
     if_present: IfPresent = False,
     if_version: IfVersion = None,
@@ -253,17 +259,17 @@ def increment_record(
 ) -> None:
     """Add to the number in a record, and print the new number.
 
-    A key that does not exist counts from 0. Index entries and the TTL are kept.
+    A key that does not exist counts from 0, and gets the `--ttl`. One that exists keeps its index entries and its TTL.
     """
     from ..views.records import increment_view, previous_view
 
-    name, condition = as_bytes(key), condition_options(if_absent, if_present, if_version)
+    name, given = as_bytes(key), write_options(ttl, if_absent, if_present, if_version)
     with options.connect() as client:
         if previous:
-            number, before = client.increment(name, by, return_previous=True, **condition)
+            number, before = client.increment(name, by, return_previous=True, **given)
             options.show(previous_view(increment_view(name, number), before))
         else:
-            options.show(increment_view(name, client.increment(name, by, **condition)))
+            options.show(increment_view(name, client.increment(name, by, **given)))
 
 
 @app.command(

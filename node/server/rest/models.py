@@ -46,11 +46,12 @@ class MutationModel(OperationModel, kw_only=True):
 
 
 class SetJson(MutationModel, kw_only=True, tag="set"):
-    """Store a record. It replaces the value, the index entries and the TTL."""
+    """Replace the value, the index entries and the TTL of a record. With `keep_ttl`, `ttl_s` is for a new one."""
 
     value: Bytes
     indexes: dict[str, IndexValue | list[IndexValue]] = field(default_factory=dict)
     ttl_s: Seconds | None = None
+    keep_ttl: bool = False
 
 
 class DeleteJson(MutationModel, kw_only=True, tag="delete"):
@@ -58,9 +59,10 @@ class DeleteJson(MutationModel, kw_only=True, tag="delete"):
 
 
 class IncrementJson(MutationModel, kw_only=True, tag="increment"):
-    """Add to the number in a record."""
+    """Add to the number in a record. `ttl_s` is for a new one."""
 
     by: Delta = 1
+    ttl_s: Seconds | None = None
 
 
 class TouchJson(MutationModel, kw_only=True, tag="touch"):

@@ -99,6 +99,7 @@ class DeleteParameters(MutationParameters, kw_only=True):
 
 class SetParameters(DeleteParameters, kw_only=True):
     ttl: Ttl = field(default=NEVER, name=TTL)
+    keep_ttl: Annotated[bool, Meta(description=f"Keep the expiry of a record. {TTL} is then for a new one.")] = False
     index: Annotated[
         str,
         text(
@@ -119,6 +120,7 @@ class SetParameters(DeleteParameters, kw_only=True):
 
 class IncrementParameters(DeleteParameters, kw_only=True):
     by: Annotated[int, Meta(ge=INT64_MIN, le=INT64_MAX, description="The whole number to add, of 64 bits.")] = 1
+    ttl: Ttl = field(default=NEVER, name=TTL)
 
 
 class TouchParameters(MutationParameters, kw_only=True):

@@ -159,6 +159,16 @@ def mutation_fields(parameters: MutationParameters) -> Fields:
     return {"key": raw_bytes(parameters.key), "condition": condition or None, **identity_fields(parameters)}
 
 
+def with_keep_ttl(fields: Fields, keep_ttl: bool) -> Fields:
+    """The fields of a Set. See `Condition.wrapped` in kv.proto."""
+    return {**fields, "keep_ttl": True, "condition": {"wrapped": fields["condition"] or {}}} if keep_ttl else fields
+
+
+def with_ttl_if_new(fields: Fields, ttl_ms: int) -> Fields:
+    """The same for an Increment."""
+    return {**fields, "ttl_ms": ttl_ms, "condition": {"wrapped": fields["condition"] or {}}} if ttl_ms else fields
+
+
 def entries_in(header: str) -> Iterator[tuple[str, str]]:
     """The names and values in a list of NAME=VALUE."""
     for item in header.split(",") if header else ():
@@ -192,9 +202,9 @@ def operation_of(operation: models.AnyOperation, limits: Limits) -> kv_pb2.Opera
     fields: Fields = {"key": key, "anchor": int(operation.anchor or 0), "condition": condition or None}
     if isinstance(operation, models.DeleteJson):
         return kv_pb2.Operation(delete=fields)
-    if isinstance(operation, models.IncrementJson):
-        return kv_pb2.Operation(increment={**fields, "delta": int(operation.by)})
     fields["ttl_ms"] = ceil((operation.ttl_s or 0) * 1000)
+    if isinstance(operation, models.IncrementJson):
+        return kv_pb2.Operation(increment={**with_ttl_if_new(fields, fields["ttl_ms"]), "delta": int(operation.by)})
     if isinstance(operation, models.TouchJson):
         return kv_pb2.Operation(touch=fields)
     entries = (
@@ -203,7 +213,7 @@ def operation_of(operation: models.AnyOperation, limits: Limits) -> kv_pb2.Opera
         for value in (values if isinstance(values, list) else (values,))
     )
     fields |= {"value": bytes_of(operation.value), "indexes": index_entries(entries, limits)}
-    return kv_pb2.Operation(set=fields)
+    return kv_pb2.Operation(set=with_keep_ttl(fields, operation.keep_ttl))
 
 
 def comparison_of(comparison: models.ComparisonJson) -> kv_pb2.Comparison:

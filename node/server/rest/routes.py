@@ -60,14 +60,14 @@ async def get(call: RestCall, given: parameters.GetParameters) -> web.Response |
 async def put(call: RestCall, given: parameters.SetParameters) -> models.ResultJson:
     """Store the body as the value of a record.
 
-    This replaces its index entries and its TTL, too.
+    This replaces its index entries, too, and its TTL unless `keep_ttl` is true.
     """
     request = kv_pb2.SetRequest(
         value=call.body,
         indexes=requests.header_entries(given, call.limits),
         ttl_ms=requests.ttl_ms(given.ttl),
         return_previous=given.return_previous,
-        **requests.mutation_fields(given),
+        **requests.with_keep_ttl(requests.mutation_fields(given), given.keep_ttl),
     )
     return mutation_answer(call, given, await call.run(request, kv_pb2.SetResponse))
 
@@ -84,9 +84,9 @@ async def delete(call: RestCall, given: parameters.DeleteParameters) -> models.R
 async def increment(call: RestCall, given: parameters.IncrementParameters) -> models.ResultJson:
     """Add to the number in a record.
 
-    A missing record counts as 0.
+    A missing record counts as 0, and gets the TTL. One that exists keeps its own.
     """
-    fields = requests.mutation_fields(given)
+    fields = requests.with_ttl_if_new(requests.mutation_fields(given), requests.ttl_ms(given.ttl))
     request = kv_pb2.IncrementRequest(delta=given.by, return_previous=given.return_previous, **fields)
     return mutation_answer(call, given, await call.run(request, kv_pb2.IncrementResponse))
 

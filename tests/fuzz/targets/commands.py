@@ -26,6 +26,7 @@ from ringhold.node.statemachine.encoding import (
     encode_increment,
     encode_operation,
     encode_set,
+    encode_set_keeping_ttl,
     encode_touch,
 )
 from ringhold.node.statemachine.records import RecordStateMachine
@@ -47,6 +48,11 @@ def operation(choices: Choices) -> bytes:
             return encode_delete(key, condition)
         case 1:
             return encode_increment(key, choices.number(64) - 2**63, condition)
+        case 3 if choices.byte() % 2:
+            return encode_increment(key, choices.number(64) - 2**63, condition, choices.number(64))
+        case 3:
+            entries = [(choices.text(), choices.octets()) for _ in range(choices.byte() % 4)]
+            return encode_set_keeping_ttl(key, choices.octets(), entries, condition, choices.number(64))
         case 4:
             return encode_touch(key, choices.number(64), condition)
         case 5:

@@ -1,16 +1,20 @@
 """Records with a TTL: when they expire, what reads see, and when their rows are removed."""
 
+from typing import Any
+
 import pytest
 from simulation.stored_state import check_group, rows_of_kind
 from support.small_cluster import PARTITIONS, SmallCluster, small_cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.errors import ConditionNotMet, InvalidRequest, KeyNotFound
-from ringhold.api.limits import TTL_MS_MAX
+from ringhold.api.limits import TTL_MS_MAX, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.gateway.peer_service import parse_proposed
 from ringhold.node.replication import expiry
 from ringhold.node.replication.groups import Groups
 from ringhold.node.statemachine import queries
+from ringhold.node.statemachine.encoding import Command, encode_set_keeping_ttl
 from ringhold.node.storage.keyspace import Kind
 from ringhold.ring.hashing import partition_of
 
@@ -69,6 +73,63 @@ async def test_what_mutations_do_to_a_ttl() -> None:
             await gateway.set(set_of(key, TTL_MS_MAX + 1), deadline)
         with pytest.raises(InvalidRequest, match="at most 100 years"):
             await gateway.touch(kv_pb2.TouchRequest(key=key, ttl_ms=2**64 - 1), deadline)
+
+
+def keeping_ttl(kind: str, key: bytes, ttl_ms: int, condition: object = None) -> Any:
+    """A mutation whose TTL is only for a new record."""
+    fields = {"key": key, "ttl_ms": ttl_ms, "condition": {"wrapped": condition or {}}}
+    return (
+        kv_pb2.SetRequest(value=b"1", keep_ttl=True, **fields) if kind == "set" else kv_pb2.IncrementRequest(**fields)
+    )
+
+
+@pytest.mark.parametrize("kind", ["set", "increment"])
+@virtual_time
+async def test_a_ttl_only_for_a_new_record(kind: str) -> None:
+    """A record that exists keeps its expiry, or that it has none. One that has expired counts as new."""
+    async with small_cluster(replication_factor=3) as cluster:
+        gateway, key = cluster.nodes["a"].gateway, cluster.key_at("b")
+        mutate = getattr(gateway, kind)
+        await mutate(keeping_ttl(kind, key, 2_000), cluster.deadline)
+        await pass_time(1)
+        for ttl_ms in (60_000, 1):
+            await mutate(keeping_ttl(kind, key, ttl_ms, {"present": True}), cluster.deadline)
+            assert 900 < await ttl_ms_of(cluster, key) <= 1_001
+        with pytest.raises(ConditionNotMet):
+            await mutate(keeping_ttl(kind, key, 1, {"absent": True}), cluster.deadline)
+        await pass_time(1.01)
+        batch = kv_pb2.BatchRequest(operations=[{kind: keeping_ttl(kind, key, 5_000)}])
+        assert (await gateway.batch(batch, cluster.deadline)).results[0].WhichOneof("kind") == kind
+        assert 4_900 < await ttl_ms_of(cluster, key) <= 5_001
+        await cluster.store(set_of(key, 0))
+        await gateway.transact(kv_pb2.TransactRequest(then=[{kind: keeping_ttl(kind, key, 1)}]), cluster.deadline)
+        await eventually(cluster.is_in_sync)
+        assert (await ttl_ms_of(cluster, key), stored(cluster, Kind.EXPIRY)) == (0, 0)
+
+
+@pytest.mark.parametrize("kind", ["set", "increment"])
+@virtual_time
+async def test_a_ttl_for_a_new_record_is_checked(kind: str) -> None:
+    """Also a request that an earlier release would execute without the option is refused."""
+    async with small_cluster("a") as cluster:
+        mutate, unwrapped = getattr(cluster.nodes["a"].gateway, kind), keeping_ttl(kind, b"k", 1)
+        unwrapped.condition.absent = True
+        for request, message in (
+            (unwrapped, "needs `condition.wrapped`"),
+            (keeping_ttl(kind, b"k", TTL_MS_MAX + 1), "at most 100 years"),
+            (keeping_ttl(kind, b"k", 1, {"wrapped": {"absent": True}}), "a condition is"),
+            (keeping_ttl(kind, b"k", 1, {"version": 0}), "a condition is"),
+        ):
+            with pytest.raises(InvalidRequest, match=message):
+                await mutate(request, cluster.deadline)
+
+
+def test_a_leader_limits_a_set_that_keeps_the_ttl() -> None:
+    """Whatever the node that proposes it has checked."""
+    command = Command(b"id", 1, encode_set_keeping_ttl(b"k", b"12345")).encode()
+    assert parse_proposed(1, command, Limits(value_bytes_max=5)).grows
+    with pytest.raises(InvalidRequest, match="the value has 5 bytes"):
+        parse_proposed(1, command, Limits(value_bytes_max=4))
 
 
 @pytest.mark.parametrize("consistency", [kv_pb2.CONSISTENCY_LINEARIZABLE, kv_pb2.CONSISTENCY_STALE])

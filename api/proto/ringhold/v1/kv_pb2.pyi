@@ -112,17 +112,19 @@ class GetResponse(_message.Message):
     def __init__(self, value: _Optional[bytes] = ..., version: _Optional[int] = ..., create_version: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexEntry, _Mapping]]] = ..., header: _Optional[_Union[Header, _Mapping]] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
 
 class Condition(_message.Message):
-    __slots__ = ("absent", "present", "version")
+    __slots__ = ("absent", "present", "version", "wrapped")
     ABSENT_FIELD_NUMBER: _ClassVar[int]
     PRESENT_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
+    WRAPPED_FIELD_NUMBER: _ClassVar[int]
     absent: bool
     present: bool
     version: int
-    def __init__(self, absent: bool = ..., present: bool = ..., version: _Optional[int] = ...) -> None: ...
+    wrapped: Condition
+    def __init__(self, absent: bool = ..., present: bool = ..., version: _Optional[int] = ..., wrapped: _Optional[_Union[Condition, _Mapping]] = ...) -> None: ...
 
 class SetRequest(_message.Message):
-    __slots__ = ("key", "value", "indexes", "request_id", "anchor", "condition", "ttl_ms", "return_previous")
+    __slots__ = ("key", "value", "indexes", "request_id", "anchor", "condition", "ttl_ms", "return_previous", "keep_ttl")
     KEY_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     INDEXES_FIELD_NUMBER: _ClassVar[int]
@@ -131,6 +133,7 @@ class SetRequest(_message.Message):
     CONDITION_FIELD_NUMBER: _ClassVar[int]
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
     RETURN_PREVIOUS_FIELD_NUMBER: _ClassVar[int]
+    KEEP_TTL_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     value: bytes
     indexes: _containers.RepeatedCompositeFieldContainer[IndexEntry]
@@ -139,7 +142,8 @@ class SetRequest(_message.Message):
     condition: Condition
     ttl_ms: int
     return_previous: bool
-    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., indexes: _Optional[_Iterable[_Union[IndexEntry, _Mapping]]] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., ttl_ms: _Optional[int] = ..., return_previous: bool = ...) -> None: ...
+    keep_ttl: bool
+    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., indexes: _Optional[_Iterable[_Union[IndexEntry, _Mapping]]] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., ttl_ms: _Optional[int] = ..., return_previous: bool = ..., keep_ttl: bool = ...) -> None: ...
 
 class SetResponse(_message.Message):
     __slots__ = ("version", "header", "previous")
@@ -178,20 +182,22 @@ class DeleteResponse(_message.Message):
     def __init__(self, existed: bool = ..., version: _Optional[int] = ..., header: _Optional[_Union[Header, _Mapping]] = ..., previous: _Optional[_Union[Record, _Mapping]] = ...) -> None: ...
 
 class IncrementRequest(_message.Message):
-    __slots__ = ("key", "delta", "request_id", "anchor", "condition", "return_previous")
+    __slots__ = ("key", "delta", "request_id", "anchor", "condition", "return_previous", "ttl_ms")
     KEY_FIELD_NUMBER: _ClassVar[int]
     DELTA_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     ANCHOR_FIELD_NUMBER: _ClassVar[int]
     CONDITION_FIELD_NUMBER: _ClassVar[int]
     RETURN_PREVIOUS_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     delta: int
     request_id: bytes
     anchor: int
     condition: Condition
     return_previous: bool
-    def __init__(self, key: _Optional[bytes] = ..., delta: _Optional[int] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., return_previous: bool = ...) -> None: ...
+    ttl_ms: int
+    def __init__(self, key: _Optional[bytes] = ..., delta: _Optional[int] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., return_previous: bool = ..., ttl_ms: _Optional[int] = ...) -> None: ...
 
 class IncrementResponse(_message.Message):
     __slots__ = ("number", "version", "header", "previous")

@@ -185,6 +185,21 @@ async def test_counts_and_deletions_cover_many_pages() -> None:
         assert (await node.ask("GET /v1/count", None, patient)).json["count"] == 89
 
 
+async def test_a_ttl_can_be_only_for_a_new_record(node: RestNode) -> None:
+    """In the routes of Set and Increment, with conditions, and in a batch."""
+    await node.ask("POST /v1/increment/kept1", None, ["Ringhold-TTL: 1h", "If-None-Match: *"])
+    await node.ask("PUT /v1/kv/kept2?keep_ttl=true", b"1", ["Ringhold-TTL: 1h"])
+    assert (await node.ask("PUT /v1/kv/kept1?keep_ttl=true", b"0", ["If-None-Match: *"])).status == 412
+    operations = [
+        {"op": "set", "key": "kept1", "value": "5", "keep_ttl": True, "if_present": True},
+        {"op": "increment", "key": "kept2", "ttl_s": 1},
+        {"op": "increment", "key": "kept3", "ttl_s": 3_600},
+    ]
+    await node.ask("POST /v1/batch", {"operations": operations})
+    records = (await node.ask("GET /v1/scan?prefix=kept")).json["records"]
+    assert [(each["value"], round(each["ttl_s"] / 3_600)) for each in records] == [("5", 1), ("2", 1), ("1", 1)]
+
+
 async def test_operations_of_a_batch_fail_one_by_one(node: RestNode) -> None:
     """The error of an operation is a problem, too."""
     key = {"base64": "/w=="}
