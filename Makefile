@@ -2,6 +2,7 @@
 # and needs Python >= 3.11, git, make, bash and pip's index, nothing else; a change of setup.cfg or pyproject.toml
 # rebuilds the environments. Checks and tests run against the built wheel, never against the clone itself.
 
+# `make help` and `make demo` also work on macOS: with make 3.81, which ignores .SHELLFLAGS, bash 3.2 and BSD sed.
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
@@ -64,7 +65,7 @@ reinstall = $(call build_wheel,$(1)) && \
 
 .PHONY: help
 help: ## This list.
-	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 16
+	@awk -F ':.*## ' '/^[a-z-]*:.*## / { printf "%-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .venv/%/ready: setup.cfg pyproject.toml constraints.txt
 	@test -n "$(INTERPRETER)" || { echo "Ringhold needs Python 3.11 or newer with its venv module (Debian: apt install" \

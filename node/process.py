@@ -180,7 +180,12 @@ def prepare_process() -> None:
         raise StartupError(
             "Python runs with -O or PYTHONOPTIMIZE, which removes checks that protect the data: start it without"
         )
-    assert api_implementation.Type() == "upb", "protobuf's upb backend is required"
+    if api_implementation.Type() != "upb":
+        raise StartupError(
+            "protobuf runs without its compiled part (upb), which all nodes need to encode commands alike. Unset "
+            "PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION. On musl (Alpine), which has no such wheel, use an image with "
+            "glibc, or compile it: pip install --force-reinstall --no-binary protobuf protobuf"
+        )
     os.umask(0o077)  # for the files of the storage engine
     limit_descriptors()
 

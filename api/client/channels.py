@@ -1,6 +1,5 @@
 """The gRPC methods, channel options and clock that both clients use."""
 
-import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -8,6 +7,7 @@ import grpc
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
+from .. import system
 from ..channels import keepalive, reconnection
 from ..proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from .config import ClientConfig
@@ -38,12 +38,7 @@ METHODS: Final[Mapping[type[Message], Method]] = {
 }
 """The methods by the type of their request."""
 
-CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-"""A clock that also counts while the machine is suspended, if the system has one."""
-
-
-def now_s() -> float:
-    return time.clock_gettime(CLOCK)
+now_s = system.now_s
 
 
 def channel_options(config: ClientConfig) -> Sequence[tuple[str, Any]]:

@@ -94,6 +94,8 @@ def make_context(files: Tls) -> ssl.SSLContext:
     try:
         if (roots := root_file(files)) is not None:
             context.load_verify_locations(roots)
+        else:
+            context.load_default_certs()  # Windows has them in a store, not in a file
     except OSError as error:
         reason = "it has no certificate in PEM format" if isinstance(error, ssl.SSLError) else error.strerror
         raise unusable(f"the CA file {files.ca_file} can't be used: {reason}") from error

@@ -11,6 +11,7 @@ from types import TracebackType
 from typing import NoReturn
 
 from ...api.errors import RingholdError
+from ...api.system import is_broken_pipe
 from .errors import CommandFailed, ExitCode, print_error, report_failure
 
 
@@ -32,7 +33,9 @@ def main(arguments: Sequence[str]) -> int:
         return report_failure(error)
     except KeyboardInterrupt:
         return ExitCode.INTERRUPTED
-    except BrokenPipeError:
+    except OSError as error:
+        if not is_broken_pipe(error):
+            raise
         return handle_broken_pipe()
     return code
 

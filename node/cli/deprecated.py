@@ -12,6 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from ...api.system import sync
 from .errors import CommandFailed, print_error
 
 if TYPE_CHECKING:
@@ -110,7 +111,7 @@ def secret_of_local_cluster(config: "NodeConfig", given: "Mapping[str, Given]") 
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         with tempfile.NamedTemporaryFile("w", dir=folder) as new:
             print(secrets.token_hex(32), file=new, flush=True)
-            os.fsync(new.fileno())
+            sync(new.fileno())
             with suppress(FileExistsError):  # the nodes start at the same time, and the first link stays
                 os.link(new.name, files[0])
     except OSError as error:

@@ -15,6 +15,7 @@ from ...api.errors import (
     TimedOut,
     Unavailable,
 )
+from ...api.system import IS_POSIX
 from .escaping import escaped
 
 
@@ -35,6 +36,14 @@ class CommandFailed(Exception):
     def __init__(self, message: str, exit_code: ExitCode = ExitCode.FAILURE) -> None:
         super().__init__(message)
         self.exit_code = exit_code
+
+
+def check_nodes_run_here() -> None:
+    """Raises CommandFailed on Windows. Call it before importing the code of a node."""
+    if not IS_POSIX:
+        raise CommandFailed(
+            "nodes and their data folders need Linux or macOS. On Windows, use WSL or the container image"
+        )
 
 
 def exit_code_of(error: RingholdError) -> ExitCode:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from ...api.limits import MIB
+from ...api.system import allocate
 from ..runtime.clock import Clock
 from ..storage.durable_files import FILE_MODE, folder_error
 
@@ -90,7 +91,7 @@ class FolderDevice:
     def _create_ballast(self, size: int) -> None:
         file = os.open(self._ballast, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW, FILE_MODE)
         try:
-            os.posix_fallocate(file, 0, size)
+            allocate(file, size)
         finally:
             os.close(file)
 

@@ -1,8 +1,9 @@
 """Clocks are injected: shells call a `Clock`, cores receive `now`. No decision depends on the wall clock (P7)."""
 
 import asyncio
-import time
 from typing import Protocol
+
+from ...api.system import now_s
 
 
 class Clock(Protocol):
@@ -16,10 +17,10 @@ class Clock(Protocol):
 
 
 class BootClock:
-    """The machine's CLOCK_BOOTTIME."""
+    """The machine's clock: CLOCK_BOOTTIME on Linux."""
 
     def now(self) -> float:
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
+        return now_s()
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

@@ -13,6 +13,7 @@ import sys
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 
+from ...api.system import descriptors_max
 from .clock import Clock
 from .events import EventLog
 
@@ -39,8 +40,8 @@ _BYTES_RECEIVED = slice(128, 136)
 
 def limit_descriptors() -> None:
     """Permit all descriptors of the hard limit, except for the reserve."""
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard if hard < 0 else hard - hard // RESERVED_SHARE, hard))
+    hard = descriptors_max()
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard - hard // RESERVED_SHARE, hard))
 
 
 def ensure_descriptors() -> None:

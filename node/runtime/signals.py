@@ -9,6 +9,8 @@ import signal
 from collections.abc import Sequence
 from types import FrameType
 
+from ...api.system import IS_POSIX, unblock_signal
+
 SIGNAL_EXIT_CODE_BASE = 128
 """The exit code of a process that a signal ended is this plus the number of the signal, as in shells."""
 
@@ -37,11 +39,11 @@ def prepare_for_signals(arguments: Sequence[str]) -> None:
     here instead of being lost.
     """
     command = next((word for word in arguments if not word.startswith("-")), None)
-    if command == "serve":
+    if command == "serve" and IS_POSIX:
         exit_on_signals(0)
     elif os.getpid() == 1:
         signal.signal(signal.SIGTERM, lambda number, _: os._exit(SIGNAL_EXIT_CODE_BASE + number))
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
+    unblock_signal(signal.SIGTERM)
 
 
 def interrupt_at_end_of_stdin() -> None:

@@ -5,9 +5,10 @@ messages only.
 """
 
 import errno
-import fcntl
 import os
 from pathlib import Path
+
+from ...api import system
 
 FOLDER_MODE = 0o700
 FILE_MODE = 0o600
@@ -29,14 +30,14 @@ class FolderLock:
         self._folder = folder
         try:
             make_folder(folder)
-            self._file = os.open(folder / file_name, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, FILE_MODE)
+            self._file = os.open(folder / file_name, os.O_RDWR | os.O_CREAT | system.NO_FOLLOW, FILE_MODE)
         except OSError as error:
             raise folder_error(folder, error) from error
         self._take()
 
     def _take(self) -> None:
         try:
-            fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            system.lock_file(self._file)
             os.ftruncate(self._file, 0)
             os.pwrite(self._file, f"{os.getpid()}\n".encode(), 0)
         except BlockingIOError as error:
@@ -60,10 +61,10 @@ class FolderLock:
 def write_durably(path: Path, content: bytes) -> None:
     """Replace a file atomically and durably: after a crash it has either the old or the new content."""
     fresh = path.with_name(path.name + ".new")
-    with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, FILE_MODE), "wb") as file:
+    with open(fresh, "wb", opener=lambda name, flags: os.open(name, flags | system.NO_FOLLOW, FILE_MODE)) as file:
         file.write(content)
         file.flush()
-        os.fsync(file.fileno())
+        system.sync(file.fileno())
     fresh.replace(path)
     sync_folder(path.parent)
 
@@ -79,11 +80,7 @@ def make_folder(path: Path) -> None:
 
 def sync_file(path: Path) -> None:
     """Make a file durable that was written by other code."""
-    file = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(file)
-    finally:
-        os.close(file)
+    system.sync_path(path)
 
 
 def sync_folder(path: Path) -> None:

@@ -23,6 +23,7 @@ from pathlib import Path
 from rocksdict import Checkpoint
 from rocksdict import WriteBatch as NativeBatch
 
+from ...api.system import complete_syncs
 from ..runtime.clock import BootClock
 from .durable_files import FolderLock, make_folder, sync_file, sync_folder
 from .engine import EngineDamaged, EngineFailed, EngineStats, Row, WriteBatch
@@ -197,6 +198,7 @@ class RocksdbEngine:
             if self._room.is_flush_due(self._memtable_bytes()):
                 with self._write_lock:
                     self._rotate_log()
+            complete_syncs(self._folder)  # rocksdict for macOS is built without F_FULLFSYNC
 
     def _rotate_log(self) -> None:
         """Sync the WAL and start a new WAL file by flushing the memtable in the background. Requires the write lock."""

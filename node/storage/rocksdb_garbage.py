@@ -15,6 +15,7 @@ from typing import Generic, TypeVar
 
 from rocksdict import Rdict
 
+from ...api.system import sync
 from .engine import WriteBatch
 from .rocksdb_options import MIB
 from .rocksdb_views import scan_forward
@@ -76,7 +77,7 @@ class GarbageEstimate:
         self._file = os.open(path, os.O_WRONLY | os.O_CREAT, 0o644)
         try:
             self.note_options()
-            os.fsync(self._file)
+            sync(self._file)
         except OSError:
             os.close(self._file)
             raise

@@ -24,6 +24,7 @@ PRAGMAS: Mapping[str, int | str] = {
     "locking_mode": "normal",  # first, because it can't be changed after the first read of a WAL
     "busy_timeout": 5_000,  # ms; only another program, or the recovery of a WAL, makes a connection wait
     "synchronous": 1,  # NORMAL: a checkpoint syncs both files, a commit does not sync; sqlitedict sets OFF
+    "fullfsync": 1,  # on macOS a plain fsync leaves the data in the cache of the drive; no effect elsewhere
     "wal_autocheckpoint": 0,  # it would run inside of a commit, while the event loop waits
     "secure_delete": 0,  # on in Debian's build: a deletion would write as much to the WAL as it frees
     "mmap_size": 0,  # with a mapped file, an I/O error is a signal that kills the process

@@ -28,6 +28,7 @@ import threading
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import ExitStack
 
+from ...api.system import sync_content
 from .engine import EngineFailed
 from .failure import StickyFailure, engine_failure
 from .sqlite_connections import SqliteReader, SqliteWriter
@@ -120,7 +121,7 @@ class WriteAheadLog:
 
     def sync(self) -> None:
         """Make all earlier commits durable."""
-        os.fdatasync(self._file)
+        sync_content(self._file)
         self._complete()
 
     def wait_for_checkpoint(self) -> None:

@@ -14,6 +14,7 @@ from random import Random
 from struct import Struct
 from typing import NamedTuple, Protocol
 
+from ...api.system import sync_content
 from .checksums import Damaged, add_checksum, verify_checksum
 from .durable_files import write_durably
 from .engine import EngineFailed
@@ -192,7 +193,7 @@ class PositionFile:
             self._recorded.clear()
             is_last = self._closing.is_set()
             try:
-                os.fdatasync(self._file)
+                sync_content(self._file)
             except OSError as error:
                 self._fail(error)
             if is_last:

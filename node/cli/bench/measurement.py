@@ -8,19 +8,19 @@ Latency", and his wrk2). The two loops are those of Schroeder et al., "Open Vers
 import asyncio
 import itertools
 import time
+from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass
 from math import inf
 from typing import Protocol
 
-from hdrh.histogram import HdrHistogram
-
 from ....api.errors import RingholdError
 
 PERCENTILES = (50, 95, 99, 99.9)
-LATENCY_US_MAX = 3_600_000_000
-SIGNIFICANT_DIGITS = 3
+SIGNIFICANT_BITS = 11
+"""Latencies are rounded up to this many binary digits, which is less than 0.1 %, as in an HDR histogram."""
+
 NOT_SENT = "NOT_SENT"
 """The error of an operation that has waited for one of the `concurrency` places until its time limit."""
 
@@ -75,21 +75,26 @@ class BenchResult:
 
 
 class LatencyRecorder:
-    """The latencies and errors of one kind of operation, in constant memory."""
+    """The latencies and errors of one kind of operation, in bounded memory."""
 
     def __init__(self) -> None:
-        self._histogram = HdrHistogram(1, LATENCY_US_MAX, SIGNIFICANT_DIGITS)
+        self._count_by_us: Counter[int] = Counter()
         self._errors: Counter[str] = Counter()
 
     def record(self, latency_s: float, error: str | None) -> None:
-        self._histogram.record_value(min(max(1, round(latency_s * 1e6)), LATENCY_US_MAX))
+        latency_us = max(1, round(latency_s * 1e6))
+        dropped_bits = max(0, latency_us.bit_length() - SIGNIFICANT_BITS)
+        self._count_by_us[latency_us | (1 << dropped_bits) - 1] += 1
         if error is not None:
             self._errors[error] += 1
 
     def figures(self) -> OperationFigures:
-        latency_us = self._histogram.get_percentile_to_value_dict([*PERCENTILES, 100])
-        latency_ms = {f"p{each}": latency_us[each] / 1000 for each in PERCENTILES} | {"max": latency_us[100] / 1000}
-        return OperationFigures(self._histogram.get_total_count(), dict(self._errors), latency_ms)
+        """A percentile is the lowest latency that this share of the operations does not exceed."""
+        latencies_us, counts = zip(*sorted(self._count_by_us.items()), strict=True)
+        ranks = list(itertools.accumulate(counts))
+        wanted = {f"p{each}": round(ranks[-1] * each / 100, 6) for each in PERCENTILES} | {"max": ranks[-1]}
+        latency_ms = {name: latencies_us[bisect_left(ranks, rank)] / 1000 for name, rank in wanted.items()}
+        return OperationFigures(ranks[-1], dict(self._errors), latency_ms)
 
 
 async def measure(source: OperationSource, pace: BenchPace, stopped: asyncio.Event) -> BenchResult:

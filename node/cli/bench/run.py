@@ -2,8 +2,8 @@
 
 import asyncio
 import signal
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from random import Random
 
 from ....api.client import AsyncClient, Client
@@ -31,6 +31,28 @@ def deleted_afterwards(client: Client, prefix: bytes) -> Iterator[None]:
             raise CommandFailed(f"{error_message(error)}. {advice}", exit_code_of(error)) from error
 
 
+@asynccontextmanager
+async def set_by_signal(stopped: asyncio.Event) -> AsyncIterator[None]:
+    """The first stop signal in the block sets the event. On Windows an event loop has no `add_signal_handler`."""
+    loop = asyncio.get_running_loop()
+
+    def restore() -> None:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+
+    def stop(*_: object) -> None:
+        restore()
+        loop.call_soon_threadsafe(stopped.set)
+
+    before = {number: signal.getsignal(number) for number in STOP_SIGNALS}
+    for number in STOP_SIGNALS:
+        signal.signal(number, stop)
+    try:
+        yield
+    finally:
+        restore()
+
+
 async def load_and_measure(
     options: ClientOptions, workload: Workload, records: BenchRecords, pace: BenchPace, stopped: asyncio.Event
 ) -> BenchResult:
@@ -38,16 +60,8 @@ async def load_and_measure(
 
     The first Ctrl-C or SIGTERM sets `stopped`. Running writes are awaited, so that none arrives after the deletion.
     """
-    loop, rng = asyncio.get_running_loop(), Random()
-
-    def stop() -> None:
-        stopped.set()
-        for number in STOP_SIGNALS:
-            loop.remove_signal_handler(number)
-
-    for number in STOP_SIGNALS:
-        loop.add_signal_handler(number, stop)
-    async with options.new_client(AsyncClient) as client:
+    rng = Random()
+    async with set_by_signal(stopped), options.new_client(AsyncClient) as client:
         print_note(f"loading {records.count:,} records with the prefix {shell_quote(records.prefix)}")
         for batch in records.batches(rng):
             for result in await client.batch(batch):

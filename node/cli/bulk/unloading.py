@@ -3,7 +3,6 @@
 Each partition is scanned on its own, at its leader, so that no node merges pages or passes them on.
 """
 
-import fcntl
 import os
 import shutil
 import tempfile
@@ -13,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
+from ....api import system
 from ....api.client import Client, Record, Results
 from ....api.errors import InvalidRequest, RingholdError, number_in
 from ....api.limits import MIB
@@ -139,10 +139,10 @@ class ExportFile:
         self._is_finished = False
         self._partial_path = path.with_name(path.name + PARTIAL_SUFFIX)
         mode = path.stat().st_mode & 0o777 if path.exists() else 0o666
-        self._open = lambda name, flags: os.open(name, flags | os.O_NOFOLLOW, mode | 0o600)
+        self._open = lambda name, flags: os.open(name, flags | system.NO_FOLLOW, mode | 0o600)
         self._file = open(self._partial_path, "a+b", opener=self._open)  # noqa: SIM115 (see `close`)
         try:
-            fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            system.lock_file(self._file.fileno())
         except BlockingIOError as error:
             self._file.close()
             raise CommandFailed(f"another export is writing {path}") from error
@@ -150,6 +150,7 @@ class ExportFile:
     def close(self) -> None:
         """Release the lock. An unfinished file stays if it can be resumed."""
         if not self._is_finished and not self._checkpoint.path.exists():
+            system.allow_rename(self._file)
             self._partial_path.unlink(missing_ok=True)
         self._file.close()
 
@@ -192,6 +193,7 @@ class ExportFile:
                 complete.unlink(missing_ok=True)
                 raise
         self._checkpoint.remove()
+        system.allow_rename(self._file)
         complete.replace(self._path)
         self._is_finished = True
         if complete != self._partial_path:
@@ -201,4 +203,4 @@ class ExportFile:
 
 def sync(file: BinaryIO) -> None:
     file.flush()
-    os.fsync(file.fileno())
+    system.sync(file.fileno())

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ....api.durations import parse_duration
+from ....api.system import set_mode
 from ..errors import CommandFailed, ExitCode, print_error
 from ..groups import CommandGroup, accept_shared_options
 from ..options import ClientOptions, examples, with_client_options
@@ -267,7 +268,7 @@ def show_token(options: ClientOptions, what: str, token: str) -> None:
     try:
         with suppress(io.UnsupportedOperation):  # stdout has no descriptor
             if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
-                os.fchmod(sys.stdout.fileno(), 0o600)
+                set_mode(sys.stdout.fileno(), 0o600)
     except OSError as error:  # the token exists, and can't be shown again
         print_error(f"warning: others may be able to read the file with the token: {error.strerror}")
     options.show(token_view(what, token))

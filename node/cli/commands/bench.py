@@ -2,7 +2,6 @@
 
 import os
 from enum import StrEnum
-from importlib.util import find_spec
 from math import inf, isnan
 from typing import Annotated
 
@@ -78,8 +77,6 @@ def run_bench(
     another has ended, which shows the highest throughput. With it, latencies include the time that an operation has
     waited to be sent, which shows what users would see. The exit code is 1 if an operation has failed.
     """
-    if find_spec("hdrh") is None:
-        raise CommandFailed("`bench` needs a library that is compiled on this platform: pip install hdrhistogram")
     if rate is not None and isnan(rate):
         raise CommandFailed("--rate is not a number", ExitCode.USAGE)
     import asyncio

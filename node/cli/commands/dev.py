@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ..errors import CommandFailed, ExitCode, cannot_read
+from ..errors import CommandFailed, ExitCode, cannot_read, check_nodes_run_here
 from ..options import examples
 
 if TYPE_CHECKING:
@@ -49,6 +49,7 @@ def dev(
     The cluster runs until Ctrl-C. When all nodes serve, `ready` and the endpoints are printed to stdout. The logs go to
     stderr; each line starts with the name of its node.
     """
+    check_nodes_run_here()
     if base_port + 2 * nodes - 1 > 65_535:
         raise CommandFailed(f"{nodes} nodes starting at port {base_port} need ports above 65535", ExitCode.USAGE)
     import asyncio

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from .. import deprecated
-from ..errors import CommandFailed, ExitCode
+from ..errors import CommandFailed, ExitCode, check_nodes_run_here
 from ..options import examples, open_input
 
 if TYPE_CHECKING:
@@ -66,6 +66,7 @@ def recover(
 
     If the surviving nodes are on several machines, run `inspect` on each of them, `plan` on one, then `apply` on each.
     """
+    check_nodes_run_here()
     if context.invoked_subcommand is not None:
         if data_dir or unsafe or restart_empty or yes:
             raise CommandFailed("write the options after the subcommand", ExitCode.USAGE)

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from .. import deprecated
-from ..errors import CommandFailed
+from ..errors import CommandFailed, check_nodes_run_here
 from ..options import examples
 from ..setting_flags import CommandWithSettings, ConfigFile, given_flags
 
@@ -47,6 +47,7 @@ def serve(
     Every option can also be set by an environment variable (`RINGHOLD_DATA_DIR`) or in the config file (`data_dir`).
     Options take precedence over variables, and variables over the file.
     """
+    check_nodes_run_here()
     run_until_stopped(given_flags(context), config)
 
 

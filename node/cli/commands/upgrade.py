@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ..errors import CommandFailed, ExitCode
+from ..errors import CommandFailed, ExitCode, check_nodes_run_here
 from ..options import Output, examples
 from ..output import OutputFormat, console, show
 
@@ -83,6 +83,7 @@ def upgrade(
 
     Directories of later formats need no conversion.
     """
+    check_nodes_run_here()
     if revert and delete_old:
         raise CommandFailed("give only one of --revert and --delete-old", ExitCode.USAGE)
     from ...storage.checksums import Damaged

@@ -7,6 +7,7 @@ from pathlib import Path
 from prompt_toolkit.history import FileHistory, History, InMemoryHistory
 
 from ....api.limits import MIB
+from ....api.system import set_mode
 from ...storage.durable_files import FILE_MODE, FOLDER_MODE
 from ..errors import print_note
 
@@ -56,7 +57,7 @@ def open_private(path: str | Path, flags: int) -> int:
     descriptor = os.open(path, flags | os.O_CREAT, FILE_MODE)
     try:
         if stat.S_ISREG(os.fstat(descriptor).st_mode):
-            os.fchmod(descriptor, FILE_MODE)
+            set_mode(descriptor, FILE_MODE)
     except OSError:
         os.close(descriptor)
         raise

@@ -9,9 +9,20 @@ from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.errors import Unavailable
 from ringhold.node.cli.bench.distributions import THETA, LatestRecords, Zipfian, fnv_hash, scrambled_zipfian
-from ringhold.node.cli.bench.measurement import NOT_SENT, BenchPace, OperationFigures, measure
+from ringhold.node.cli.bench.measurement import NOT_SENT, BenchPace, LatencyRecorder, OperationFigures, measure
 
 DRAWS = 20_000
+
+
+def test_percentiles_have_three_significant_digits() -> None:
+    """They are rounded up, never down."""
+    recorder = LatencyRecorder()
+    for latency_ms in range(10_000, 0, -1):
+        recorder.record(latency_ms / 1000, None)
+    figures = recorder.figures()
+    assert figures.count == 10_000
+    for name, exact in {"p50": 5_000, "p95": 9_500, "p99": 9_900, "p99.9": 9_990, "max": 10_000}.items():
+        assert exact <= figures.latency_ms[name] < exact * 1.001
 
 
 def test_ranks_follow_zipfs_law() -> None:

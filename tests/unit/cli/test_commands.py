@@ -486,7 +486,7 @@ def test_imports_are_lazy(cluster: FakeCluster) -> None:
     )
     loaded = subprocess.run([sys.executable, "-c", script], capture_output=True, check=True, text=True).stdout.split()
     unwanted = {"aiohttp", "structlog", "ringhold.node.config", "uhashring", "sqlitedict", "rich", "prometheus_client"}
-    unwanted |= {"prompt_toolkit", "hdrh"}
+    unwanted |= {"prompt_toolkit"}
     assert "grpc" in loaded
     assert not unwanted.intersection(loaded)
 

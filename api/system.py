@@ -1,0 +1,158 @@
+"""What differs between Linux, macOS and Windows. The README says what runs where.
+
+Each function asks for the feature that it needs, not for the name of the system, so that tests can imitate a system by
+hiding features. Every command imports this module before it handles signals, so it imports very little.
+"""
+
+import errno
+import os
+import signal
+import time
+from collections.abc import Callable
+from functools import partial
+from typing import IO, Any
+
+try:
+    import fcntl
+except ImportError:
+    IS_POSIX = False
+else:
+    IS_POSIX = True
+
+NO_FOLLOW: int = getattr(os, "O_NOFOLLOW", 0)
+"""The flag of `os.open` that refuses a symbolic link. On Windows only privileged users can create one."""
+
+WAIT_S_MAX = 3_600.0 if IS_POSIX else 0.2
+"""The longest single wait for a lock. On Windows Ctrl-C takes effect only after it."""
+
+FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None) if IS_POSIX else None
+"""On macOS `fsync` leaves the data in the cache of the drive. This request empties the cache."""
+
+DESCRIPTORS_MAX = 10_240
+"""OPEN_MAX of macOS. Its hard limit is "unlimited", but it may refuse a soft limit above this one."""
+
+LOCKED_OFFSET = 2**31 - 2
+"""Windows locks bytes, not files. Any byte will do, also one after the end."""
+
+ZEROS_BYTES = 1024 * 1024
+
+
+def _clock() -> Callable[[], float]:
+    """CLOCK_MONOTONIC stops during a suspend on Linux, but not on macOS. `time.monotonic` stops except on Windows."""
+    clock = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
+    return time.monotonic if clock is None else partial(time.clock_gettime, clock)
+
+
+now_s = _clock()
+"""The seconds since an arbitrary point in time, including those while the machine was suspended."""
+
+
+def sync(descriptor: int) -> None:
+    """Make a file durable. Raises OSError."""
+    if not _full_sync(descriptor):
+        os.fsync(descriptor)
+
+
+def sync_content(descriptor: int) -> None:
+    """Make the content and the size of a file durable, but not its times. Raises OSError."""
+    if hasattr(os, "fdatasync"):
+        os.fdatasync(descriptor)
+    else:
+        sync(descriptor)
+
+
+def sync_path(path: os.PathLike[str]) -> None:
+    """Make a file or the names in a folder durable. Windows can't open a folder. Raises OSError."""
+    if not IS_POSIX and os.path.isdir(path):
+        return
+    descriptor = os.open(path, os.O_RDONLY if IS_POSIX else os.O_RDWR)
+    try:
+        sync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def complete_syncs(folder: os.PathLike[str]) -> None:
+    """Make durable what a library has synced with a plain `fsync` on the drive of this folder. Raises OSError."""
+    if FULL_SYNC is not None:
+        sync_path(folder)
+
+
+def _full_sync(descriptor: int) -> bool:
+    """False if the system or the file system has no such request, as network shares don't."""
+    if FULL_SYNC is None:
+        return False
+    try:
+        fcntl.fcntl(descriptor, FULL_SYNC)
+    except OSError as error:
+        if error.errno not in {errno.ENOTSUP, errno.ENOTTY, errno.EINVAL}:
+            raise
+        return False
+    return True
+
+
+def allocate(descriptor: int, size: int) -> None:
+    """Make an empty file occupy `size` bytes of its device. Raises OSError."""
+    if hasattr(os, "posix_fallocate"):
+        os.posix_fallocate(descriptor, 0, size)
+        return
+    while size:
+        size -= os.write(descriptor, bytes(min(size, ZEROS_BYTES)))
+    sync(descriptor)
+
+
+def lock_file(descriptor: int) -> None:
+    """Lock a file until it is closed. Raises BlockingIOError if it is locked already."""
+    if IS_POSIX:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        return
+    import msvcrt
+
+    windows: Any = msvcrt  # its types are declared only for Windows
+    position = os.lseek(descriptor, 0, os.SEEK_CUR)
+    os.lseek(descriptor, LOCKED_OFFSET, os.SEEK_SET)
+    try:
+        windows.locking(descriptor, windows.LK_NBLCK, 1)
+    except PermissionError as error:
+        raise BlockingIOError(errno.EAGAIN, "the file is locked") from error
+    finally:
+        os.lseek(descriptor, position, os.SEEK_SET)
+
+
+def allow_rename(file: IO[bytes]) -> None:
+    """Call it before an open file is renamed or removed. Windows needs it closed; elsewhere it keeps its lock."""
+    if not IS_POSIX:
+        file.close()
+
+
+def set_mode(descriptor: int, mode: int) -> None:
+    """Set who may use a file. On Windows a file has the rights of its folder. Raises OSError."""
+    if IS_POSIX:
+        os.fchmod(descriptor, mode)
+
+
+def is_broken_pipe(error: OSError) -> bool:
+    """Whether a write has failed because the reader of the pipe is gone."""
+    return isinstance(error, BrokenPipeError) or (not IS_POSIX and error.errno == errno.EINVAL and not error.filename)
+
+
+def descriptors_max() -> int:
+    """The number of files and connections that this process may be allowed to have open. Not on Windows."""
+    import resource
+
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if hard != resource.RLIM_INFINITY:
+        return hard
+    return DESCRIPTORS_MAX if soft == resource.RLIM_INFINITY else max(soft, DESCRIPTORS_MAX)
+
+
+def unblock_signal(number: signal.Signals) -> None:
+    """Receive a signal even if the parent process has blocked it."""
+    if hasattr(signal, "pthread_sigmask"):
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [number])
+
+
+def around_forks(*, before: Callable[[], None], in_parent: Callable[[], None], in_child: Callable[[], None]) -> None:
+    """Call these functions at each fork of this process. Windows has no forks."""
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(before=before, after_in_parent=in_parent, after_in_child=in_child)

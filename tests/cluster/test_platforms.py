@@ -1,0 +1,145 @@
+"""macOS, Windows and musl, as far as Linux can imitate them: see support/imitation/sitecustomize.py."""
+
+import fcntl
+import json
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import support.nodes
+from support.nodes import NodeProcess
+from support.ports import free_ports
+
+from ringhold import Client
+
+IMITATION = Path(support.nodes.__file__).with_name("imitation")
+MUSL = {"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"}
+"""The only wheel of protobuf that pip finds there."""
+
+
+def imitating(system: str) -> dict[str, str]:
+    if system == "musl":
+        return {**os.environ, **MUSL}
+    folders = [str(IMITATION), *filter(None, [os.environ.get("PYTHONPATH")])]
+    return {**os.environ, "IMITATED_SYSTEM": system, "PYTHONPATH": os.pathsep.join(folders)}
+
+
+def python(system: str, folder: Path, *arguments: str, stdin: str = "") -> "subprocess.CompletedProcess[str]":
+    command, environment = [sys.executable, *arguments], imitating(system)
+    return subprocess.run(
+        command, input=stdin, env=environment, cwd=folder, capture_output=True, text=True, timeout=120, check=False
+    )
+
+
+CLIENTS = """
+import asyncio, sys
+from ringhold import AsyncClient, Client
+
+async def read():
+    async with AsyncClient(sys.argv[1]) as client:
+        return await client.get("k")
+
+with Client(sys.argv[1], timeout=60) as client, client.watch("k") as watch, client.lock("lock"):
+    client.set("k", "v")
+    print(next(watch).key, asyncio.run(read()).value)
+"""
+
+COMMANDS = """
+import shlex, sys
+from ringhold.node.cli.app import main
+
+for line in sys.stdin:
+    print("exit code", main(shlex.split(line)), flush=True)
+"""
+
+
+@pytest.mark.parametrize(
+    "system", ["Windows", *(pytest.param(each, marks=pytest.mark.long) for each in ("macOS", "musl"))]
+)
+def test_both_clients_work(shared_one: NodeProcess, system: str, tmp_path: Path) -> None:
+    """With a watch and a lock, which use the clock."""
+    done = python(system, tmp_path, "-c", CLIENTS, shared_one.grpc)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "b'k' b'v'\n", "")
+
+
+def test_the_commands_of_clients_work_on_windows(shared_one: NodeProcess, tmp_path: Path) -> None:
+    """Also those that write, lock and rename files, or handle signals."""
+    (tmp_path / "rows.csv").write_text("id,city\nw/1,Paris\nw/2,Rome\n")
+    connected = [
+        "import rows.csv --key id --index city",
+        "find city Rome",
+        "export all.jsonl --prefix w/",
+        "export all.parquet --prefix w/",
+        "bench a --records 10 --operations 10",
+        "status",
+    ]
+    lines = [
+        "--help",
+        "serve --help",
+        "certs create-ca",
+        *(f"{line} --endpoints {shared_one.grpc} --timeout 60" for line in connected),
+    ]
+    done = python("Windows", tmp_path, "-c", COMMANDS, stdin="\n".join(lines))
+    codes = [line for line in done.stdout.splitlines() if line.startswith("exit code")]
+    assert codes == ["exit code 0"] * len(lines), done.stderr
+    assert {json.loads(line)["key"] for line in (tmp_path / "all.jsonl").read_text().splitlines()} == {"w/1", "w/2"}
+    assert sorted(path.name for path in tmp_path.glob("all.*")) == ["all.jsonl", "all.parquet"]
+
+
+def test_two_exports_do_not_write_one_file_on_windows(shared_one: NodeProcess, tmp_path: Path) -> None:
+    """It has other locks than Linux. The command starts as a user starts it."""
+    with (tmp_path / "all.jsonl.partial").open("w") as other:
+        fcntl.flock(other, fcntl.LOCK_EX)
+        done = python("Windows", tmp_path, "-m", "ringhold", "export", "all.jsonl", "--endpoints", shared_one.grpc)
+    assert done.returncode == 1
+    assert "another export is writing" in done.stderr
+
+
+def test_the_commands_of_nodes_say_where_they_run(tmp_path: Path) -> None:
+    """On Windows they create nothing."""
+    lines = ["serve --data-dir d", "dev --data-dir d", "recover --data-dir d", "upgrade d"]
+    done = python("Windows", tmp_path, "-c", COMMANDS, stdin="\n".join(lines))
+    assert done.stdout == "exit code 1\n" * len(lines)
+    assert done.stderr.count("need Linux or macOS") == len(lines)
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.long
+def test_a_node_says_what_it_lacks_on_musl(tmp_path: Path) -> None:
+    """The message has the remedy."""
+    grpc, http = (f"127.0.0.1:{port}" for port in free_ports(2))
+    done = python("musl", tmp_path, "-m", "ringhold", "serve", "--data-dir", "d", "--grpc", grpc, "--http", http)
+    assert done.returncode == 1
+    assert "--no-binary protobuf" in done.stderr
+    assert "internal error" not in done.stderr
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("engine", "synced"), [("sqlite", "-wal"), ("rocksdb", "engine")])
+def test_a_local_cluster_on_macos_empties_the_cache_of_the_drive(engine: str, synced: str, tmp_path: Path) -> None:
+    """Before it acknowledges a write. It never relies on a plain fsync."""
+    port, syncs = free_ports(2)[0], tmp_path / "syncs"
+    command = [sys.executable, "-m", "ringhold", "dev", "--nodes=1", f"--base-port={port}", f"--data-dir={tmp_path}/d"]
+    environment = imitating("macOS") | {"IMITATED_SYNCS": str(syncs), "RINGHOLD_ENGINE": engine}
+    with (
+        (tmp_path / "dev.log").open("w") as log,
+        subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=log, text=True) as cluster,
+    ):
+        try:
+            assert cluster.stdout is not None
+            assert cluster.stdout.readline() == f"ready 127.0.0.1:{port}\n"
+            with Client(f"127.0.0.1:{port}", timeout=60) as client:
+                client.set("k", "v")
+                before = len(syncs.read_text().splitlines())
+                client.set("k", "w")
+            lines = syncs.read_text().splitlines()
+        finally:
+            cluster.send_signal(signal.SIGINT)
+    assert cluster.returncode == 0
+    assert [line for line in lines[before:] if line.endswith(synced)]
+    assert {line.split()[0] for line in lines} == {"full"}
+    (ballast,) = tmp_path.rglob("ballast")
+    assert ballast.stat().st_blocks * 512 >= ballast.stat().st_size > 0
