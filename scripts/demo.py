@@ -13,15 +13,12 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from importlib.resources import files
 from pathlib import Path
 from typing import Any, Self
 
-from rich.box import SIMPLE_HEAD
 from rich.console import Console
-from rich.padding import Padding
-from rich.table import Table
 from rich.text import Text
 
 from benchmarks.servers import free_ports
@@ -33,6 +30,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 from ringhold.node.cli.commands.dev import line_reporter, local_nodes, raise_if_failed
 from ringhold.node.cli.errors import CommandFailed
 from ringhold.node.cli.processes import LocalCluster, LocalNode, finishes_before, stop_on_signals
+from ringhold.node.cli.terminal_encoding import escape_in_streams
 
 NODES = 3
 WIDTH = 100
@@ -118,10 +116,8 @@ class Demo:
 
     def show_nodes(self, seconds: float) -> None:
         self._step(f"{len(self._nodes)} nodes have formed a cluster, {seconds:.1f} s after their start")
-        table = Table("node", "gRPC", "HTTP", box=SIMPLE_HEAD)
         for node in self._nodes:
-            table.add_row(node.name, node.grpc, node.http)
-        self._console.print(table)
+            self._print_line(node.name, f"gRPC {node.grpc}  HTTP {node.http}")
 
     def _step(self, text: str) -> None:
         self._console.print(Text(f"{next(self._steps)}. {text}", style="bold"))
@@ -133,42 +129,39 @@ class Demo:
                 if isinstance(result, Exception):
                     raise result
         spent_ms = (time.perf_counter() - began) * 1000
-        self._step(f"{len(rows)} time zones imported in {spent_ms:.0f} ms, synced to disk\n")
+        self._step(f"{len(rows)} time zones imported in {spent_ms:.0f} ms, synced to disk")
 
     def _read(self) -> None:
         self._step(f"{ZONE} read through each of the nodes")
-        table = Table("through", "version", "value", box=SIMPLE_HEAD)
         for node in self._nodes:
             with Gateway(node) as gateway:
                 record = gateway.get(ZONE)
-            table.add_row(
-                gateway.name, str(record.version), Text(record.value.decode(), overflow="ellipsis", no_wrap=True)
-            )
-        self._console.print(table)
+            self._print_line(gateway.name, f"version {record.version}  {record.value.decode()}")
 
     def _query(self, index: str, value: str, node: LocalNode) -> None:
         with Gateway(node) as gateway:
             found = gateway.find(index, value)
-        self._step(f"{index} = {value}, queried through {node.name}: {len(found)} zones from all nodes, in order")
-        self._print_keys(Text(key) for key in found)
+        self._step(f"{index} = {value}, asked of one node: {len(found)} zones from all nodes, in order")
+        self._print_line(node.name, "  ".join(found))
 
     def _show_locations(self, client: Client, keys: Sequence[str]) -> None:
-        self._step("Where each key is stored: its hash determines the partition (#), the partition its leader")
+        self._step("The hash of a key determines its partition (#), and the partition its leader")
         topology = client.topology()
         locations = {key: client.explain(key) for key in keys}
         for node in self._nodes:
             led = sum(partition.leader == node.name for partition in topology.partitions)
             own = sorted(key for key, place in locations.items() if place.leader == node.name)
-            self._console.print(Text(f"   {node.name}: {len(own)} keys in {led} partitions", style="green"))
-            self._print_keys(Text.assemble(key, (f"#{locations[key].partition}", "dim")) for key in own)
+            placed = [f"{key}#{locations[key].partition}" for key in own]
+            self._print_line(node.name, f"{len(own)} keys in {led} partitions: {'  '.join(placed)}")
 
-    def _print_keys(self, keys: Iterable[Text]) -> None:
-        self._console.print(Padding(Text("  ").join(keys), (0, 0, 1, 3)))
+    def _print_line(self, node: str, text: str) -> None:
+        """One line however long the text is, so that all steps fit on a screen."""
+        self._console.print(Text.assemble((f"   {node}: ", "green"), text), no_wrap=True, overflow="ellipsis")
 
     def _show_commands(self) -> None:
         command = Path(sys.executable).with_name("ringhold")
         endpoints = ",".join(node.grpc for node in self._nodes)
-        self._step("Try it in another terminal:\n")
+        self._step("Try it in another terminal:")
         for line in (
             f"export RINGHOLD_ENDPOINTS={endpoints}",
             f"{command} get {ZONE}",
@@ -222,6 +215,7 @@ def stop_at_end_of_stdin(stop: asyncio.Event) -> None:
 
 def main() -> int:
     os.environ.setdefault("GRPC_VERBOSITY", "error")  # no message for each node that stops
+    escape_in_streams()
     console = PipeSafeConsole(width=None if sys.stdout.isatty() else WIDTH, highlight=False)
     try:
         with tempfile.TemporaryDirectory(prefix="ringhold-demo-") as folder:

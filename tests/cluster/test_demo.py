@@ -33,8 +33,9 @@ def test_demo_in_ci() -> None:
     assert "time zones imported" in output
     for number in (1, 2, 3):
         assert f"node-{number}: " in output
-    assert output.count("Europe/Zurich#") == 1
-    assert "America/Sao_Paulo" in output
+    assert output.count("Africa/Abidjan#") == 1
+    assert "America/Araguaina  America/Bahia" in output
+    assert output.count("\n") <= 26, "the steps scroll away"
     assert output.endswith("stopped\n")
 
 
