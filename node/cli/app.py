@@ -13,12 +13,14 @@ from typing import NoReturn
 from ...api.errors import RingholdError
 from ...api.system import is_broken_pipe
 from .errors import CommandFailed, ExitCode, print_error, report_failure
+from .terminal_encoding import escape_in_streams
 
 
 def run() -> NoReturn:
     """Run the command line of this process, then exit. Called by `__main__.py`."""
     sys.excepthook = report_internal_error
     os.environ.setdefault("GRPC_VERBOSITY", "error")  # no line on stderr for each closed connection
+    escape_in_streams()
     sys.exit(main(sys.argv[1:]))
 
 

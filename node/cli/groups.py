@@ -9,6 +9,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from .deprecated import present_command
+from .terminal_encoding import as_shown
 
 PANEL = "Common options, also accepted after the command"
 
@@ -39,7 +40,22 @@ class CommandGroup(TyperGroup):
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         name, command, rest = super().resolve_command(ctx, [present_command(ctx.info_name, args[0]), *args[1:]])
+        if command is not None:
+            prepare_help(command, ctx)
         return name, command, [*shared_arguments(ctx.params), *rest]
+
+    def format_help(self, ctx: Any, formatter: Any) -> None:
+        prepare_help(self, ctx)
+        super().format_help(ctx, formatter)
+
+
+def prepare_help(command: Any, ctx: Any) -> None:
+    """Typer shows `<bool>` next to a flag as if it took a value, and aligns columns before text is escaped."""
+    for parameter in command.get_params(ctx):
+        if getattr(parameter, "is_flag", False):
+            parameter.metavar = ""
+        parameter.metavar = parameter.metavar and as_shown(parameter.metavar)
+        parameter.help = parameter.help and as_shown(parameter.help)
 
 
 def shared_arguments(options: Mapping[str, str | None]) -> list[str]:

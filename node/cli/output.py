@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from ...api.json_forms import json_bytes
 from .escaping import escaped, escaped_json
+from .terminal_encoding import as_shown
 
 if TYPE_CHECKING:
     from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
@@ -114,12 +115,19 @@ def printable(value: bytes) -> str:
     >>> printable("Zürich".encode()), printable(b"\\x00\\xff")
     ('Zürich', "b'\\\\x00\\\\xff'")
     """
+    text = readable_start(value)
+    return text if len(text) <= PRINTABLE_LENGTH_MAX else f"{text[:PRINTABLE_LENGTH_MAX]}… ({len(value)} bytes)"
+
+
+def is_cut(value: bytes) -> bool:
+    """Whether `printable` leaves out a part."""
+    return len(readable_start(value)) > PRINTABLE_LENGTH_MAX
+
+
+def readable_start(value: bytes) -> str:
+    """Longer than PRINTABLE_LENGTH_MAX, unless it stands for the whole value."""
     text = value.decode(errors="replace")
-    if not text.isprintable() or "\ufffd" in text:
-        text = repr(value[:PRINTABLE_LENGTH_MAX])
-    if len(text) <= PRINTABLE_LENGTH_MAX and len(value) <= 4 * PRINTABLE_LENGTH_MAX:
-        return text
-    return f"{text[:PRINTABLE_LENGTH_MAX]}… ({len(value)} bytes)"
+    return text if text.isprintable() and "\ufffd" not in text else repr(value[:PRINTABLE_LENGTH_MAX])
 
 
 def size_text(size: int) -> str:
@@ -150,7 +158,7 @@ def styled(text: str, style: str = "") -> "Text":
     """Text for a table or a line. Markup in it has no effect, and controls are escaped."""
     from rich.text import Text
 
-    return Text(escaped(text), style)
+    return Text(as_shown(escaped(text)), style)
 
 
 def stacked(*parts: "RenderableType") -> "RenderableType":

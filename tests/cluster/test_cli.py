@@ -198,8 +198,9 @@ def test_dev_is_killed(tmp_path: Path) -> None:
 
 
 def test_dev_with_one_node(tmp_path: Path) -> None:
-    """A single-node cluster serves."""
+    """A single-node cluster serves, and is healthy."""
     with dev(tmp_path, nodes=1) as started:
+        wait_until(lambda: ringhold("health", endpoints=started.endpoints).returncode == 0, "it is healthy")
         assert ringhold("set", "k", "v", endpoints=started.endpoints).returncode == 0
         assert started.stop() == 0
 

@@ -66,6 +66,7 @@ def asking(port, method, path, body=None, headers=None):
 
 
 def test_each_event_passes_at_once(proxy, client):
+    """nginx does not buffer a watch."""
     with asking(proxy, "GET", "/v1/watch?key=watched") as events:
         assert events.readline().startswith(b"id: ")
         client.set("watched", "new")
@@ -74,6 +75,7 @@ def test_each_event_passes_at_once(proxy, client):
 
 
 def test_an_etag_that_gzip_has_weakened_is_a_condition(proxy, client):
+    """It matches its version, and no later one."""
     version = client.set("tagged", "x" * 2000)
     with asking(proxy, "GET", "/v1/kv/tagged", headers={"Accept-Encoding": "gzip"}) as answer:
         tag = answer.headers["ETag"]
@@ -101,6 +103,7 @@ def test_records_with_any_size_of_index_entries_pass(proxy, client):
 
 @pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")
 def test_fetch_reads_a_record_with_the_largest_index_entries(node, client):
+    """As headers, they would be six times its limit."""
     client.set("widest", "value", {"i": [bytes([128 + number]) * 1024 for number in range(32)]})
     program = f"fetch('http://{node.http}/v1/kv/widest').then(answer => answer.text()).then(console.log)"
     assert subprocess.run(["node", "-e", program], capture_output=True, check=True).stdout == b"value\n"

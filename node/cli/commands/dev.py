@@ -14,6 +14,7 @@ import typer
 
 from ..errors import CommandFailed, ExitCode, cannot_read, check_nodes_run_here
 from ..options import examples
+from ..output import count_text
 
 if TYPE_CHECKING:
     from ..processes import LocalNode, ReportLine
@@ -51,7 +52,7 @@ def dev(
     """
     check_nodes_run_here()
     if base_port + 2 * nodes - 1 > 65_535:
-        raise CommandFailed(f"{nodes} nodes starting at port {base_port} need ports above 65535", ExitCode.USAGE)
+        raise CommandFailed(f"from port {base_port} on, the nodes need ports above 65535", ExitCode.USAGE)
     import asyncio
 
     with data_folder(data_dir, nodes) as folder:
@@ -60,9 +61,13 @@ def dev(
 
 async def run_dev(nodes: "Sequence[LocalNode]") -> int:
     """Run the nodes until a signal arrives or all of them have exited. Returns the exit code."""
+    from ...config import REPLICATION_FACTOR_DEFAULT
     from ..processes import LocalCluster, finishes_before, stop_on_signals
 
-    cluster = LocalCluster(nodes=nodes, report=line_reporter())
+    # With fewer nodes than replicas, a cluster is never healthy.
+    is_small = len(nodes) < REPLICATION_FACTOR_DEFAULT and "RINGHOLD_REPLICATION_FACTOR" not in os.environ
+    arguments = ["--replication-factor", str(len(nodes))] if is_small else []
+    cluster = LocalCluster(nodes=nodes, report=line_reporter(), arguments=arguments)
     stop = stop_on_signals(cluster)
     async with cluster:
         if await finishes_before(cluster.wait_until_ready(), stop):
@@ -116,7 +121,8 @@ def check_node_count(folder: Path, nodes: int) -> None:
         raise cannot_read(str(folder), error) from error
     if existing and len(existing) != nodes:
         raise CommandFailed(
-            f"{folder} holds a cluster of {len(existing)} nodes: add --nodes {len(existing)}", ExitCode.USAGE
+            f"{folder} holds a cluster of {count_text(len(existing), 'node')}: add --nodes {len(existing)}",
+            ExitCode.USAGE,
         )
 
 

@@ -1,8 +1,9 @@
 """Formats the results of the commands that read, write and watch records. See docs/cli.md."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict
 from datetime import timedelta
+from itertools import chain
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from ....api.json_forms import index_value_json
@@ -14,6 +15,7 @@ from ..output import (
     borderless_table,
     count_text,
     field_table,
+    is_cut,
     printable,
     raw_value,
     size_text,
@@ -24,6 +26,7 @@ from ..output import (
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
+    from rich.table import Table
     from rich.text import Text
 
     from ....api.client import Change, IndexSize, Match, MutationResult, Record, Resolution, Results
@@ -189,7 +192,17 @@ def record_table(record: "Record") -> "RenderableType":
             for name, values in record.indexes.items()
         ),
     ]
-    return field_table([*fields, ("stale", age_text(record.behind_ms))] if record.stale else fields)
+    table = field_table([*fields, ("stale", age_text(record.behind_ms))] if record.stale else fields)
+    return with_hint_if_cut(table, [record.key, record.value])
+
+
+def with_hint_if_cut(table: "Table", cells: Iterable[bytes]) -> "RenderableType":
+    """A table of users' data that loses nothing at the edge of the terminal, and says how to see what it has cut."""
+    for column in table.columns:
+        column.overflow = "fold"
+    if not any(map(is_cut, cells)):
+        return table
+    return stacked(table, styled("Long values are cut here. `-o plain` and `-o json` print them whole.", "dim"))
 
 
 def matches_view() -> "ListView[Match[Record | None]]":
@@ -210,11 +223,11 @@ def match_table(matches: Sequence["Match[Record | None]"]) -> "RenderableType":
     with_values = any(match.record is not None for match in matches)
     table = borderless_table("index value", "key", *(["value"] if with_values else []))
     table.caption_justify = "left"
-    for match in matches:
-        cells = [match.key, *([match.record.value] if match.record else [])]
+    rows = [[match.key, *([match.record.value] if match.record else [])] for match in matches]
+    for match, cells in zip(matches, rows, strict=True):
         table.add_row(styled(index_value_text(match.index_value)), *(styled(printable(cell)) for cell in cells))
     table.caption = count_text(len(matches), "match")
-    return table
+    return with_hint_if_cut(table, chain.from_iterable(rows))
 
 
 def scan_view(results: "Results[Record | bytes]") -> "ListView[Record | bytes]":
@@ -238,7 +251,8 @@ def scan_table(found: Sequence["Record | bytes"]) -> "RenderableType":
         table.add_row(*map(styled, row))
     table.caption = count_text(len(found), "record")
     table.min_width = len(table.caption)  # the caption of a narrower table would be wrapped
-    return table
+    cells = ([each] if isinstance(each, bytes) else [each.key, each.value] for each in found)
+    return with_hint_if_cut(table, chain.from_iterable(cells))
 
 
 def scan_cells(found: "Record | bytes") -> list[str]:

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 from ....api.client.results import UnhealthyReplica
 from ....api.client.wire import result_of
-from ..output import Json, OutputView, borderless_table, size_text, stacked, styled, tab_separated
+from ..output import Json, OutputView, borderless_table, count_text, size_text, stacked, styled, tab_separated
 from .cluster import unhealthy_text
 
 if TYPE_CHECKING:
@@ -63,7 +63,7 @@ def scrub_table(reports: "Sequence[ScrubReport]") -> "RenderableType":
             for replica in report.unhealthy
         ]
         if report.uncounted:
-            notes.append(styled(f"{name}: {report.uncounted} groups were not counted", "dim"))
+            notes.append(styled(f"{name}: {count_text(report.uncounted, 'group')} not counted", "dim"))
     return stacked(table, *notes)
 
 

@@ -61,7 +61,7 @@ def test_folder_of_another_cluster(existing: int, nodes: int, tmp_path: Path) ->
     for number in range(existing):
         (tmp_path / f"node-{number + 1}").mkdir()
     with (
-        pytest.raises(CommandFailed, match=f"holds a cluster of {existing} nodes: add --nodes {existing}"),
+        pytest.raises(CommandFailed, match=f"holds a cluster of {existing} nodes?: add --nodes {existing}"),
         data_folder(tmp_path, nodes),
     ):
         pytest.fail("the folder was accepted")

@@ -16,6 +16,7 @@ async def node():
 
 
 async def test_a_body_that_is_not_the_whole_value_is_not_stored(node):
+    """A fragment and a compressed body are refused."""
     assert (await node.ask("PUT /v1/kv/k", b"0123456789", ["Content-Encoding: identity"])).status == 200
     part = await node.ask("PUT /v1/kv/k", b"6789", ["Content-Range: bytes 6-9/10"])
     assert (part.status, "Content-Range" in part.json["detail"]) == (400, True)
@@ -33,6 +34,7 @@ async def test_a_body_that_is_not_the_whole_value_is_not_stored(node):
     + [(form, False) for form in ('"a{}"', '"5e-{}"', '"{}.0"', '"0{}"', '"9,{},9"', '""')],
 )
 async def test_only_the_tag_of_the_version_matches(node, form, matches):
+    """It may have passed a proxy. Other tags with the same digits do not match."""
     tag = form.format((await node.ask("PUT /v1/kv/k", b"v")).json["version"])
     assert (await node.ask("GET /v1/kv/k", None, [f'If-None-Match: "x", {tag}'])).status == (304 if matches else 200)
     for line in ("GET /v1/kv/k", "DELETE /v1/kv/k"):
@@ -40,6 +42,7 @@ async def test_only_the_tag_of_the_version_matches(node, form, matches):
 
 
 async def test_a_write_says_which_conditions_it_takes(node):
+    """One that it can't check is refused, never ignored."""
     for header, text in (('If-Match: "1", "2"', "this one ETag"), ('If-None-Match: "1"', "takes only *")):
         refused = await node.ask("PUT /v1/kv/k", b"v", [header])
         assert (refused.status, text in refused.json["detail"]) == (400, True)

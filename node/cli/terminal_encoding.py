@@ -1,0 +1,38 @@
+"""Output for a terminal whose encoding is not UTF-8. JSON and plain output are always UTF-8. See docs/cli.md."""
+
+import codecs
+import io
+import sys
+
+HANDLER = "ringhold.escape"
+"""The name of `escape_unencodable` among the error handlers of codecs."""
+
+LOOKALIKES = {"…": "...", "→": "->", "–": "-", "—": "-", "×": "x", "≤": "<=", "≥": ">="}  # noqa: RUF001
+
+
+def escape_unencodable(error: UnicodeError) -> tuple[str, int]:
+    r"""Unlike `backslashreplace`, this never writes `\xNN`, which stands for a byte in all our output."""
+    assert isinstance(error, UnicodeEncodeError)
+    signs = error.object[error.start : error.end]
+    return "".join(LOOKALIKES.get(sign) or escape_of(ord(sign)) for sign in signs), error.end
+
+
+def escape_of(code: int) -> str:
+    return f"\\u{code:04x}" if code <= 0xFFFF else f"\\U{code:08x}"
+
+
+codecs.register_error(HANDLER, escape_unencodable)
+
+
+def escape_in_streams() -> None:
+    """Make stdout and stderr escape what they can't encode."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper) and codecs.lookup(stream.encoding).name != "utf-8":
+            stream.reconfigure(errors=HANDLER)
+
+
+def as_shown(text: str) -> str:
+    """A text as stdout will show it. Tables need this before they measure their columns."""
+    if getattr(sys.stdout, "errors", None) != HANDLER:
+        return text
+    return text.encode(sys.stdout.encoding, HANDLER).decode(sys.stdout.encoding)
