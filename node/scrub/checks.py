@@ -130,7 +130,7 @@ def check_range(open_view: OpenView, bounds: Bounds, check: CheckRows) -> ScrubS
     limit = ROWS_PER_SLICE_MAX
     while True:
         with closing(open_view()) as view:
-            rows = view.scan(start, end, limit=limit)
+            rows = view.scan(start, end, limit=limit, bytes_max=2 * BYTES_PER_SLICE_MAX)
             if not rows:
                 return
             step = check(view, rows)
@@ -162,7 +162,7 @@ def check_records(open_view: OpenView, now: Now, group: int, counted: RecordCoun
                 view.close()
                 view, counted.is_one_view = open_view(), False
             try:
-                rows = view.scan(start, end, limit=limit)
+                rows = view.scan(start, end, limit=limit, bytes_max=2 * BYTES_PER_SLICE_MAX)
                 step = check_record_rows(view, group, rows, counted)
             except ViewClosed:
                 counted.is_one_view = False

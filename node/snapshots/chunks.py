@@ -110,8 +110,8 @@ def verify_row(key: bytes, value: bytes) -> None:
 class SnapshotRows:
     """Reads the rows of a group in the order of their keys, and returns as many as fit into a chunk.
 
-    `scan(start, end, limit)` reads a view of the engine. Each row is verified. At most `ROWS_PER_SCAN_MAX` rows are
-    buffered.
+    `scan(start, end, limit)` reads a view of the engine, and may end at `CHUNK_BYTES_MAX`. Each row is verified. At
+    most `ROWS_PER_SCAN_MAX` rows are buffered.
     """
 
     def __init__(
@@ -147,7 +147,7 @@ class SnapshotRows:
         while not self._buffer and self._ranges:
             start, end = self._ranges[0]
             self._buffer = list(self._scan(start, end, self._limit))
-            if len(self._buffer) < self._limit:
+            if len(self._buffer) < self._limit and sum(len(value) for _, value in self._buffer) < CHUNK_BYTES_MAX:
                 del self._ranges[0]
             else:
                 self._ranges[0] = (self._buffer[-1][0] + b"\x00", end)

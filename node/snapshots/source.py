@@ -17,7 +17,7 @@ from ..statemachine.contract import load_state
 from ..storage import keyspace
 from ..storage.checksums import Damaged
 from ..storage.engine import Engine, EngineView, ViewClosed
-from .chunks import SnapshotRows, make_chunk
+from .chunks import CHUNK_BYTES_MAX, SnapshotRows, make_chunk
 from .throttle import SnapshotThrottle
 
 VIEWS_MAX = 4
@@ -90,7 +90,7 @@ class SnapshotSource:
         served.idle_since = None
         rows = SnapshotRows(
             group=served.group,
-            scan=lambda start, end, limit: served.view.scan(start, end, limit=limit),
+            scan=lambda start, end, limit: served.view.scan(start, end, limit=limit, bytes_max=CHUNK_BYTES_MAX),
             after_key=request.after_key,
         )
         checksum, state, is_last = request.after_checksum, b"" if request.after_key else served.state, False

@@ -42,6 +42,9 @@ PAIRS_PER_SLICE = 512
 BYTES_PER_SLICE = 64 * 1024
 """Scans that read adjacent rows pause after this many bytes."""
 
+BYTES_PER_SCAN = 1024 * 1024
+"""One scan of adjacent rows ends at this size, however many it was asked for."""
+
 ROWS_PER_READ = 8
 """Rows that are not adjacent are read this many at a time, because their size is known only afterwards."""
 
@@ -175,7 +178,7 @@ def _read_ahead(
 ) -> Generator[None, None, dict[bytes, bytes]]:
     """The stored rows of the matches of a scan, by key. Those of a group are adjacent, so they need few seeks.
 
-    Returns nothing if they exceed the size of a page, or if expired rows are between them.
+    Returns nothing if they are large or exceed the size of a page, or if expired rows are between them.
     """
     by_group: dict[int, list[bytes]] = {}
     for key, group in wanted:
@@ -187,7 +190,7 @@ def _read_ahead(
         for first in range(0, len(keys), ROWS_PER_SLICE):
             some = keys[first : first + ROWS_PER_SLICE]
             last = row_key(group, some[-1])
-            read = view.scan(row_key(group, some[0]), last + b"\x00", limit=len(some))
+            read = view.scan(row_key(group, some[0]), last + b"\x00", limit=len(some), bytes_max=BYTES_PER_SCAN)
             stored = [row for _, row in read]
             size += sum(map(len, stored))
             if size > spec.bytes_max or len(read) < len(some) or read[-1][0] != last:
@@ -211,13 +214,14 @@ def _first_records(
     matches: list[Match] = []
     chunk, size, pause_at = 1, 0, BYTES_PER_SLICE
     while True:
-        rows = view.scan(*rest, limit=chunk, reverse=spec.descending)
+        rows = view.scan(*rest, limit=chunk, reverse=spec.descending, bytes_max=BYTES_PER_SCAN)
         some = [(pair := key[PREFIX_BYTES:], _row_of(pair, group, stored, times)) for key, stored in rows]
         matches += some
         size += (added := response_bytes(some))
-        if len(rows) < chunk or len(matches) > spec.limit or (size > spec.bytes_max and len(matches) > 1):
+        is_at_end = len(rows) < chunk and sum([len(stored) for _, stored in rows]) < BYTES_PER_SCAN
+        if is_at_end or len(matches) > spec.limit or (size > spec.bytes_max and len(matches) > 1):
             break
-        fitting = max(0, spec.bytes_max - size) * chunk // added
+        fitting = max(0, spec.bytes_max - size) * len(rows) // added
         chunk = min(ROWS_PER_SLICE, fitting + 1, spec.limit + 1 - len(matches))
         rest = _after(rest, rows[-1][0], spec)
         if size >= pause_at:
@@ -253,7 +257,7 @@ def count_in_slices(
             if spec.all_indexes:
                 indexes = sum_indexes([*indexes, *_indexes_of(group, keys)])
             else:
-                live, size = yield from _matching(view, group, keys, spec, times)
+                keys, live, size = yield from _matching(view, group, keys, spec, times, tested_bytes)
                 counted, tested_bytes = counted + len(live), tested_bytes + size
             left -= len(keys)
             if not left or len(indexes) >= names_left or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX:
@@ -302,18 +306,18 @@ def _first_pairs(
         last_keys: dict[int, bytes] = {}  # of the groups that may have more
         for some in _slices_of(list(left)):
             scans = view.scan_keys([left[group] for group in some], limit=chunk, reverse=spec.descending)
-            for group, keys in zip(some, scans, strict=True):
-                examined += len(keys)
+            for group, scanned in zip(some, scans, strict=True):
+                examined += len(scanned)
                 if spec.where and examined > spec.examined_max:
                     raise _too_many_examined(spec)
-                live = keys
+                keys = live = scanned
                 if spec.where or group in times:
-                    live, size = yield from _matching(view, group, keys, spec, times)
+                    keys, live, size = yield from _matching(view, group, scanned, spec, times, tested_bytes)
                     tested_bytes += size
                 if _has_expired_rows(group, times):
                     expired += len(keys) - len(live)
                 found += [(key[skip:], group) for key in live]
-                if len(keys) == chunk:
+                if len(scanned) == chunk or len(keys) < len(scanned):
                     last_keys[group] = keys[-1]
             found.sort(reverse=spec.descending)
             del found[spec.limit + 1 :]
@@ -342,27 +346,30 @@ def _too_many_examined(spec: QuerySpec) -> InvalidRequest:
 
 
 def _matching(
-    view: EngineView, group: int, keys: list[bytes], spec: QuerySpec, times: ReadTimes
-) -> Generator[None, None, tuple[list[bytes], int]]:
-    """Return those stored keys whose records meet `spec.where` and have not expired, and the bytes read for that.
+    view: EngineView, group: int, keys: list[bytes], spec: QuerySpec, times: ReadTimes, tested_bytes: int
+) -> Generator[None, None, tuple[list[bytes], list[bytes], int]]:
+    """Return the tested keys, those whose records meet `spec.where` and have not expired, and the bytes read for that.
 
+    `tested_bytes` are those of the page so far. When they are used up, only the first keys are tested, at least one.
     Without conditions, rows are read only while the removal of expired records is behind.
     """
     time = times.get(group)
     if not spec.where and (time is None or not time.has_expired_rows):
-        return keys, 0
+        return keys, keys, 0
     skip, with_records = spec.pair_offset(), replace(spec, with_records=True)
     live: list[bytes] = []
     start = size = 0
-    while some := keys[start : start + ROWS_PER_SLICE]:
+    room = TESTED_BYTES_PER_PAGE_MAX - tested_bytes
+    while (size < room or not start) and (some := keys[start : start + (ROWS_PER_SLICE if room > 0 else 1)]):
         matches = _matches(view, [(key[skip:], group) for key in some], with_records, NO_TTL, BYTES_PER_SLICE)
         start += len(matches)
         for key, (_, row) in zip(some, matches, strict=False):
             size += len(row)
             if (time is None or time.as_read(row) is not None) and _meets(group, row, spec.where):
                 live.append(key)
+        matches.clear()  # or each query that waits for its turn would keep them
         yield
-    return live, size
+    return keys[:start], live, size
 
 
 def _meets(group: int, row: bytes, where: Sequence[Bounds]) -> bool:

@@ -4,7 +4,7 @@ A node has one engine, which all groups share. One conformance suite tests every
 (tests/unit/storage/test_engine_conformance.py). docs/storage-format.md describes what is stored.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol, TypeAlias
@@ -74,6 +74,19 @@ class EngineStats:
     batches_synced: int
 
 
+def rows_within(rows: Iterable[Row], bytes_max: int) -> list[Row]:
+    """The first rows, as `Reader.scan` limits them by `bytes_max`. Takes no further one from `rows`."""
+    if not bytes_max:
+        return list(rows)
+    taken = []
+    for row in rows:
+        taken.append(row)
+        bytes_max -= len(row[1])
+        if bytes_max <= 0:
+            break
+    return taken
+
+
 class Reader(Protocol):
     """The read operations that an Engine and an EngineView have in common."""
 
@@ -83,8 +96,11 @@ class Reader(Protocol):
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return the values under `keys`, in the same order."""
 
-    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> list[Row]:
-        """Return at most `limit` rows with start <= key < end, ascending (descending from the end if `reverse`)."""
+    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
+        """Return at most `limit` rows with start <= key < end, ascending (descending from the end if `reverse`).
+
+        Unless `bytes_max` is 0, the scan also ends with the row with which the values reach that size.
+        """
 
 
 class EngineView(Reader, Protocol):

@@ -11,7 +11,7 @@ from pathlib import Path
 from random import Random
 from typing import TypeAlias
 
-from .engine import EngineFailed, EngineStats, KeyRange, Row, ViewClosed, WriteBatch
+from .engine import EngineFailed, EngineStats, KeyRange, Row, ViewClosed, WriteBatch, rows_within
 from .failure import StickyFailure
 
 UndoBatch: TypeAlias = list[tuple[bytes, bytes | None]]
@@ -35,10 +35,10 @@ class Rows:
     def get(self, key: bytes) -> bytes | None:
         return self._content.get(key)
 
-    def scan(self, start: bytes, end: bytes, limit: int, reverse: bool) -> list[Row]:
+    def scan(self, start: bytes, end: bytes, limit: int, reverse: bool, bytes_max: int = 0) -> list[Row]:
         low, high = bisect_left(self._keys, start), bisect_left(self._keys, end)
         found = range(low, min(high, low + limit)) if not reverse else range(high - 1, max(low, high - limit) - 1, -1)
-        return [(self._keys[at], self._content[self._keys[at]]) for at in found]
+        return rows_within([(self._keys[at], self._content[self._keys[at]]) for at in found], bytes_max)
 
     def keys(self, start: bytes, end: bytes) -> list[bytes]:
         return self._keys[bisect_left(self._keys, start) : bisect_left(self._keys, end)]
@@ -77,8 +77,8 @@ class MemoryView:
         rows = self._open_rows()
         return [rows.get(key) for key in keys]
 
-    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> list[Row]:
-        return self._open_rows().scan(start, end, limit, reverse)
+    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
+        return self._open_rows().scan(start, end, limit, reverse, bytes_max)
 
     def scan_keys(self, ranges: Sequence[KeyRange], *, limit: int, reverse: bool = False) -> list[list[bytes]]:
         rows = self._open_rows()
@@ -126,9 +126,9 @@ class MemoryEngine:
         self._check_read()
         return [self._rows.get(key) for key in keys]
 
-    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> list[Row]:
+    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
         self._check_read()
-        return self._rows.scan(start, end, limit, reverse)
+        return self._rows.scan(start, end, limit, reverse, bytes_max)
 
     def write(self, batch: WriteBatch) -> None:
         self._failure.check()

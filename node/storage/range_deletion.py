@@ -27,7 +27,7 @@ async def delete_ranges(engine: Engine, ranges: Iterable[Bounds]) -> int:
     limit = ROWS_PER_SLICE_MIN
     for begin, end in ranges:
         start, began = begin, loop.time()
-        while rows := engine.scan(start, end, limit=limit):
+        while rows := engine.scan(start, end, limit=limit, bytes_max=2 * BYTES_PER_SLICE_MAX):
             start = rows[-1][0] + b"\x00"
             batch = WriteBatch()
             for key, _ in rows:

@@ -94,13 +94,13 @@ class RocksdbEngine:
         assert isinstance(values, list), "a list of keys gives a list of values"
         return values
 
-    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> list[Row]:
+    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
         with self._guard:
             if not reverse:
-                return scan_forward(self._database, start, end, limit)
+                return scan_forward(self._database, start, end, limit, bytes_max)
             view = RocksdbView(database=self._database, guard=self._guard, views=self._views)
         with closing(view):
-            return view.scan(start, end, limit=limit, reverse=True)
+            return view.scan(start, end, limit=limit, reverse=True, bytes_max=bytes_max)
 
     def write(self, batch: WriteBatch) -> None:
         with self._write_lock, self._guard:

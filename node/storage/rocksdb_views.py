@@ -9,6 +9,7 @@ bounds hard to use (docs/decisions/0037-how-the-storage-libraries-are-used.md):
 """
 
 import ctypes
+import sys
 from collections.abc import Sequence
 
 from rocksdict import Rdict, RdictIter, ReadOptions
@@ -29,13 +30,21 @@ SKIPPED_MAX = 64
 and backward scans then walk over the tombstones at the start of their own range."""
 
 
-def scan_forward(database: Rdict, start: bytes, end: bytes, limit: int) -> list[Row]:
+class Values:
+    """The values that a scan has read. For `bytes_max` see `Reader.scan`."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self.read: list[bytes] = []
+        self.bytes_left = bytes_max or sys.maxsize
+
+
+def scan_forward(database: Rdict, start: bytes, end: bytes, limit: int, bytes_max: int = 0) -> list[Row]:
     """Scan the current state."""
     options = ReadOptions()
     options.set_iterate_upper_bound(end)  # RocksDB keeps only a pointer: `end` must outlive the iterator
-    values: list[bytes] = []
+    values = Values(bytes_max)
     keys = _forward(database.iter(options), start, end, limit, values)
-    return list(zip(keys, values, strict=True))
+    return list(zip(keys, values.read, strict=True))
 
 
 class BoundedCursor:
@@ -89,15 +98,15 @@ class RocksdbView:
                 found.append(rows.value() if next_key == key else None)
         return found
 
-    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> list[Row]:
+    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
         cursor, _ = self._open_iterators()
-        values: list[bytes] = []
+        values = Values(bytes_max)
         with self._guard:
             if reverse:
                 keys = self._backward(start, end, limit, values)
             else:
                 keys = _forward(cursor.up_to(end), start, end, limit, values)
-        return list(zip(keys, values, strict=True))
+        return list(zip(keys, values.read, strict=True))
 
     def scan_keys(self, ranges: Sequence[KeyRange], *, limit: int, reverse: bool = False) -> list[list[bytes]]:
         cursor, _ = self._open_iterators()
@@ -115,7 +124,7 @@ class RocksdbView:
             raise ViewClosed("the view is closed")
         return self._iterators
 
-    def _backward(self, start: bytes, end: bytes, limit: int, values: list[bytes] | None) -> list[bytes]:
+    def _backward(self, start: bytes, end: bytes, limit: int, values: Values | None) -> list[bytes]:
         """Like `_forward`, from the end of the range.
 
         The impatient iterator gives up in a long run of tombstones, and does not tell where. The scan then looks for
@@ -142,7 +151,7 @@ def _view_options() -> ReadOptions:
     return options
 
 
-def _forward(rows: RdictIter, start: bytes, end: bytes, limit: int, values: list[bytes] | None) -> list[bytes]:
+def _forward(rows: RdictIter, start: bytes, end: bytes, limit: int, values: Values | None) -> list[bytes]:
     """Return the first keys of a range, and append their values to `values`.
 
     Row by row, because `items()` of rocksdict ends silently on an error, like a complete result.
@@ -154,7 +163,10 @@ def _forward(rows: RdictIter, start: bytes, end: bytes, limit: int, values: list
     while (key := rows.key()) is not None and key < end:
         keys.append(key)
         if values is not None:
-            values.append(rows.value())
+            values.read.append(value := rows.value())
+            values.bytes_left -= len(value)
+            if values.bytes_left <= 0:
+                return keys
         limit -= 1
         if not limit:
             return keys
@@ -163,7 +175,7 @@ def _forward(rows: RdictIter, start: bytes, end: bytes, limit: int, values: list
     return keys
 
 
-def _down_to(rows: RdictIter, start: bytes, end: bytes, limit: int, values: list[bytes] | None) -> list[bytes]:
+def _down_to(rows: RdictIter, start: bytes, end: bytes, limit: int, values: Values | None) -> list[bytes]:
     """Like `_forward`, from the end. Never steps past a row with the key `start`. The caller checks the status."""
     keys: list[bytes] = []
     if start >= end or limit <= 0:
@@ -174,7 +186,10 @@ def _down_to(rows: RdictIter, start: bytes, end: bytes, limit: int, values: list
     while (key := rows.key()) is not None and key >= start:
         keys.append(key)
         if values is not None:
-            values.append(rows.value())
+            values.read.append(value := rows.value())
+            values.bytes_left -= len(value)
+            if values.bytes_left <= 0:
+                return keys
         limit -= 1
         if not limit or key == start:
             break

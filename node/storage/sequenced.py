@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from .engine import Engine, EngineView, KeyRange, Row, WriteBatch
+from .engine import Engine, EngineView, KeyRange, Row, WriteBatch, rows_within
 from .keyspace import node_key
 from .synced_position import NO_POSITION, EnginePosition, PositionStore
 
@@ -29,12 +29,14 @@ def load_position(engine: Engine) -> EnginePosition | None:
     return None if stored is None else EnginePosition.decode(stored)
 
 
-def scan_without_position(view: EngineView | Engine, start: bytes, end: bytes, limit: int, reverse: bool) -> list[Row]:
+def scan_without_position(
+    view: EngineView | Engine, start: bytes, end: bytes, limit: int, reverse: bool, bytes_max: int
+) -> list[Row]:
     """A scan that leaves out the row under POSITION_KEY."""
     if not start <= POSITION_KEY < end:
-        return view.scan(start, end, limit=limit, reverse=reverse)
+        return view.scan(start, end, limit=limit, reverse=reverse, bytes_max=bytes_max)
     rows = view.scan(start, end, limit=limit + 1, reverse=reverse)
-    return [row for row in rows if row[0] != POSITION_KEY][:limit]
+    return rows_within([row for row in rows if row[0] != POSITION_KEY][:limit], bytes_max)
 
 
 class EngineProgress(Protocol):
@@ -66,8 +68,8 @@ class SequencedView:
         self.get_many = view.get_many
         self.close = view.close
 
-    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> list[Row]:
-        return scan_without_position(self._view, start, end, limit, reverse)
+    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
+        return scan_without_position(self._view, start, end, limit, reverse, bytes_max)
 
     def scan_keys(self, ranges: Sequence[KeyRange], *, limit: int, reverse: bool = False) -> list[list[bytes]]:
         if any(start <= POSITION_KEY < end for start, end in ranges):
@@ -102,8 +104,8 @@ class SequencedEngine:
         """The position of the last batch that was written."""
         return self._position
 
-    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> list[Row]:
-        return scan_without_position(self._engine, start, end, limit, reverse)
+    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
+        return scan_without_position(self._engine, start, end, limit, reverse, bytes_max)
 
     def write(self, batch: WriteBatch) -> None:
         if not batch:

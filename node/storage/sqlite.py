@@ -58,8 +58,8 @@ class SqliteEngine:
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         return self._file.reader.get_many(keys)
 
-    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> list[Row]:
-        return self._file.reader.scan(start, end, limit, reverse)
+    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
+        return self._file.reader.scan(start, end, limit, reverse, bytes_max)
 
     def write(self, batch: WriteBatch) -> None:
         self._file.failure.check()

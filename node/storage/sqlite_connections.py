@@ -14,7 +14,7 @@ from typing import Any
 from sqlitedict import SqliteDict
 
 from . import sqlite_tables as tables
-from .engine import KeyRange, Row
+from .engine import KeyRange, Row, rows_within
 from .failure import StickyFailure, engine_failure
 from .sqlite_settings import KIB, PRAGMAS, configure, connect
 from .sqlite_tables import Statement
@@ -141,8 +141,16 @@ class SqliteReader:
             found += self.rows(*tables.select_many(some))[0][: len(some)]
         return found
 
-    def scan(self, start: bytes, end: bytes, limit: int, reverse: bool) -> list[Row]:
-        return self.rows(tables.SCAN_DOWN if reverse else tables.SCAN_UP, (start, end, limit))
+    def scan(self, start: bytes, end: bytes, limit: int, reverse: bool, bytes_max: int = 0) -> list[Row]:
+        sql = tables.SCAN_DOWN if reverse else tables.SCAN_UP
+        if not bytes_max:
+            return self.rows(sql, (start, end, limit))
+        self._failure.check()
+        try:
+            with closing(self._connection.execute(sql, (start, end, limit))) as cursor:
+                return rows_within(cursor, bytes_max)
+        except sqlite3.Error as error:
+            raise self._failure.record(engine_failure(error, self._folder)) from error
 
     def scan_keys(self, ranges: Sequence[KeyRange], limit: int, reverse: bool) -> list[list[bytes]]:
         sql = tables.KEYS_DOWN if reverse else tables.KEYS_UP

@@ -29,8 +29,8 @@ class SqliteView:
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         return self._open_reader().get_many(keys)
 
-    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> list[Row]:
-        return self._open_reader().scan(start, end, limit, reverse)
+    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
+        return self._open_reader().scan(start, end, limit, reverse, bytes_max)
 
     def scan_keys(self, ranges: Sequence[KeyRange], *, limit: int, reverse: bool = False) -> list[list[bytes]]:
         return self._open_reader().scan_keys(ranges, limit, reverse)

@@ -18,7 +18,7 @@ from ringhold.node.statemachine.queries import QuerySpec, query_in_slices
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import verify_checksum
-from ringhold.node.storage.engine import KeyRange, Row, WriteBatch
+from ringhold.node.storage.engine import KeyRange, Row, WriteBatch, rows_within
 
 
 class DictEngine:
@@ -39,11 +39,11 @@ class DictEngine:
         stored = self.rows.get(keyspace.row_key(group, key))
         return b"" if stored is None else verify_checksum(stored)
 
-    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> list[Row]:
+    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
         assert limit > 0
         self.reads += 1
         keys = sorted((key for key in self.rows if start <= key < end), reverse=reverse)
-        return [(key, self.rows[key]) for key in keys[:limit]]
+        return rows_within([(key, self.rows[key]) for key in keys[:limit]], bytes_max)
 
     def scan_keys(self, ranges: Sequence[KeyRange], *, limit: int, reverse: bool = False) -> list[list[bytes]]:
         return [[key for key, _ in self.scan(*each, limit=limit, reverse=reverse)] for each in ranges]

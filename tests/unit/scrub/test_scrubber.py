@@ -294,10 +294,10 @@ class ClosingEngine(MemoryEngine):
         left = iter(range(6))
         whole = view.scan
 
-        def scan(start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> list[tuple[bytes, bytes]]:
+        def scan(start: bytes, end: bytes, **options: int) -> list[tuple[bytes, bytes]]:
             if next(left, None) is None:
                 raise ViewClosed("kept for too long")
-            return whole(start, end, limit=limit, reverse=reverse)
+            return whole(start, end, **options)
 
         view.scan = scan  # type: ignore[method-assign]
         return view

@@ -20,10 +20,10 @@ class Watched(MemoryEngine):
         self.begun: list[bytes] = []
         self.limits: list[int] = []
 
-    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> list[Row]:
+    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
         self.begun.append(start)
         self.limits.append(limit)
-        return super().scan(start, end, limit=limit, reverse=reverse)
+        return super().scan(start, end, limit=limit, reverse=reverse, bytes_max=bytes_max)
 
 
 def filled() -> Watched:
