@@ -648,7 +648,9 @@ class RunningNode:
         self.groups.set_disk_full(is_short)
 
     def _apply_topology(self, topology: Topology) -> None:
-        self._engine.allow_format(format_of_level(min(topology.feature_level, self.settings.feature_level_max)))
+        level = min(topology.feature_level, self.settings.feature_level_max)
+        self._engine.allow_format(format_of_level(level))
+        self.groups.set_feature_level(level)
         self.leader_cache.update_topology(topology)
         self.topology_contact.adopt(topology)
         self.groups.set_cluster_groups(topology.groups)

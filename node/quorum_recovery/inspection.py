@@ -179,6 +179,8 @@ def inspect_replica(engine: Engine, group: int) -> ReplicaReport:
         found = load_replica(engine, group, record, state)
     except RaftStateLost as error:
         return ReplicaReport(group, ReplicaHealth.GONE, record.replica_id, str(error))
+    if state.HasField("unfinished") and found.log.term(state.applied_index + 1) != state.unfinished.term:
+        health, reason = ReplicaHealth.DAMAGED, "its snapshot ends within an entry that its log lacks"
     return ReplicaReport(
         group=group,
         health=health,

@@ -2,12 +2,13 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import chain
+from itertools import chain, groupby
+from math import inf
 from typing import NamedTuple
 
 import msgspec
 
-from ...api.limits import KIB
+from ...api.limits import KIB, MIB
 from ..raft.replica import Replica
 from ..raft.states import CommittedEntry
 from ..statemachine.contract import StateMachine, UnknownCommand
@@ -27,6 +28,9 @@ class ApplierConfig:
       turn. A command reads the outcome of its request and the row of each mutation. That takes 15 to 20 µs for each
       row, including everything that follows, so that a slice takes less than 5 ms (P8). A single log entry keeps to the
       same limits.
+    * `bytes_read_max`: stored bytes that a slice reads. The rest of its entries become the *backlog* of their groups,
+      of which each write cycle applies one slice. So large records delay neither other groups nor storing (P12).
+    * `backlog_bytes_max`: a group whose backlog has entries of this size stores no further ones.
     * `bytes_stored_max`: log entries of all groups in one engine write. Further groups wait for the next cycle.
     * `compact_entries_min`, `compact_bytes_min`: a log is compacted if at least this much can be deleted. Lowering them
       causes more work in each write cycle.
@@ -36,6 +40,8 @@ class ApplierConfig:
 
     reads_max: int = 192
     bytes_max: int = 64 * KIB
+    bytes_read_max: int = 4 * MIB
+    backlog_bytes_max: int = MIB
     bytes_stored_max: int = 512 * KIB
     compact_entries_min: int = 256
     compact_bytes_min: int = 256 * KIB
@@ -50,6 +56,7 @@ class EntryToApply(msgspec.Struct, frozen=True):
     state_machine: StateMachine
     committed: CommittedEntry[PendingCommand]
     reads: Sequence[bytes]
+    may_prefetch: bool = True
 
 
 class AppliedEntry(msgspec.Struct, frozen=True):
@@ -85,30 +92,46 @@ class Applier:
         self._engine = engine
         self.config = config
         self.state_machines: dict[int, StateMachine] = {}
+        self.may_divide_entries = False
+        """Whether a slice may end within an entry. Releases without feature level 2 can't continue from there."""
+        self.backlog: dict[int, list[EntryToApply]] = {}
+        """The entries that were taken and are not applied yet. The group that has waited longest comes first."""
 
     def take_slices(self, replicas: Iterable[Replica[PendingCommand]]) -> list[list[EntryToApply]]:
         """Take the committed entries of the replicas, cut into slices. There is always at least one slice."""
-        slices: list[list[EntryToApply]] = [[]]
-        reads = size = 0
+        taken: list[EntryToApply] = []
         for replica in replicas:
-            taken = replica.take_committed()
-            if not taken:
-                continue
-            state_machine = self.state_machines[replica.group]
-            for committed in taken:
-                entry = committed.entry
+            for committed in replica.take_committed():
+                state_machine, entry = self.state_machines[replica.group], committed.entry
                 try:
                     keys = state_machine.keys_to_prefetch(entry.index, entry.content)
                 except UnknownCommand:
                     keys = []  # `apply` meets it again
-                to_apply = EntryToApply(replica.group, state_machine, committed, keys)
-                reads += len(to_apply.reads)
-                size += len(entry.encoded)
-                if slices[-1] and (reads > self.config.reads_max or size > self.config.bytes_max):
-                    slices.append([])
-                    reads, size = len(to_apply.reads), len(entry.encoded)
-                slices[-1].append(to_apply)
+                taken.append(EntryToApply(replica.group, state_machine, committed, keys))
+        return self._cut(taken)
+
+    def _cut(self, entries: Iterable[EntryToApply]) -> list[list[EntryToApply]]:
+        slices: list[list[EntryToApply]] = [[]]
+        reads = size = 0
+        for each in entries:
+            reads += len(each.reads)
+            size += len(each.committed.entry.encoded)
+            if slices[-1] and (reads > self.config.reads_max or size > self.config.bytes_max):
+                slices.append([])
+                reads, size = len(each.reads), len(each.committed.entry.encoded)
+            slices[-1].append(each)
         return slices
+
+    def take_backlog(self) -> list[list[EntryToApply]]:
+        """Take the backlog of the group whose turn it is, cut into slices. What `apply` leaves is its new backlog."""
+        entries = self.backlog.pop(next(iter(self.backlog)))
+        by_machine = groupby(entries, key=lambda each: each.state_machine)  # a snapshot may have replaced it meanwhile
+        return [slice_ for _, some in by_machine for slice_ in self._cut(some)]
+
+    def is_behind(self, replica: Replica[PendingCommand]) -> bool:
+        """Whether a replica must store nothing more for now, because entries stay in memory until they are applied."""
+        backlog = self.backlog.get(replica.group, ())
+        return sum(len(each.committed.entry.encoded) for each in backlog) >= self.config.backlog_bytes_max
 
     def apply(self, slice_: Sequence[EntryToApply], batch: WriteBatch) -> tuple[list[AppliedEntry], list[FailedGroup]]:
         """Stage what the entries change: rows, index entries, outcomes and states, for one atomic write (P4).
@@ -116,8 +139,11 @@ class Applier:
         If a row is damaged or a command unknown, none of the group's entries in this slice take effect, and no later
         ones until the rows are replaced.
         """
-        staged = StagedBatch(self._engine, batch)
-        staged.prefetch(chain.from_iterable(each.reads for each in slice_))
+        bytes_read_max, backlog = self.config.bytes_read_max, self.backlog
+        staged = StagedBatch(self._engine, batch, bytes_read_max if self.may_divide_entries else inf)
+        staged.prefetch(
+            chain.from_iterable(each.reads for each in slice_ if each.may_prefetch and each.group not in backlog)
+        )
         applied: list[AppliedEntry] = []
         failures: dict[int, Failure | None] = {}
         for each in slice_:
@@ -126,9 +152,15 @@ class Applier:
                 failures.setdefault(group, None)
             if group in failures:
                 continue
+            if group in backlog or staged.bytes_read >= bytes_read_max:
+                self._put_back(each)
+                continue
             try:
                 outcomes = state_machine.apply(committed.entry.index, committed.entry.content, staged)
-                applied.append(AppliedEntry(group, committed, outcomes))
+                if outcomes is None:
+                    self._put_back(each)
+                else:
+                    applied.append(AppliedEntry(group, committed, outcomes))
             except Damaged as error:
                 failures[group] = Failure(f"a row that a command needs is damaged: {error}", is_damage=True)
                 discard_staged(batch, group)
@@ -139,6 +171,10 @@ class Applier:
         if not failures:
             return applied, []
         return [each for each in applied if each.group not in failures], failed_groups(slice_, failures)
+
+    def _put_back(self, entry: EntryToApply) -> None:
+        """Add to the backlog. Its rows are not prefetched again: they are large, and a slice needs only a few."""
+        self.backlog.setdefault(entry.group, []).append(msgspec.structs.replace(entry, may_prefetch=False))
 
     def compact_logs(self, replicas: Iterable[Replica[PendingCommand]], batch: WriteBatch, stored_bytes: int) -> None:
         """Delete log entries that no member needs, if there are enough of them.

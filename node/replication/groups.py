@@ -181,6 +181,10 @@ class Groups:
         """Set the groups that the cluster has. Messages of other groups are invalid."""
         self._cluster_groups = groups
 
+    def set_feature_level(self, level: int) -> None:
+        """Set the level that all nodes support, and that this node's folder is pinned to."""
+        self._applier.may_divide_entries = level > 1
+
     def set_preferred_leaders(self, leaders: Mapping[int, str]) -> None:
         """Set the node that should lead each group. Another leader transfers its leadership to it."""
         self._transfers.preferred_leaders = leaders

@@ -159,7 +159,7 @@ class WriteLoop:
                     self._finish_sync()
                 last_cycle_at = self._clock.now()
                 self._wake.clear()
-                if self._to_write or self._to_apply or self._next_sync_callbacks:
+                if self._to_write or self._to_apply or self._next_sync_callbacks or self._applier.backlog:
                     await self._run_cycle()
         finally:
             if self._sync_task is not None:
@@ -183,6 +183,8 @@ class WriteLoop:
         with the new entries. If a sync is still running, new entries wait for the next cycle: there is one sync at a
         time.
         """
+        if self._applier.backlog:
+            await self._apply_backlog()
         groups, self._to_apply = self._to_apply, {}
         *slices, last_slice = self._applier.take_slices(self._replicas_of(groups))
         for slice_ in slices:
@@ -194,6 +196,16 @@ class WriteLoop:
             to_store = self._replicas_of(groups)
         if last_slice or to_store or self._next_sync_callbacks:
             self._write(last_slice, to_store)
+        if self._applier.backlog:
+            self._wake.set()
+
+    async def _apply_backlog(self) -> None:
+        """Apply the backlog of one group, until a slice reaches its limit of bytes again."""
+        for slice_ in self._applier.take_backlog():
+            is_applied = slice_[0].group not in self._applier.backlog
+            self._write(slice_, ())
+            if is_applied:
+                await asyncio.sleep(0)
 
     def _replicas_of(self, groups: Iterable[int]) -> list[Replica[PendingCommand]]:
         return [self._replicas[group] for group in groups if group in self._replicas]
@@ -228,7 +240,7 @@ class WriteLoop:
         stored: list[tuple[Replica[PendingCommand], Writes]] = []
         size = 0
         for replica in replicas:
-            if size >= limits.bytes_stored_max:
+            if size >= limits.bytes_stored_max or self._applier.is_behind(replica):
                 self.schedule(replica.group)
                 continue
             ready = replica.write(now, limits.reads_max // 2, limits.bytes_max)

@@ -36,8 +36,12 @@ class StateMachine(Protocol):
         Changes nothing. May omit keys, which `apply` then reads itself. Raises UnknownCommand.
         """
 
-    def apply(self, index: int, entry: LogEntry, staged: StagedBatch) -> list[bytes]:
+    def apply(self, index: int, entry: LogEntry, staged: StagedBatch) -> list[bytes] | None:
         """Apply an entry and return the encoded outcome of each of its commands.
+
+        May return None if `staged.must_pause`. The same entry must then be applied again, with a new batch. Its rows
+        and its state are valid in between, also for a snapshot or a restart, and the result is the same wherever it
+        has paused. After a restart, the commands before the pause have empty outcomes.
 
         All changes, including the state, go to `staged` and take effect when its batch is written. Raises
         UnknownCommand and Damaged. Then the replica stops serving, and the state machine and everything that it staged

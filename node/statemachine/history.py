@@ -116,8 +116,10 @@ class History:
         state.history_changes += 1
         state.history_bytes += size_of(change)
 
-    def evict(self, changes_before: int, staged: StagedBatch) -> None:
+    def evict(self, changes_before: int, staged: StagedBatch) -> bool:
         """Delete the oldest changes after an entry, before which there were `changes_before`. Raises Damaged.
+
+        Returns False if it has paused, and must be called again with another batch.
 
         An unwanted history is recorded until it is empty, so it never has a gap. Only the size of a change is needed,
         so its checksum is not verified: damage to what is being deleted must not stop the only replica of a group.
@@ -126,6 +128,8 @@ class History:
         is_wanted = state.log_time_ms < state.history_until_ms
         changes_max = state.history_changes if is_wanted else max(0, changes_before - UNWANTED_EVICTIONS_PER_ENTRY)
         while state.history_bytes > HISTORY_BYTES_MAX or state.history_changes > changes_max:
+            if staged.must_pause:
+                return False
             key = history_key(self._group, self.compacted + 1)
             stored = staged.get(key)
             if stored is None:
@@ -138,6 +142,7 @@ class History:
             state.history_bytes -= size
         if not is_wanted and not state.history_changes:
             state.history_until_ms = 0
+        return True
 
     def changes_after(self, revision: int, engine: Reader) -> Iterator[bytes]:
         """The encoded changes, in order; none if the first one is compacted. Raises Damaged."""

@@ -51,6 +51,7 @@ from .encoding import (
     split_indexes,
     split_ttl,
 )
+from .entry_progress import EntryProgress
 from .expiry import ExpiryIndex, ReadTime
 from .history import NO_EXPIRIES, Expiries, History
 from .staged import StagedBatch
@@ -80,19 +81,34 @@ class RecordStateMachine:
         self._index_prefix = prefix(Kind.INDEX, group)
         self._parsed: dict[int, tuple[LogEntry, list[ParsedCommand]]] = {}
         """The commands of entries that are not applied yet, by index. Another entry may have taken an index since."""
+        self._progress = EntryProgress(0, [])
 
-    def apply(self, index: int, entry: LogEntry, staged: StagedBatch) -> list[bytes]:
-        """Return an encoded outcome (encoding.py) for each command. See `StateMachine`."""
-        commands = self._commands(index, entry)
-        self._parsed.pop(index, None)
-        advance(self.state, index, entry)
-        self._dedupe.evict(len(commands), staged)
-        history_changes = self.state.history_changes
-        outcomes = [self._run(command, staged) for command in commands]
-        if self.state.history_until_ms:
-            self.history.evict(history_changes, staged)
-        stage_state(self.state, self._group, staged)
-        return outcomes
+    def apply(self, index: int, entry: LogEntry, staged: StagedBatch) -> list[bytes] | None:
+        """Return an encoded outcome (encoding.py) for each command; None after a pause. See `StateMachine`."""
+        commands, state = self._commands(index, entry), self.state
+        term_before = state.applied_term
+        advance(state, index, entry)
+        if state.HasField("unfinished"):
+            self._progress.resume(state, entry)
+        else:
+            self._dedupe.evict(len(commands), staged)
+            self._progress = EntryProgress(state.history_changes, [])
+        progress = self._progress
+        for command in commands[len(progress.outcomes) :]:
+            if (outcome := None if staged.must_pause else self._run(command, staged)) is None:
+                break
+            progress.outcomes.append(outcome)
+        is_finished = len(progress.outcomes) == len(commands) and (
+            not state.history_until_ms or self.history.evict(progress.history_changes, staged)
+        )
+        if is_finished:
+            self._parsed.pop(index, None)
+            self._progress = EntryProgress(0, [])
+        else:
+            state.applied_index, state.applied_term = index - 1, term_before
+            progress.pause(state, entry)
+        stage_state(state, self._group, staged)
+        return progress.outcomes if is_finished else None
 
     def parse(self, index: int, entry: LogEntry) -> None:
         """See `StateMachine`."""
@@ -115,8 +131,8 @@ class RecordStateMachine:
     def after_write(self) -> None:
         """Does nothing, because rows are read from the engine. See `StateMachine`."""
 
-    def _run(self, command: ParsedCommand, staged: StagedBatch) -> bytes:
-        """Return the outcome of a command, which is applied unless it has an outcome already."""
+    def _run(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
+        """Return the outcome of a command, which is applied unless it has an outcome already. None after a pause."""
         key = self._dedupe.key(command)
         outcome = self._dedupe.find_outcome(key, command, staged)
         if outcome is not None:
@@ -124,53 +140,66 @@ class RecordStateMachine:
         if command.is_resolve:
             outcome = encode_outcome(Verdict.ABORTED, self.state.log_time_ms)
         else:
-            operations, has_expiring = command.operations, self.state.expiring_keys
-            if has_expiring:
-                self._remove_expired(operations, staged)
-            version = self.state.revision + 1
-            if not operations or (not has_expiring and max(operations)[0] <= DELETE):
-                effects = self._change_records(operations, staged)
-            elif operations[0][0] == TRANSACT:
-                effects = self._transact(operations, staged)
-            elif operations[0][0] == DELETE_RANGE:
-                effects = self._delete_range(Bounds(*operations[0][1:]), staged)
-            elif operations[0][0] == KEEP_HISTORY:
-                self.history.keep()
-                effects = NO_EFFECT
-            else:
-                effects = b"".join([self._evaluate(operation, staged) for operation in operations])
+            progress = self._progress
+            if not self._execute(command.operations, progress, staged):
+                return None
+            version, effects = progress.end_command()
             log_time_ms = self.state.log_time_ms
             outcome = encode_outcome(Verdict.APPLIED, log_time_ms, command.fingerprint, version, effects)
         self._dedupe.record(key, outcome, staged)
         return outcome
+
+    def _execute(self, operations: Sequence[Operation], progress: EntryProgress, staged: StagedBatch) -> bool:
+        """Remove the expired records under the keys of a command, then run it. Returns False after a pause."""
+        if not progress.version:
+            while self.state.expiring_keys and progress.operations < len(operations):
+                if staged.must_pause:
+                    return False
+                self._remove_expired(operations[progress.operations][1], staged)
+                progress.operations += 1
+            progress.version, progress.operations = self.state.revision + 1, 0
+        if not operations or (not self.state.expiring_keys and max(operations)[0] <= DELETE):
+            progress.effects += self._change_records(operations[progress.operations :], staged)
+            progress.operations = len(progress.effects)
+            return progress.operations == len(operations)
+        if operations[0][0] == TRANSACT:
+            progress.effects = self._transact(operations, staged)
+        elif operations[0][0] == DELETE_RANGE:
+            progress.effects = self._delete_range(Bounds(*operations[0][1:]), staged)
+        elif operations[0][0] == KEEP_HISTORY:
+            self.history.keep()
+            progress.effects = NO_EFFECT
+        else:
+            for operation in operations[progress.operations :]:
+                progress.effects += self._evaluate(operation, staged)
+                progress.operations += 1
+                if staged.must_pause:
+                    return progress.operations == len(operations)
+        return True
 
     def _row(self, key: bytes, staged: StagedBatch) -> bytes:
         """The payload of a row; empty if there is none."""
         stored = staged.get(self._row_prefix + key)
         return b"" if stored is None else verify_checksum(stored)
 
-    def _remove_expired(self, operations: Sequence[Operation], staged: StagedBatch) -> None:
-        """Remove the expired records under the keys of a command before it runs. Each removal is a revision."""
-        log_time_ms, deletes = self.state.log_time_ms, []
-        for _, key, _ in operations:
-            row, expiry_ms = split_expiry(self._row(key, staged))
-            if 0 < expiry_ms <= log_time_ms:
-                self.expiry_index.detach(key, row, expiry_ms, staged)
-                deletes.append((DELETE, key, b""))
-        if deletes:
-            self._change_records(deletes, staged, Expiries(old_ms=log_time_ms))
+    def _remove_expired(self, key: bytes, staged: StagedBatch) -> None:
+        """Remove a record if it has expired. That is a revision."""
+        row, expiry_ms = split_expiry(self._row(key, staged))
+        if 0 < expiry_ms <= self.state.log_time_ms:
+            self.expiry_index.detach(key, row, expiry_ms, staged)
+            self._change_records([(DELETE, key, b"")], staged, Expiries(old_ms=self.state.log_time_ms))
 
     def _delete_range(self, bounds: Bounds, staged: StagedBatch) -> bytes:
         """Delete the first records of a range. Returns the effect of each Delete, and the next key if there is one."""
         ((start, end),) = row_ranges([self._group], bounds)
         effects, size = b"", 0
-        while start < end and (rows := staged.scan(start, end, limit=RANGE_ROWS_PER_SCAN)):
+        while start < end and (rows := staged.scan(start, end, limit=RANGE_ROWS_PER_SCAN, bytes_max=RANGE_BYTES_MAX)):
             for stored_key, stored in rows:
                 key = stored_key[PREFIX_BYTES:]
                 if len(effects) == RANGE_KEYS_MAX or size >= RANGE_BYTES_MAX:
                     return effects + encode_effect(FOUND, len(key)) + key
                 if self.state.expiring_keys:
-                    self._remove_expired([(DELETE, key, b"")], staged)
+                    self._remove_expired(key, staged)
                 effects += self._evaluate((DELETE, key, b""), staged)
                 size += len(stored)
             start = rows[-1][0] + b"\x00"
@@ -235,6 +264,7 @@ class RecordStateMachine:
     ) -> bytes:
         """Apply plain Sets and Deletes to rows without an expiry, in their order. Returns the effect of each.
 
+        Ends early, after at least one, if `staged.must_pause`.
         `expiries` are for the history: those that the caller has detached, and will attach.
         """
         state = self.state
@@ -272,6 +302,8 @@ class RecordStateMachine:
             new_content = content or NO_INDEXES  # a Delete has no content
             if old_content[:SIZE_BYTES] != NO_INDEXES or new_content[:SIZE_BYTES] != NO_INDEXES:
                 self._replace_entries(key, old_content, new_content, staged)
+            if stored is not None and staged.must_pause:
+                break
         if keys < 0 or size < 0:
             raise Damaged("the group has more records than its state says")
         state.revision, state.keys, state.bytes = revision, keys, size

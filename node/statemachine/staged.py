@@ -1,10 +1,15 @@
 """A write batch that can be read while it is being filled, so that entries of one batch see each other's changes."""
 
 from collections.abc import Iterable, Sequence
+from math import inf
 
-from ..storage.engine import Reader, Row, WriteBatch
+from ..storage.engine import Reader, Row, WriteBatch, rows_within
 
 CACHED_KEYS_MAX = 8_192
+
+KEYS_PER_PREFETCH = 16
+PREFETCHED_BYTES_MAX = 512 * 1024
+"""The size of rows is known only when they have been read. More keys at a time cost less, and can exceed it further."""
 
 
 class StagedBatch:
@@ -12,38 +17,67 @@ class StagedBatch:
 
     `reader` must not change meanwhile, because rows loaded by `prefetch` are not read again. It may be another
     StagedBatch, for changes that may be discarded.
+
+    When `pause_at_bytes` have been read, a state machine continues its entry in another batch.
     """
 
-    __slots__ = ("_cache", "_reader", "changes")
+    __slots__ = ("_cache", "_pause_at_bytes", "_reader", "bytes_read", "changes")
 
-    def __init__(self, reader: "Reader | StagedBatch", batch: WriteBatch) -> None:
+    def __init__(self, reader: "Reader | StagedBatch", batch: WriteBatch, pause_at_bytes: float = inf) -> None:
         self._reader = reader
+        self._pause_at_bytes = pause_at_bytes
+        self.bytes_read = 0
+        """The size of all values that were returned. A row is read before it is rewritten, so this bounds both."""
         self.changes = batch.changes
         """The new value of each changed key, None for a key that is deleted. To put or delete a row, add it here."""
         self._cache: dict[bytes, bytes | None] = {}
 
+    @property
+    def must_pause(self) -> bool:
+        return self.bytes_read >= self._pause_at_bytes
+
     def get(self, key: bytes) -> bytes | None:
         """Return the value under `key` after the changes of the batch; None if there is none."""
         if key in self.changes:
-            return self.changes[key]
-        if key in self._cache:
-            return self._cache[key]
-        return self._reader.get(key)
+            value = self.changes[key]
+        elif key in self._cache:
+            value = self._cache[key]
+        else:
+            value = self._reader.get(key)
+        if value:
+            self.bytes_read += len(value)
+        return value
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         return [self.get(key) for key in keys]
 
     def prefetch(self, keys: Iterable[bytes]) -> None:
-        """Load the rows that later calls of `get` will need, in one read."""
+        """Load the rows that later calls of `get` will need, in few reads. Stops early if they are large."""
         changes, cache = self.changes, self._cache
         unknown = [key for key in keys if key not in cache and key not in changes]
         if len(cache) + len(unknown) > CACHED_KEYS_MAX:
             cache.clear()
-        cache.update(zip(unknown, self._reader.get_many(unknown), strict=True))
+        size = 0
+        for start in range(0, len(unknown), KEYS_PER_PREFETCH):
+            keys = unknown[start : start + KEYS_PER_PREFETCH]
+            values = self._reader.get_many(keys)
+            cache.update(zip(keys, values, strict=True))
+            size += sum(map(len, filter(None, values)))
+            if size >= PREFETCHED_BYTES_MAX:
+                return
 
-    def scan(self, start: bytes, end: bytes, *, limit: int) -> list[Row]:
-        """Return at most `limit` rows with start <= key < end, ascending. Slow, because it reads the whole batch."""
+    def scan(self, start: bytes, end: bytes, *, limit: int, bytes_max: int = 0) -> list[Row]:
+        """As `Reader.scan`, ascending. Slow, because it reads the whole batch."""
         changed = {key: value for key, value in self.changes.items() if start <= key < end}
-        deleted = sum(value is None for value in changed.values())
-        rows = {**dict(self._reader.scan(start, end, limit=limit + deleted)), **changed}
-        return sorted((key, value) for key, value in rows.items() if value is not None)[:limit]
+        stored: dict[bytes, bytes] = {}
+        size = 0
+        while start < end and len(stored) < limit and not 0 < bytes_max <= size:
+            wanted = limit + sum(key >= start for key in changed)
+            read = self._reader.scan(start, end, limit=wanted, bytes_max=bytes_max)
+            kept = {key: value for key, value in read if key not in changed}
+            stored |= kept
+            size += sum(map(len, kept.values()))
+            is_cut = len(read) == wanted or 0 < bytes_max <= sum(len(value) for _, value in read)
+            start = read[-1][0] + b"\x00" if is_cut else end
+        rows = sorted((key, value) for key, value in {**stored, **changed}.items() if value is not None)
+        return rows_within(rows[:limit], bytes_max)

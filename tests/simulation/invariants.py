@@ -134,9 +134,8 @@ class InvariantChecker:
 
     def snapshot_installed(self, group: int, state: GroupState) -> None:
         """A replica has installed a snapshot."""
-        self._report(
-            self._logs.state_reached(self._current_node().name, group, state.applied_index, counters_of(state))
-        )
+        if not state.HasField("unfinished"):
+            self.state_reached(group, state.applied_index, state)
         number = self._current_node().groups._replicas[group].replica_id
         self._durable_state.persisted(process_name(), group, number, 0, (0, 0))  # the snapshot may replace the log
 
@@ -440,7 +439,8 @@ def watch_states(checker: InvariantChecker) -> Callable[[Any], Any]:
     def make(original: Any) -> Any:
         def apply(self: RecordStateMachine, index: int, *arguments: Any) -> Any:
             outcomes = original(self, index, *arguments)
-            checker.state_reached(self._group, index, self.state)
+            if outcomes is not None:
+                checker.state_reached(self._group, index, self.state)
             return outcomes
 
         return apply

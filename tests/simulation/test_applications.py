@@ -29,9 +29,9 @@ LIKELY_SEEDS = {"condition_read_before_log_order": 34}
 
 
 def keep_index_entries(original: Any) -> Any:
-    def remove_expired(self: Any, operations: Any, staged: Any) -> None:
+    def remove_expired(self: Any, record_key: bytes, staged: Any) -> None:
         before = set(staged.changes)
-        original(self, operations, staged)
+        original(self, record_key, staged)
         for key in staged.changes.keys() - before:
             if key[0] == Kind.INDEX:
                 del staged.changes[key]

@@ -322,9 +322,9 @@ def test_eviction_skips_deleted_records(monkeypatch: pytest.MonkeyPatch) -> None
     begun: list[bytes] = []
     scan = group.rows.scan
 
-    def recorded(start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> list[Row]:
+    def recorded(start: bytes, end: bytes, **options: int) -> list[Row]:
         begun.append(start)
-        return scan(start, end, limit=limit, reverse=reverse)
+        return scan(start, end, **options)
 
     monkeypatch.setattr(group.rows, "scan", recorded)
     for _ in range(3):

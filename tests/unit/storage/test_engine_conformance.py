@@ -138,6 +138,17 @@ def test_reverse_scan(engine: Engine) -> None:
         assert engine.scan(start, end, limit=limit, reverse=True) == [(key, b"") for key in found]
 
 
+def test_scan_ends_at_a_size(engine: Engine) -> None:
+    """It ends with the row with which the values reach `bytes_max`, in both directions and in a view."""
+    rows = [(key, key * 1_000) for key in (b"a", b"b", b"c", b"d")]
+    engine.write(batch_of(*rows))
+    view = engine.snapshot()
+    for reader, (bytes_max, count) in product((engine, view), ((1, 1), (2_000, 2), (2_001, 3), (9_000, 3))):
+        assert reader.scan(b"a", b"e", limit=3, bytes_max=bytes_max) == rows[:count]
+        assert reader.scan(b"a", b"e", limit=3, bytes_max=bytes_max, reverse=True) == rows[::-1][:count]
+    view.close()
+
+
 def test_large_batch_is_atomic(engine: Engine) -> None:
     """A view sees all or none of thousands of puts and deletes."""
     engine.write(batch_of(*((b"old%05d" % number, b"") for number in range(2_000))))

@@ -1,0 +1,50 @@
+"""How far an entry is applied, so that one which touches large records can be applied in several batches (P12).
+
+A small command can read and rewrite 96 records of 1 MiB. Its operations are independent of each other, so a replica may
+pause between them; a transaction is never divided. Nothing else of the group is applied in between, so the result does
+not depend on the pauses, and each replica chooses its own.
+"""
+
+import msgspec
+
+from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry, UnfinishedEntry
+from ..storage.checksums import Damaged
+
+
+class EntryProgress(msgspec.Struct):
+    """UnfinishedEntry in records.proto describes the fields. `outcomes` are those of the finished commands."""
+
+    history_changes: int
+    outcomes: list[bytes]
+    version: int = 0
+    operations: int = 0
+    effects: bytes = b""
+
+    def end_command(self) -> tuple[int, bytes]:
+        """Return the version and the effects of a command whose operations have all run."""
+        ended = self.version, self.effects
+        self.version, self.operations, self.effects = 0, 0, b""
+        return ended
+
+    def pause(self, state: GroupState, entry: LogEntry) -> None:
+        """Put the progress into the state. The outcomes are left out: no caller waits for them after a restart."""
+        state.unfinished.CopyFrom(
+            UnfinishedEntry(
+                term=entry.term,
+                history_changes=self.history_changes,
+                commands=len(self.outcomes),
+                version=self.version,
+                operations=self.operations,
+                effects=self.effects,
+            )
+        )
+
+    def resume(self, state: GroupState, entry: LogEntry) -> None:
+        """Take the progress out of the state. Raises Damaged."""
+        stored = state.unfinished
+        if stored.term != entry.term or stored.commands > len(entry.commands):
+            raise Damaged("the state of the group has the beginning of another entry")
+        self.history_changes = stored.history_changes
+        self.version, self.operations, self.effects = stored.version, stored.operations, stored.effects
+        self.outcomes += [b""] * (stored.commands - len(self.outcomes))
+        state.ClearField("unfinished")

@@ -1,0 +1,75 @@
+"""An entry has the same result wherever a replica pauses in it, also across a restart (P12)."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from support.record_group import GROUP, START_MS
+from support.rows import DictEngine, command_of
+
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
+from ringhold.node.statemachine import encoding, history
+from ringhold.node.statemachine.contract import load_state
+from ringhold.node.statemachine.records import RecordStateMachine
+from ringhold.node.statemachine.staged import StagedBatch
+from ringhold.node.storage.checksums import Damaged
+from ringhold.node.storage.engine import WriteBatch
+
+KEYS = st.sampled_from([b"a", b"b", b"c", b"d"])
+VALUES = st.sampled_from([b"1", b"text" * 20])
+INDEXES = st.sampled_from([(), [("i", b"x")], [("i", b"y")]])
+CONDITIONS = st.sampled_from([None, encoding.Condition(encoding.ConditionKind.PRESENT)])
+TTLS = st.sampled_from([0, 5, 1_000])
+PLAIN = st.builds(encoding.encode_set, KEYS, VALUES, INDEXES) | st.builds(encoding.encode_delete, KEYS)
+OPERATIONS = st.one_of(
+    PLAIN,
+    st.builds(encoding.encode_set, KEYS, VALUES, INDEXES, CONDITIONS, TTLS),
+    st.builds(encoding.encode_touch, KEYS, TTLS),
+    st.builds(encoding.encode_increment, KEYS, st.just(1)),
+)
+SOME = st.lists(OPERATIONS, min_size=1, max_size=6)
+COMMANDS = st.one_of(
+    st.lists(PLAIN, min_size=1, max_size=6),
+    SOME,
+    SOME.map(lambda then: [encoding.encode_transaction(b"a", (), then, ())]),
+    st.just([encoding.encode_operation(encoding.DELETE_RANGE, b"b", b"d")]),
+    st.just([encoding.encode_operation(encoding.KEEP_HISTORY, b"")]),
+)
+ENTRIES = st.lists(st.lists(st.tuples(st.integers(0, 20), COMMANDS), max_size=4), min_size=1, max_size=6)
+
+
+def step(rows, machine, entry, pause_at_bytes):
+    batch = WriteBatch()
+    outcomes = machine.apply(machine.state.applied_index + 1, entry, StagedBatch(rows, batch, pause_at_bytes))
+    rows.write(batch)
+    return outcomes
+
+
+def replay(entries, pause_at_bytes, *, restarts=False):
+    """The stored rows, and the outcomes of each entry."""
+    rows, machine, outcomes = DictEngine(), RecordStateMachine(group=GROUP, state=GroupState()), []
+    for number, commands in enumerate(entries):
+        encoded = [command_of(*each, request_id=b"%d" % name, anchor_ms=START_MS) for name, each in commands]
+        entry = LogEntry(term=1 + number // 2, log_time_ms=START_MS + 10 * number, commands=encoded)
+        while (found := step(rows, machine, entry, pause_at_bytes)) is None:
+            assert load_state(rows, GROUP).applied_index == number
+            if restarts:
+                machine = RecordStateMachine(group=GROUP, state=load_state(rows, GROUP))
+        outcomes.append(found)
+    return rows.rows, outcomes
+
+
+@given(entries=ENTRIES, pause_at_bytes=st.integers(1, 400))
+def test_pauses_change_neither_rows_nor_outcomes(entries, pause_at_bytes):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(history, "HISTORY_BYTES_MAX", 3 * history.CHANGE_BYTES_MIN)
+        rows, outcomes = replay(entries, 2**60)
+        assert replay(entries, pause_at_bytes) == (rows, outcomes)
+        assert replay(entries, pause_at_bytes, restarts=True)[0] == rows
+
+
+def test_another_entry_is_not_continued():
+    rows, machine = DictEngine(), RecordStateMachine(group=GROUP, state=GroupState())
+    command = command_of(*[encoding.encode_set(b"a", b"1")] * 3, request_id=b"1", anchor_ms=START_MS)
+    assert step(rows, machine, LogEntry(term=1, log_time_ms=START_MS, commands=[command]), 1) is None
+    with pytest.raises(Damaged, match="another entry"):
+        step(rows, machine, LogEntry(term=2, log_time_ms=START_MS, commands=[command]), 1)
