@@ -23,6 +23,7 @@ from .core.events import (
     Reply,
     ReportChange,
     ReportConflict,
+    ReportOldDisk,
     ReportRefusal,
     RequestReceived,
     Send,
@@ -51,7 +52,14 @@ class GossipMessageFailed:
 
 
 GossipEvent: TypeAlias = (
-    ReportChange | ReportConflict | ReportRefusal | PersistPeer | ForgetPeer | GossipFailed | GossipMessageFailed
+    ReportChange
+    | ReportConflict
+    | ReportOldDisk
+    | ReportRefusal
+    | PersistPeer
+    | ForgetPeer
+    | GossipFailed
+    | GossipMessageFailed
 )
 """What the node must handle: the effects of `Membership` that concern the rest of the node, and a failure."""
 
@@ -214,7 +222,9 @@ class GossipAgent:
                     pass  # `handle_request` carries them out
                 case Send():
                     self._send(effect)
-                case ReportChange() | ReportConflict() | ReportRefusal() | PersistPeer() | ForgetPeer():
+                case (
+                    ReportChange() | ReportConflict() | ReportOldDisk() | ReportRefusal() | PersistPeer() | ForgetPeer()
+                ):
                     self._publish(effect)
 
     def _send(self, send: Send) -> None:

@@ -1,9 +1,10 @@
-"""The Protocols for clock, randomness and network. The simulator has its own implementations of them."""
+"""The Protocols for clock, randomness, disks and network. The simulator has its own implementations of them."""
 
 from collections.abc import Callable, MutableSequence, Sequence
 from typing import Any, Protocol, TypeVar
 
 from .config import BODY_BYTES_MAX
+from .core.member import Member
 
 T = TypeVar("T")
 
@@ -32,6 +33,26 @@ class GossipClock(Protocol):
 
     async def sleep(self, seconds: float) -> None:
         """Returns after at least `seconds` on this clock."""
+
+
+class DiskReports(Protocol):
+    """What processes have said about their disks. Gossip passes such a *report* on, and does not read it."""
+
+    def report_for(self, member: Member) -> str:
+        """The last report of another process of the member's node, which may be the local node; empty if none."""
+
+    def lacks(self, report: str) -> bool:
+        """Whether this is a true report of the local node, and the local disk does not have what it says."""
+
+
+class NoDiskReports:
+    """The fake: only generations and nonces tell a copy from a restart."""
+
+    def report_for(self, member: Member) -> str:
+        return ""
+
+    def lacks(self, report: str) -> bool:
+        return False
 
 
 class GossipRequestFailed(Exception):

@@ -14,7 +14,7 @@ from typing import Any, Protocol, TypeAlias
 from ..api.errors import Unavailable
 from ..api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, EpochReply, Reply
 from ..gossip.agent import GossipAgent, GossipEvent, GossipFailed, GossipMessageFailed
-from ..gossip.core.events import ForgetPeer, PersistPeer, ReportChange, ReportConflict, ReportRefusal
+from ..gossip.core.events import ForgetPeer, PersistPeer, ReportChange, ReportConflict, ReportOldDisk, ReportRefusal
 from ..gossip.core.member import Member
 from ..gossip.core.membership import Membership
 from ..gossip.core.wire import encode
@@ -39,9 +39,11 @@ from .gateway.retries import RetryConfig, RetryPolicy
 from .gateway.router import Router
 from .gateway.watches import Watches
 from .local.known_members import KnownMembers, load_known_members
-from .local.reported_positions import ReportedPositions
+from .local.reported_positions import ReportedPosition, ReportedPositions
+from .local.starts import ProcessIncarnation, load_starts, save_start
 from .local.topology_store import SaveCluster, TopologyReplaced, TopologyStore
 from .membership.bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE, Bootstrap
+from .membership.disk_reports import GossipedPositions, decode_report
 from .membership.feature_levels import PIN_ROUTE, FeatureLevels, PinLevel
 from .membership.identity import NodeSettings, own_member
 from .membership.identity_conflict import conflict_with_member, conflict_with_reported_position
@@ -50,7 +52,7 @@ from .membership.topology_contact import TopologyContact
 from .membership.topology_follower import TopologyFollower
 from .peers.dial_log import DialLog
 from .peers.exchange import Exchange, request_failed
-from .peers.incarnations import NONCE_BITS, Incarnations, OldDiskReported, ProcessIncarnation, nonce_with_checksum
+from .peers.incarnations import NONCE_BITS, Incarnations, OldDiskReported, nonce_with_checksum
 from .peers.raft_exchange import RaftExchange
 from .peers.sessions import PeerSessions
 from .peers.transport import PeerAddress, Transport
@@ -146,6 +148,8 @@ class RunningNode:
         self._security = parts.security
         nonce = nonce_with_checksum(settings.node.id, settings.generation, parts.rng.getrandbits(NONCE_BITS))
         self._incarnation = ProcessIncarnation(settings.generation, nonce, parts.progress.opened)
+        self._starts = load_starts(parts.engine)
+        self._reported_positions = ReportedPositions(parts.engine)
         self.supervisor = Supervisor(parts.on_failure, parts.on_request_error)
         self.topology_store = TopologyStore(
             node_id=settings.node.id,
@@ -174,6 +178,13 @@ class RunningNode:
                 config=self.settings.gossip,
                 rng=parts.rng,
                 now=parts.clock.now(),
+                disks=GossipedPositions(
+                    node_id=self.settings.node.id,
+                    own=self._incarnation,
+                    starts=self._starts,
+                    progress=parts.progress,
+                    reported=self._reported_positions,
+                ),
             ),
             config=self.settings.gossip,
             transport=parts.gossip_exchange,
@@ -201,7 +212,6 @@ class RunningNode:
 
     def _compose_connections(self, parts: NodeParts) -> None:
         """The connections to other nodes. They begin when `start` says who handles what arrives."""
-        self._reported_positions = ReportedPositions(parts.engine)
         incarnations = Incarnations(
             node_id=self.settings.node.id,
             own=self._incarnation,
@@ -209,6 +219,7 @@ class RunningNode:
             known_by_gossip=self.gossip.process_incarnation,
             reported=self._reported_positions,
             publish=self._handle_event,
+            starts=self._starts,
         )
         dial_log = DialLog(warn=parts.warn, name_of=self.topology_store.node_name, is_ready=lambda: self.is_ready)
         self.refusals = dial_log.refusals
@@ -422,6 +433,7 @@ class RunningNode:
 
     async def start(self) -> None:
         """Start all loops. `is_ready` becomes true when the node serves requests."""
+        save_start(self._engine, self._starts, self._incarnation)
         self.peering.start(groups=self.groups, snapshots=self.snapshot_source)
         await self.gossip.start()
         self.supervisor.spawn("startup", self._run())
@@ -587,8 +599,9 @@ class RunningNode:
             case GossipFailed(error):
                 self.supervisor.report_failure("gossip", error)
             case OldDiskReported(reported):
-                old_disk = conflict_with_reported_position(self._incarnation, reported, is_blank=self._has_no_replicas)
-                self.supervisor.report_failure("identity", old_disk)
+                self._handle_old_disk(reported)
+            case ReportOldDisk(report):
+                self._handle_old_disk(decode_report(report))
             case LeaderChanged(group, leader, term):
                 self._handle_leader_change(group, leader, term)
             case SnapshotOffered(group, leader):
@@ -625,6 +638,10 @@ class RunningNode:
         else:
             reason = "a member reports a process of this node that was never started"
             self.refusal_log.update_refused(other.node.name, other.node.http_address, reason)
+
+    def _handle_old_disk(self, reported: ReportedPosition) -> None:
+        conflict = conflict_with_reported_position(self._incarnation, reported, is_blank=self._has_no_replicas)
+        self.supervisor.report_failure("identity", conflict)
 
     def _wake_rebalancing(self) -> None:
         """Check again which nodes to admit and which replicas to move."""

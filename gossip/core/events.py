@@ -140,6 +140,13 @@ class ReportConflict:
 
 
 @dataclass(frozen=True, slots=True)
+class ReportOldDisk:
+    """An accepted member has a report of the local node that the local disk lacks: this process must stop."""
+
+    report: str
+
+
+@dataclass(frozen=True, slots=True)
 class ReportRefusal:
     """An update with this record was not merged. `reason` is a sentence without a full stop."""
 
@@ -161,4 +168,6 @@ class ForgetPeer:
     node_id: str
 
 
-Effect: TypeAlias = Send | Reply | ReportChange | ReportConflict | ReportRefusal | PersistPeer | ForgetPeer
+Effect: TypeAlias = (
+    Send | Reply | ReportChange | ReportConflict | ReportOldDisk | ReportRefusal | PersistPeer | ForgetPeer
+)

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from math import ceil, log10
 
 from ..config import PIGGYBACK_UPDATES_MAX, UPDATES_MAX, GossipConfig
-from ..ports import GossipRandom
+from ..ports import DiskReports, GossipRandom, NoDiskReports
 from .broadcast import BroadcastQueue
 from .claims import ClaimQueue
 from .events import (
@@ -25,6 +25,7 @@ from .events import (
     Reply,
     ReportChange,
     ReportConflict,
+    ReportOldDisk,
     ReportRefusal,
     RequestReceived,
     Send,
@@ -54,6 +55,7 @@ from .suspicion import Suspicion
 from .table import MemberTable
 
 IMPLAUSIBLE_INCARNATION = "its incarnation is much higher than the known one"
+OLD_DISK = "it runs on a copy or an old state of the disk of its node"
 
 
 @dataclass(slots=True)
@@ -77,6 +79,7 @@ class Membership:
         config: GossipConfig,
         rng: GossipRandom,
         now: float,
+        disks: DiskReports | None = None,
     ) -> None:
         """`seeds` are HTTP addresses. `remembered` are the members that PersistPeer has stored."""
         assert local.state is MemberState.ALIVE, "a node starts alive"
@@ -84,6 +87,7 @@ class Membership:
         self._local = local
         self._config = config
         self._rng = rng
+        self._disks = disks or NoDiskReports()
         self._table = MemberTable()
         self._removed: dict[str, None] = {}
         self._topology_nodes: frozenset[str] = frozenset()
@@ -290,6 +294,10 @@ class Membership:
                         reported = replace(self._local, incarnation=digest.incarnation, state=digest.state)
                         effects += self._merge_local(as_reported(reported))
                 return [*effects, Reply(self._push_pull_view().answer(request))]
+            case Ping(sender, report=report) if report and self._disks.lacks(report):
+                if self._is_member(sender.node.id, sender):  # a refused one has its reports from other copies
+                    effects.append(ReportOldDisk(report))
+                return [*effects, Reply(Ack(self._local, self._updates_in_reply_to(sender), lacks_report=True))]
             case Ping() | Push():
                 return [*effects, Reply(Ack(self._local, self._updates_in_reply_to(request.sender)))]
 
@@ -301,7 +309,7 @@ class Membership:
         return sender.nonce != local.nonce
 
     def _handle_answer(self, send: Send, answer: Answer, now: float) -> list[Effect]:
-        effects = self._merge_answer(send.address, answer, now)
+        effects = self._merge_answer(send, answer, now)
         match send, answer:
             case VerifyClaim(address=address, claim=claim), _:
                 is_answered = answer.sender.process_incarnation == claim.member.process_incarnation
@@ -412,18 +420,32 @@ class Membership:
             effects += self._merge(update, now)
         return effects
 
-    def _merge_answer(self, address: str, answer: Answer, now: float) -> list[Effect]:
-        """Merges the sender, which this node has contacted at `address`, and its updates."""
+    def _merge_answer(self, send: Send, answer: Answer, now: float) -> list[Effect]:
+        """Merges the sender and its updates. A new process counts only when it has answered the report of its node."""
         if self._runs_on_copied_disk(answer.sender):
             return []
+        if self._report_for(answer.sender):
+            match send.message, answer:
+                case Ping(target=target, report=report), Ack(sender) if report and target == sender.node.id:
+                    if answer.lacks_report:
+                        return self._refuse(sender, OLD_DISK)
+                case _:
+                    self._claims.put(MemberUpdate(answer.sender), send.address)
+                    return []
         members = (answer.sender, *(update.member for update in answer.updates))
         conflicts: list[Effect] = [ReportConflict(each) for each in members if self._conflicts_with_local(each)]
         if conflicts:
             return conflicts
-        effects = self._merge_contacted(answer.sender, address, now)
+        effects = self._merge_contacted(answer.sender, send.address, now)
         for update in answer.updates:
             effects += self._merge(update, now)
         return effects
+
+    def _report_for(self, claimed: Member) -> str:
+        """The report that a process must have on its disk; empty if the process is already known."""
+        known = self.member(claimed.node.id)
+        is_known = known is not None and known.process_incarnation == claimed.process_incarnation
+        return "" if is_known else self._disks.report_for(claimed)
 
     def _runs_on_copied_disk(self, sender: Member) -> bool:
         """Whether a later process of the sender's node is known. The contents of its messages are ignored."""
@@ -478,7 +500,7 @@ class Membership:
             if known and known.node == claim.member.node and merge_members(known, claim.member) == known:
                 self._claims.finish(claim, address)  # another answer has settled it meanwhile
                 continue
-            question = Ping(self._local, claim.member.node.id)
+            question = Ping(self._local, claim.member.node.id, report=self._report_for(claim.member))
             effects.append(VerifyClaim(address, question, self._config.probe_timeout_s, claim))
         return effects
 

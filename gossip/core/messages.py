@@ -33,19 +33,21 @@ class Digest:
 
 @dataclass(frozen=True, slots=True)
 class Ping:
-    """A probe of the node with the id `target`."""
+    """A probe of the node with the id `target`. `report` asks it whether its disk has what another process had."""
 
     sender: Member
     target: NodeId
     updates: Updates = ()
+    report: Annotated[str, Meta(max_length=256)] = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Ack:
-    """The answer to Ping and Push."""
+    """The answer to Ping and Push. `lacks_report`: the sender runs on a copy or an old state of its disk."""
 
     sender: Member
     updates: Updates = ()
+    lacks_report: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,11 +18,13 @@ from ...ring.topology import InvalidTopology, Topology
 from ..local.known_members import MEMBER_PREFIX, MEMBERS_PER_SCAN, load_known_members
 from ..local.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine, load_rebuilt_engine
 from ..local.reported_positions import REPORTED_POSITION_PREFIX, ReportedPosition, load_reported_positions
+from ..local.starts import START_PREFIX, decode_start, load_starts
 from ..local.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
 from ..runtime.events import EventLog
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.durable_files import FolderError, folder_error, make_folder, sync_folder, write_durably
 from ..storage.engine import Engine, EngineDamaged, EngineFailed, Row, WriteBatch
+from ..storage.scanning import scan_all
 from ..storage.sequenced import POSITION_KEY, SequencedEngine, load_position
 from ..storage.synced_position import (
     NO_POSITION,
@@ -112,6 +114,7 @@ def _find_missing_records(engine: Engine, cluster_id: str) -> EngineLoss | None:
     stored_topology(engine, FIRST_TOPOLOGY_KEY)
     load_known_members(engine)
     load_reported_positions(engine)
+    load_starts(engine)
     if topology is None and rebuilt is None and cluster_id:
         return EngineLoss("it has no topology, although the node belongs to a cluster")
     return None
@@ -343,11 +346,12 @@ def _unreadable_records(engine: Engine) -> list[bytes]:
         (REBUILT_ENGINE_KEY, RebuiltEngine.decode),
         (MEMBER_PREFIX, lambda stored: decode(verify_checksum(stored), Member)),
         (REPORTED_POSITION_PREFIX, ReportedPosition.decode),
+        (START_PREFIX, decode_start),
     ]
     return [
         key
         for prefix, read in readers
-        for key, stored in engine.scan(prefix, prefix_end(prefix), limit=MEMBERS_PER_SCAN)
+        for key, stored in scan_all(engine, prefix, prefix_end(prefix))
         if not _is_readable(read, stored)
     ]
 

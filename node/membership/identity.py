@@ -7,8 +7,8 @@ from ...gossip.config import GossipConfig
 from ...gossip.core.member import Member, MemberState
 from ...ring.node import NodeDescriptor
 from ...ring.topology import FEATURE_LEVEL
+from ..local.starts import ProcessIncarnation
 from ..local.topology_store import TopologyStore
-from ..peers.incarnations import ProcessIncarnation
 from .formation import FormationState, hash_of_seeds
 
 

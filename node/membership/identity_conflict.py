@@ -6,14 +6,16 @@ other process already refuse this one (see `Incarnations`).
 
 from ...gossip.core.member import Member, MemberState
 from ..local.reported_positions import ReportedPosition
-from ..peers.incarnations import ProcessIncarnation
+from ..local.starts import ProcessIncarnation
 
 OLD_DISK_HELP = (
-    "The data directory is an old state of the disk, perhaps a restored backup, and lacks votes and writes that this "
-    "node has acknowledged since. Remove its folder 'engine' and start the node again: it copies its data from the "
-    "other nodes. If the directory was certainly never restored or copied, see: ringhold recover trust --data-dir DIR "
-    "--generation {generation}"
+    "The data directory is a copy or an old state of the disk, perhaps a restored backup, or a copy of it has run in "
+    "its place. Restarts do not change that. Delete nothing: first find out which directory has the current data. If "
+    "it is this one, stop all copies and see: ringhold recover trust --data-dir DIR --generation {generation}. If the "
+    "node runs on another directory, leave this one stopped. Otherwise move the folder 'engine' out of this directory "
+    "and start the node again: it copies its data from the other nodes. Keep that folder until the cluster is healthy"
 )
+"""A node can't tell whether the others know the original or a copy, so no advice may destroy anything."""
 
 
 class IdentityConflict(Exception):
@@ -48,8 +50,9 @@ def conflict_with_member(own: Member, other: Member, *, is_blank: bool) -> Ident
     if other.state is MemberState.ALIVE and other.node.http_address != own.node.http_address:
         return DiskCopied(
             f"another process with this node's identity is running at {other.node.http_address} (its generation is "
-            f"{other.generation}, here it is {own.generation}): one data directory is a copy of the other. Stop one of "
-            "the two. To add a node, start it with an empty data directory"
+            f"{other.generation}, here it is {own.generation}): one data directory is a copy of the other. Leave one "
+            "of the two stopped, and delete nothing until you know which has the current data. To add a node, start "
+            "it with an empty data directory"
         )
     known = f"the other nodes know generation {other.generation} of this node, but here it is {own.generation}"
     if is_blank:
@@ -60,11 +63,14 @@ def conflict_with_member(own: Member, other: Member, *, is_blank: bool) -> Ident
 def conflict_with_reported_position(
     own: ProcessIncarnation, reported: ReportedPosition, *, is_blank: bool
 ) -> IdentityConflict:
-    """The error if an earlier process of this node reported a higher engine position than this one has opened.
+    """The error if an earlier process of this node reported an engine position that this disk lacks.
 
     `is_blank` is as above.
     """
-    known = f"this node has reported {reported.position} to the other nodes, but its engine was opened at {own.opened}"
+    known = (
+        f"this node has reported {reported.position} to the other nodes in generation {reported.generation}, but its "
+        f"engine was opened at {own.opened}, without some of what that process wrote"
+    )
     generation = max(own.generation, reported.generation, reported.position.generation)
     if is_blank:
         return GenerationTooLow(f"{known}. The engine has no replicas yet, so the node can continue", generation)

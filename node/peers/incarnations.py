@@ -6,15 +6,16 @@ anything else. The check uses the hellos received so far, the incarnations that 
 positions that the peer has reported. See docs/protocols/peers.md, "Hello".
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple, TypeAlias
+from typing import TypeAlias
 
 from xxhash import xxh3_64_intdigest
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, Hello
 from ...gossip.core.member import GENERATION_MAX
 from ..local.reported_positions import ReportedPosition, ReportedPositions
+from ..local.starts import UNKNOWN_NONCE, EarlierStart, ProcessIncarnation, earlier_start
 from ..raft.validation import InvalidMessage
 from ..storage.sequenced import EngineProgress
 from ..storage.synced_position import NO_POSITION, EnginePosition
@@ -23,14 +24,6 @@ NONCE_BITS = 53
 NONCE_CHECKSUM_BITS = 24
 """The last bits of a nonce are a checksum. With more, a wrong claim passes less often; with fewer, two processes on
 copies of one disk get the same nonce less often."""
-
-
-class ProcessIncarnation(NamedTuple):
-    """One process of a node, and the position of its engine when the process opened it."""
-
-    generation: int
-    nonce: int
-    opened: EnginePosition = NO_POSITION
 
 
 NewestIncarnation: TypeAlias = Callable[[str], tuple[int, int] | None]
@@ -48,6 +41,7 @@ class Incarnations:
     """The incarnation of this process, and the newest accepted one of each peer.
 
     `progress` is the progress of this node's engine. `reported` has the positions that peers have reported.
+    `starts` are the earlier ones on this disk.
     """
 
     def __init__(
@@ -59,6 +53,7 @@ class Incarnations:
         known_by_gossip: NewestIncarnation,
         reported: ReportedPositions,
         publish: Callable[[OldDiskReported], None],
+        starts: Sequence[ProcessIncarnation] = (),
     ) -> None:
         self.own = own
         self._node_id = node_id
@@ -66,46 +61,69 @@ class Incarnations:
         self._known_by_gossip = known_by_gossip
         self._reported = reported
         self._publish = publish
+        self._starts = starts
         self._accepted: dict[str, ProcessIncarnation] = {}
+        self._asked_generations: dict[str, int] = {}
+        """The generation of this node whose position each peer knows."""
 
     def reason_to_refuse(self, peer_id: str, incarnation: ProcessIncarnation) -> str:
-        """Why a process of the peer is refused, as a sentence; empty if it is accepted."""
+        """Which other process of the peer replaces this one, as a sentence; empty if none. A hello needs `judge`."""
         for known in (self._accepted.get(peer_id), self._known_by_gossip(peer_id)):
             if known is None or incarnation[:2] == known[:2] or incarnation.generation > known[0]:
                 continue
             if incarnation.generation < known[0]:
                 return f"node {peer_id} has generation {incarnation.generation}, but generation {known[0]} is known"
             return f"another process of node {peer_id} with the same generation, {known[0]}, is known"
-        if self.has_old_disk(peer_id, incarnation):
-            return f"node {peer_id} runs on an old state of its disk, which ends at {incarnation.opened}"
         return ""
 
-    def has_old_disk(self, peer_id: str, incarnation: ProcessIncarnation) -> bool:
-        """Whether the process opened its engine below a position that an earlier process has reported."""
-        reported = self._reported.get(peer_id)
-        return reported is not None and is_below_reported(peer_id, incarnation, reported)
+    def judge(self, hello: Hello) -> str:
+        """Why the sender of an authenticated hello is refused, as a sentence; empty if it is accepted.
+
+        If the sender is acceptable and knows a position that this disk lacks, this node is stopped. A refused sender
+        stops nobody: the copies of a whole cluster know positions of each other that the originals lack.
+        """
+        peer_id, incarnation = hello.node_id, incarnation_of(hello)
+        of_own_disk = ReportedPosition.from_proto(hello.reported_position)
+        if hello.HasField("reported_position"):
+            self._asked_generations[peer_id] = of_own_disk.generation
+        if reason := self.reason_to_refuse(peer_id, incarnation) or self.reason_to_doubt_disk(hello):
+            return reason
+        start = earlier_start(self._starts, self.own, of_own_disk.generation)
+        if hello.HasField("reported_position") and lacks_reported(self._node_id, self.own, start, of_own_disk):
+            self._publish(OldDiskReported(of_own_disk))
+            return f"node {self._node_id} runs on an old state of its disk and is stopping"
+        return ""
+
+    def reason_to_doubt_disk(self, hello: Hello) -> str:
+        """Why a hello does not show that its sender continues the process that has last reported a position."""
+        peer_id, incarnation, reported = hello.node_id, incarnation_of(hello), self._reported.get(hello.node_id)
+        if reported is not None and is_below_reported(peer_id, incarnation, reported):
+            return f"node {peer_id} runs on an old state of its disk, which ends at {incarnation.opened}"
+        if reported is None or not hello.HasField("earlier_start") or self._accepted.get(peer_id) == incarnation:
+            return ""
+        shown = EarlierStart(hello.earlier_start.generation, hello.earlier_start.nonce, hello.earlier_start.last_batch)
+        if shown.generation != reported.generation:  # the answer tells the sender which one to show
+            is_same_engine = incarnation.opened.engine_id == reported.position.engine_id
+            if is_same_engine and incarnation[:2] != (reported.generation, reported.nonce):
+                return f"node {peer_id} has yet to show that its disk continues generation {reported.generation}"
+        elif lacks_reported(peer_id, incarnation, shown, reported):
+            return f"node {peer_id} runs on a copy or an old state of its disk: it lacks generation {shown.generation}"
+        return ""
 
     def accept(self, peer_id: str, incarnation: ProcessIncarnation) -> None:
         """Record the process as the newest one of the peer."""
         self._accepted[peer_id] = incarnation
 
     def complete_hello(self, hello: Hello, peer_id: str) -> Hello:
-        """Add this process's incarnation, and the position that the peer has reported."""
+        """Add this process's incarnation, the start that the peer knows, and the position that it has reported."""
         hello.generation, hello.nonce, (hello.engine_id, hello.opened_batch) = self.own
+        generation = self._asked_generations.get(peer_id, max(0, self.own.generation - 1))
+        shown = hello.earlier_start
+        shown.generation, shown.nonce, shown.last_batch = earlier_start(self._starts, self.own, generation)
         reported = self._reported.get(peer_id)
         if reported is not None:
             hello.reported_position.CopyFrom(reported.to_proto())
         return hello
-
-    def is_own_disk_old(self, hello: Hello) -> bool:
-        """Whether a peer's hello contains a position of this node that this process lacks."""
-        return hello.HasField("reported_position") and is_below_reported(
-            self._node_id, self.own, ReportedPosition.from_proto(hello.reported_position)
-        )
-
-    def stop_node(self, hello: Hello) -> None:
-        """Stop this node, after `is_own_disk_old` returned True for the hello."""
-        self._publish(OldDiskReported(ReportedPosition.from_proto(hello.reported_position)))
 
     def add_position(self, heartbeat: Heartbeat) -> None:
         """Report the durable position of this node's engine in a heartbeat."""
@@ -149,6 +167,22 @@ def is_below_reported(node_id: str, incarnation: ProcessIncarnation, reported: R
     """Whether a process opened its engine below a position that another process of its node has really reported."""
     is_own_report = (reported.generation, reported.nonce) == incarnation[:2]
     return not is_own_report and incarnation.opened < reported.position and reported.is_from(node_id)
+
+
+def lacks_reported(
+    node_id: str, incarnation: ProcessIncarnation, start: EarlierStart, reported: ReportedPosition
+) -> bool:
+    """Whether the disk of a process lacks what another process of its node has really reported.
+
+    `start` is what the disk has of the reported generation. No restart changes the answer. A newer engine lacks
+    nothing: it was rebuilt without replicas, or an operator trusts it.
+    """
+    if incarnation.opened.engine_id != reported.position.engine_id:
+        return is_below_reported(node_id, incarnation, reported)
+    if (reported.generation, reported.nonce) == incarnation[:2] or not reported.is_from(node_id):
+        return False
+    is_ancestor = reported.generation < incarnation.generation and start.nonce in (UNKNOWN_NONCE, reported.nonce)
+    return not is_ancestor or start.last_batch < reported.position.sequence
 
 
 def incarnation_of(hello: Hello) -> ProcessIncarnation:

@@ -66,7 +66,7 @@ class HelloRefused(Exception):
 
 
 class OldDiskRefused(HelloRefused):
-    """The peer runs on an old state of its disk. It learns this from the answer to its hello."""
+    """The peer may run on an old state of its disk. The answer to its hello tells it what its disk must have."""
 
 
 def loop_time() -> float:
@@ -440,14 +440,9 @@ class NetworkTransport:
         """
         if impossible := reason_why_impossible(hello):
             raise HelloRefused(f"node {hello.node_id} reports {impossible}")
-        if self._incarnations.is_own_disk_old(hello):
-            self._incarnations.stop_node(hello)
-            raise HelloRefused(f"node {self._node_id} runs on an old state of its disk and is stopping")
+        if reason := self._incarnations.judge(hello):
+            raise (OldDiskRefused if self._incarnations.reason_to_doubt_disk(hello) else HelloRefused)(reason)
         peer_id, incarnation = hello.node_id, incarnation_of(hello)
-        reason = self._incarnations.reason_to_refuse(peer_id, incarnation)
-        if reason:
-            has_old_disk = self._incarnations.has_old_disk(peer_id, incarnation)
-            raise (OldDiskRefused if has_old_disk else HelloRefused)(reason)
         self._incarnations.accept(peer_id, incarnation)
         for stream in self._streams:
             if stream.peer_id == peer_id and stream.incarnation != incarnation:

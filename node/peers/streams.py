@@ -13,8 +13,8 @@ from google.protobuf.message import DecodeError
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, RaftFrame
 from ...gossip.cluster_secrets import NotAuthenticated
+from ..local.starts import ProcessIncarnation
 from ..raft.validation import InvalidMessage
-from .incarnations import ProcessIncarnation
 from .transport import FrameKind, SessionEnded
 
 STREAM_ERRORS = (grpc.RpcError, grpc.aio.BaseError, asyncio.InvalidStateError, ConnectionError)

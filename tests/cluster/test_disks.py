@@ -63,6 +63,32 @@ def test_the_original_stops_when_a_newer_copy_starts(two: Sequence[NodeProcess],
     assert f"another process with this node's identity is running at {copy.http}" in node.output
 
 
+def test_restarted_copies_of_a_stopped_cluster_stop_no_original(two: Sequence[NodeProcess], tmp_path: Path) -> None:
+    """Their generations pass those of the originals. Each copy stops at each start, and is told to delete nothing."""
+    store_something(two[0])
+    for node in two:
+        node.terminate()
+    copies = [copy_of(node, tmp_path / f"copy-of-{node.name}") for node in two]
+    for node in two:
+        node.start()
+    for node in two:
+        node.wait_until_ready()
+    with Client([two[0].grpc]) as client:
+        client.set("after the copy", "kept")
+    for _ in range(3):
+        for copy in copies:
+            copy.start()
+            try:
+                assert copy.wait() == 1
+            finally:
+                copy.kill()
+    assert generation_of(copies[0]) > generation_of(two[0])
+    assert copies[0].output.lower().count("delete nothing") >= 6
+    for node in two:
+        with Client([node.grpc]) as client:
+            assert client.get("after the copy").value == b"kept"
+
+
 def test_a_restored_disk_is_refused_and_rebuilt(two: Sequence[NodeProcess], tmp_path: Path) -> None:
     """The node reports how old the disk is. After the engine is removed, it starts with a higher generation."""
     node = two[1]

@@ -297,9 +297,9 @@ def copied_disk_accepted() -> Iterator[None]:
     """The generation and nonce of a peer's hello are not compared with the known ones."""
 
     def make(_: Any) -> Any:
-        return lambda self, peer_id, incarnation: ""
+        return lambda self, *_: ""
 
-    with patched(seams.INCARNATIONS_REASON_TO_REFUSE, make):
+    with patched(seams.INCARNATIONS_REASON_TO_REFUSE, make), patched(seams.INCARNATIONS_JUDGE, make):
         yield
 
 

@@ -15,7 +15,7 @@ from typing import Any, TypeAlias
 from xxhash import xxh3_64_hexdigest
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello, RaftFrame, SnapshotRequest
-from ringhold.node.peers.incarnations import Incarnations, ProcessIncarnation, incarnation_of
+from ringhold.node.peers.incarnations import Incarnations, ProcessIncarnation
 from ringhold.node.peers.transport import (
     Chunks,
     PeerAddress,
@@ -364,26 +364,18 @@ class SimulatedTransport:
             connection.ends[1].answer_hello(lambda: self._answered(connection, peer_id))
 
     def _refused(self, peer_id: str, channel: Channel, acceptor: "SimulatedTransport") -> None:
-        """Handle a rejected hello. The acceptor reports to a member with an outdated engine that it is stale."""
+        """Handle a rejected hello. The acceptor answers that of a member, which may learn that its disk is old."""
         if self.node_id in acceptor._addresses:
-            self._is_ghost(acceptor._hello(self.node_id))
+            self.accepts(acceptor._hello(self.node_id))
         self.session_lost(peer_id, channel)
 
-    def _is_ghost(self, hello: Hello) -> bool:
-        """Whether a peer's hello proves that this process is a stale incarnation. If so, the process stops."""
-        is_ghost = self._incarnations.is_own_disk_old(hello)
-        if is_ghost:
-            self._network.trace.count("stale process stopped")
-            self._network.run_in(self.process, self._incarnations.stop_node, hello)
-        return is_ghost
-
     def accepts(self, hello: Hello) -> bool:
-        """Whether the hello is from a member of this cluster, addressed to this node, and not from a stale process."""
+        """Whether the hello is from a member of this cluster, addressed to this node, and neither process is stale."""
         same_cluster = bool(hello.cluster_id) and hello.cluster_id == self._cluster_id()
         is_member = hello.target_node_id == self.node_id and hello.node_id in self._addresses
-        if not same_cluster or not is_member or self._is_ghost(hello):
+        if not same_cluster or not is_member or self.process.has_exited:
             return False
-        return not self._incarnations.reason_to_refuse(hello.node_id, incarnation_of(hello))
+        return not self.process.run(self._incarnations.judge, hello)
 
     def meet(self, peer_id: str, boot: ProcessIncarnation) -> bool:
         """Record the incarnation of a peer. False if it contradicts a newer one that is known."""
@@ -404,6 +396,9 @@ class SimulatedTransport:
             return
         if self._network.is_blocked(accepting.transport.machine, self.machine, connection.channel):
             self._network.after(HELLO_TIMEOUT_S, connection.sever, (0.0, NOTICE_S_MAX))
+            return
+        if not self.accepts(accepting.transport._hello(self.node_id)):
+            dialling.close()
             return
         self._pauses[peer_id, connection.channel] = REDIAL_S_MIN
         dialling.notify_open()

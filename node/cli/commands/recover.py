@@ -171,7 +171,7 @@ def trust_node(
     if not unsafe:
         raise CommandFailed(
             "nothing was changed. If the directory is outdated after all, trusting it can lose acknowledged writes. If "
-            "all other nodes are healthy, remove its folder 'engine' instead. Otherwise add --unsafe",
+            "the other nodes have the current data, move its folder 'engine' elsewhere instead. Otherwise add --unsafe",
             ExitCode.USAGE,
         )
     with locked_nodes([data_dir]) as [node]:

@@ -11,6 +11,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardS
 from ringhold.node.datadir.folder import Identity, format_identity, parse_identity
 from ringhold.node.local.rebuilt_engine import RebuiltEngine
 from ringhold.node.local.reported_positions import ReportedPosition
+from ringhold.node.local.starts import decode_start
 from ringhold.node.replication.raft_storage import RaftStateLost, load_hard_state, load_log
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.encoding import decode_outcome, decode_row
@@ -73,6 +74,7 @@ DECODERS: tuple[tuple[Callable[[Choices], object], type[Exception] | tuple[type[
         (Damaged, InvalidTopology),
     ),
     (lambda choices: read_slots((choices.octets(), choices.octets())), PositionLost),
+    (lambda choices: decode_start(add_checksum(choices.rest())), Damaged),
 )
 
 

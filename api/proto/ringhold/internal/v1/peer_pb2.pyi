@@ -125,7 +125,7 @@ class RaftMessage(_message.Message):
     def __init__(self, kind: _Optional[_Union[RaftKind, str]] = ..., group: _Optional[int] = ..., term: _Optional[int] = ..., source_replica: _Optional[int] = ..., target_replica: _Optional[int] = ..., index: _Optional[int] = ..., log_term: _Optional[int] = ..., commit: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ..., rejected: bool = ..., hint: _Optional[int] = ..., support_epoch: _Optional[int] = ..., round: _Optional[int] = ..., transfer: bool = ..., replicated_index: _Optional[int] = ..., without_lease: bool = ..., commit_only: bool = ..., needs_snapshot: bool = ..., loss_generation: _Optional[int] = ..., last_index: _Optional[int] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("cluster_id", "node_id", "generation", "target_node_id", "nonce", "engine_id", "opened_batch", "reported_position")
+    __slots__ = ("cluster_id", "node_id", "generation", "target_node_id", "nonce", "engine_id", "opened_batch", "reported_position", "earlier_start")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -134,6 +134,7 @@ class Hello(_message.Message):
     ENGINE_ID_FIELD_NUMBER: _ClassVar[int]
     OPENED_BATCH_FIELD_NUMBER: _ClassVar[int]
     REPORTED_POSITION_FIELD_NUMBER: _ClassVar[int]
+    EARLIER_START_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     node_id: str
     generation: int
@@ -142,7 +143,18 @@ class Hello(_message.Message):
     engine_id: int
     opened_batch: int
     reported_position: ReportedPosition
-    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., generation: _Optional[int] = ..., target_node_id: _Optional[str] = ..., nonce: _Optional[int] = ..., engine_id: _Optional[int] = ..., opened_batch: _Optional[int] = ..., reported_position: _Optional[_Union[ReportedPosition, _Mapping]] = ...) -> None: ...
+    earlier_start: EarlierStart
+    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., generation: _Optional[int] = ..., target_node_id: _Optional[str] = ..., nonce: _Optional[int] = ..., engine_id: _Optional[int] = ..., opened_batch: _Optional[int] = ..., reported_position: _Optional[_Union[ReportedPosition, _Mapping]] = ..., earlier_start: _Optional[_Union[EarlierStart, _Mapping]] = ...) -> None: ...
+
+class EarlierStart(_message.Message):
+    __slots__ = ("generation", "nonce", "last_batch")
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
+    NONCE_FIELD_NUMBER: _ClassVar[int]
+    LAST_BATCH_FIELD_NUMBER: _ClassVar[int]
+    generation: int
+    nonce: int
+    last_batch: int
+    def __init__(self, generation: _Optional[int] = ..., nonce: _Optional[int] = ..., last_batch: _Optional[int] = ...) -> None: ...
 
 class ReportedPosition(_message.Message):
     __slots__ = ("generation", "nonce", "engine_id", "synced_batch", "checksum")
