@@ -33,11 +33,13 @@ KEYS_PER_TICK_BUSY = 8
 keep up with any steady load. Raising them frees space faster after many records have expired at once, and takes more
 time from clients."""
 
-BACKLOG_INTERVAL_MS = 1_000
-"""How late the records of an idle group expire while removals are behind."""
+TIME_ENTRY_INTERVAL_S = 0.55
+IDLE_MS_MIN = 100
+"""In the first round after this interval, each group with a TTL logs its time, unless it has done so just now.
 
-TIME_ENTRY_INTERVAL_MS = 10_000
-"""An idle group with a TTL logs its time this often. A new leader continues from there, which extends all TTLs."""
+The next leader continues from the last logged time, so an election or a restart extends a TTL by less than a second.
+The groups of a node do this in the same round, and share one sync.
+"""
 
 
 class RecordExpiry:
@@ -57,7 +59,7 @@ class RecordExpiry:
         self._replicas = replicas
         self._state_machines = state_machines
         self._propose = propose
-        self._round_at = -inf
+        self._round_at = self._time_entries_at = -inf
         self._credit = KEYS_PER_ROUND_MAX
         """The number of keys that may be removed now (a token bucket)."""
         self._commands = 0
@@ -94,14 +96,13 @@ class RecordExpiry:
                 continue
             replica = self._replicas[group]
             log_time_ms = replica.log_time_ms(now)
-            due = machine.expiry_index.due_keys(self._engine, log_time_ms, self._credit or 1)
-            keys = due[: self._credit]
+            keys = machine.expiry_index.due_keys(self._engine, log_time_ms, self._credit) if self._credit else []
             self._credit -= len(keys)
-            if keys or log_time_ms - machine.state.log_time_ms >= (
-                BACKLOG_INTERVAL_MS if due else TIME_ENTRY_INTERVAL_MS
-            ):
+            if keys or (now >= self._time_entries_at and log_time_ms - machine.state.log_time_ms >= IDLE_MS_MIN):
                 with suppress(Overloaded, Unavailable, AnchorOutOfRange):  # the keys stay due for the next round
                     self._propose_removal(replica, keys, log_time_ms)
+        if now >= self._time_entries_at:
+            self._time_entries_at = now + TIME_ENTRY_INTERVAL_S
         may_remove_more = (busy or not self._credit) and allowed >= KEYS_PER_TICK_IDLE
         self._round_at = now if may_remove_more else now + ROUND_INTERVAL_S
 

@@ -189,7 +189,7 @@ async def test_many_records_are_removed_in_rounds() -> None:
 
 
 @virtual_time
-async def test_a_new_leader_extends_a_ttl_by_seconds_at_most() -> None:
+async def test_a_new_leader_extends_a_ttl_by_a_second_at_most() -> None:
     """Also in an idle group. The first leader does not shorten it again when it returns."""
     async with small_cluster(replication_factor=3) as cluster:
         key, groups = cluster.key_at("b"), cluster.nodes["b"].groups
@@ -198,7 +198,7 @@ async def test_a_new_leader_extends_a_ttl_by_seconds_at_most() -> None:
         groups.set_leadership_blocker("test", True)
         await eventually(lambda: not groups.led_groups)
         left_ms, began = await ttl_ms_of(cluster, key), cluster.clock.now()
-        assert 72_000 <= left_ms <= 72_000 + expiry.TIME_ENTRY_INTERVAL_MS
+        assert 72_000 <= left_ms <= 73_000
         groups.set_leadership_blocker("test", False)
         await eventually(lambda: all(map(cluster.is_led, range(PARTITIONS))))
         assert await ttl_ms_of(cluster, key) >= left_ms - (cluster.clock.now() - began) * 1000
