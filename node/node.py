@@ -277,7 +277,11 @@ class RunningNode:
         node_id, limits, clock, rng = self.settings.node.id, self.settings.limits, parts.clock, parts.rng
         self.local_queries = LocalQueries(self.groups)
         local_history = LocalHistory(
-            groups=self.groups, local_queries=self.local_queries, engine=parts.engine, clock=clock
+            groups=self.groups,
+            local_queries=self.local_queries,
+            engine=parts.engine,
+            clock=clock,
+            feature_level=lambda: self.topology_store.topology.feature_level,
         )
         service = PeerService(
             groups=self.groups,

@@ -1,7 +1,7 @@
 """Reads the changes of the groups that this node leads, and lets these groups record them (statemachine/history.py)."""
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from ...api.errors import Overloaded, Unavailable
@@ -11,8 +11,9 @@ from ...ring.topology import SYSTEM_GROUP
 from ..replication.groups import Groups
 from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
 from ..runtime.clock import Clock
-from ..statemachine.encoding import KEEP_HISTORY, Command, encode_operation
+from ..statemachine.encoding import KEEP_ELASTIC_HISTORY, KEEP_HISTORY, Command, encode_operation
 from ..statemachine.history import HISTORY_KEPT_MS, size_of
+from ..statemachine.levels import OPERATION_LEVELS
 from ..statemachine.records import RecordStateMachine
 from ..storage.checksums import Damaged
 from ..storage.engine import Engine
@@ -30,6 +31,9 @@ CHECK_INTERVAL_S = 0.025
 RENEW_AFTER_MS = 300_000
 """A watched group logs a command this often."""
 
+SHRINK_AFTER_MS = 1_000
+"""And this often while its history is larger than it may be."""
+
 REPLY_BYTES_MAX = 256 * KIB
 """A reply ends with the change that reaches this size. So it has at most 256 of them (P8)."""
 
@@ -37,7 +41,16 @@ REPLY_BYTES_MAX = 256 * KIB
 class LocalHistory:
     """Answers the requests of gateways for changes."""
 
-    def __init__(self, *, groups: Groups, local_queries: LocalQueries, engine: Engine, clock: Clock) -> None:
+    def __init__(
+        self,
+        *,
+        groups: Groups,
+        local_queries: LocalQueries,
+        engine: Engine,
+        clock: Clock,
+        feature_level: Callable[[], int],
+    ) -> None:
+        self._feature_level = feature_level
         self._groups = groups
         self._local_queries = local_queries
         self._engine = engine
@@ -65,14 +78,28 @@ class LocalHistory:
         return self._groups.state_machine(group).state.history_until_ms - self._groups.log_time_ms(group)
 
     def _needs_renewal(self, group: int) -> bool:
-        return self._groups.is_leader(group) and self._kept_ms(group) < HISTORY_KEPT_MS - RENEW_AFTER_MS
+        """Also if the history can become elastic, or must shrink: it does so only when an entry is applied."""
+        if not self._groups.is_leader(group):
+            return False
+        machine = self._groups.state_machine(group)
+        assert isinstance(machine, RecordStateMachine)
+        return (
+            self._kept_ms(group) < HISTORY_KEPT_MS - RENEW_AFTER_MS
+            or (self._keeping_kind() == KEEP_ELASTIC_HISTORY and not machine.state.history_excess_until_ms)
+            or machine.state.history_bytes
+            > machine.history.bytes_max(self._groups.log_time_ms(group) - SHRINK_AFTER_MS)
+        )
+
+    def _keeping_kind(self) -> int:
+        is_enabled = self._feature_level() >= OPERATION_LEVELS[KEEP_ELASTIC_HISTORY]
+        return KEEP_ELASTIC_HISTORY if is_enabled else KEEP_HISTORY
 
     async def _keep_history(self, group: int) -> None:
         """If this fails, the next request tries again."""
         if not self._needs_renewal(group):
             return
         log_time_ms = self._groups.log_time_ms(group)
-        command = Command(b"history/%d" % log_time_ms, log_time_ms, encode_operation(KEEP_HISTORY, b""))
+        command = Command(b"history/%d" % log_time_ms, log_time_ms, encode_operation(self._keeping_kind(), b""))
         with suppress(NotLeader, LeadershipLost, AnchorOutOfRange, Overloaded, Unavailable, TimeoutError):
             async with asyncio.timeout(KEEP_TIMEOUT_S):
                 await self._groups.propose(group, command.encode(), log_time_ms, grows=False)

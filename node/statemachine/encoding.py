@@ -45,9 +45,12 @@ DELETE_RANGE = 10
 KEEP_HISTORY = 11
 SET_KEEPING_TTL = 12
 INCREMENT_WITH_TTL = 13
+KEEP_ELASTIC_HISTORY = 14
 """The kinds of operations. Never reuse a value. Each has a feature level in levels.py.
 
-TRANSACT, DELETE_RANGE and KEEP_HISTORY act only as the first one of a command."""
+TRANSACT, DELETE_RANGE and those of KEEPING_HISTORY act only as the first one of a command."""
+
+KEEPING_HISTORY = (KEEP_HISTORY, KEEP_ELASTIC_HISTORY)
 
 TTL_IF_NEW = {SET_KEEPING_TTL: SET, INCREMENT_WITH_TTL: INCREMENT}
 """These have a TTL (8) for the case that they create the record, and then the content of the other kind."""
@@ -256,7 +259,9 @@ def is_valid_operation(kind: int, content: bytes) -> bool:
     if kind in (SET_WITH_TTL, TOUCH):
         ttl_ms, rest = split_ttl(content)
         return ttl_ms <= TTL_MS_MAX and (len(content) == NUMBER_BYTES if kind == TOUCH else is_valid_content(rest))
-    sizes = {DELETE: 0, INCREMENT: NUMBER_BYTES, CHECK: 0, READ: 0, TRANSACT: BRANCH_SIZES.size, KEEP_HISTORY: 0}
+    if kind in KEEPING_HISTORY:
+        return not content
+    sizes = {DELETE: 0, INCREMENT: NUMBER_BYTES, CHECK: 0, READ: 0, TRANSACT: BRANCH_SIZES.size}
     return kind in (CHECK_VALUE, DELETE_RANGE) or sizes.get(kind) == len(content)
 
 

@@ -16,7 +16,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..storage.checksums import HEADER_BYTES, Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader
 from ..storage.keyspace import history_key
-from .encoding import StoredRecord, decode_row, with_expiry
+from .encoding import KEEP_ELASTIC_HISTORY, StoredRecord, decode_row, with_expiry
 from .staged import StagedBatch
 
 HISTORY_KEPT_MS = 3_600_000
@@ -24,6 +24,12 @@ HISTORY_KEPT_MS = 3_600_000
 
 HISTORY_BYTES_MAX = 16 * MIB
 """For each group. Raising it lets watchers fall further behind, and makes snapshots larger."""
+
+EXCESS_BYTES_PER_MS = 1_024
+EXCESS_BYTES_MAX = 256 * MIB
+"""A small entry can delete more than the history holds, and no watcher could read that in time. So an *elastic* history
+may exceed its limit by what was deleted, up to this size. The excess shrinks at this rate: a watcher that reads faster
+loses nothing. Lowering the rate serves slower watchers, and keeps deleted values on disk for longer."""
 
 CHANGE_BYTES_MIN = KIB
 """A smaller change counts as this size. It limits the number of changes that a large one evicts at once (P8)."""
@@ -97,9 +103,16 @@ class History:
         """The newest revision whose change is not in the history."""
         return max(0, self._state.revision - self._state.history_changes)
 
-    def keep(self) -> None:
-        """Apply KEEP_HISTORY."""
-        self._state.history_until_ms = self._state.log_time_ms + HISTORY_KEPT_MS
+    def bytes_max(self, log_time_ms: int) -> int:
+        """The size that the history may have at this time."""
+        return HISTORY_BYTES_MAX + max(0, self._state.history_excess_until_ms - log_time_ms) * EXCESS_BYTES_PER_MS
+
+    def keep(self, kind: int) -> None:
+        """Apply an operation of KEEPING_HISTORY. A history stays elastic for as long as it is recorded."""
+        state = self._state
+        state.history_until_ms = state.log_time_ms + HISTORY_KEPT_MS
+        if kind == KEEP_ELASTIC_HISTORY:
+            state.history_excess_until_ms = max(1, state.history_excess_until_ms)
 
     def record(
         self, revision: int, key: bytes, old: bytes, new: bytes, expiries: Expiries, staged: StagedBatch
@@ -115,6 +128,10 @@ class History:
         staged.changes[history_key(self._group, revision)] = add_checksum(change)
         state.history_changes += 1
         state.history_bytes += size_of(change)
+        if state.history_excess_until_ms and len(old) > len(new):
+            until_ms = max(state.history_excess_until_ms, state.log_time_ms)
+            until_ms += (len(old) - len(new)) // EXCESS_BYTES_PER_MS
+            state.history_excess_until_ms = min(until_ms, state.log_time_ms + EXCESS_BYTES_MAX // EXCESS_BYTES_PER_MS)
 
     def evict(self, changes_before: int, staged: StagedBatch) -> bool:
         """Delete the oldest changes after an entry, before which there were `changes_before`. Raises Damaged.
@@ -127,7 +144,7 @@ class History:
         state = self._state
         is_wanted = state.log_time_ms < state.history_until_ms
         changes_max = state.history_changes if is_wanted else max(0, changes_before - UNWANTED_EVICTIONS_PER_ENTRY)
-        while state.history_bytes > HISTORY_BYTES_MAX or state.history_changes > changes_max:
+        while state.history_bytes > self.bytes_max(state.log_time_ms) or state.history_changes > changes_max:
             if staged.must_pause:
                 return False
             key = history_key(self._group, self.compacted + 1)
@@ -141,7 +158,7 @@ class History:
             state.history_changes -= 1
             state.history_bytes -= size
         if not is_wanted and not state.history_changes:
-            state.history_until_ms = 0
+            state.history_until_ms = state.history_excess_until_ms = 0
         return True
 
     def changes_after(self, revision: int, engine: Reader) -> Iterator[bytes]:

@@ -25,6 +25,7 @@ OPERATION_LEVELS: Mapping[int, int] = {
     encoding.KEEP_HISTORY: 1,
     encoding.SET_KEEPING_TTL: 2,
     encoding.INCREMENT_WITH_TTL: 2,
+    encoding.KEEP_ELASTIC_HISTORY: 2,
 }
 
 

@@ -23,7 +23,9 @@ from .encoding import (
     DELETE,
     DELETE_RANGE,
     FOUND,
+    KEEP_ELASTIC_HISTORY,
     KEEP_HISTORY,
+    KEEPING_HISTORY,
     NO_INDEXES,
     OTHERWISE,
     READ,
@@ -166,8 +168,8 @@ class RecordStateMachine:
             progress.effects = self._transact(operations, staged)
         elif operations[0][0] == DELETE_RANGE:
             progress.effects = self._delete_range(Bounds(*operations[0][1:]), staged)
-        elif operations[0][0] == KEEP_HISTORY:
-            self.history.keep()
+        elif operations[0][0] in KEEPING_HISTORY:
+            self.history.keep(operations[0][0])
             progress.effects = NO_EFFECT
         else:
             for operation in operations[progress.operations :]:
@@ -240,7 +242,7 @@ class RecordStateMachine:
             kind, content, number = to_plain_operation(kind, content, row)
         except Refused as refused:
             return refused.effect
-        if CHECK <= kind <= KEEP_HISTORY:
+        if CHECK <= kind <= KEEP_HISTORY or kind == KEEP_ELASTIC_HISTORY:
             return NO_EFFECT
         old_expiry_ms = expiry_ms
         if expiry_ms:

@@ -11,7 +11,7 @@ import grpc
 import pytest
 from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_until
 
-from ringhold import AccessDenied, AsyncClient, Client, Grant, Right, Role, Set, Unavailable
+from ringhold import AccessDenied, AsyncClient, Client, Delete, Grant, Right, Role, Set, Unavailable
 from ringhold.api.channels import open_channel
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 from ringhold.api.status import from_rpc_error
@@ -94,3 +94,16 @@ def test_a_watch_survives_the_loss_of_all_processes(three: Sequence[NodeProcess]
         for each in (watch, resumed):
             assert sorted(change.key for change in (*first, *islice(each, 193))) == keys
             assert each.poll(0.2) is None
+
+
+def test_watches_survive_a_deletion_that_is_larger_than_the_history(shared_one: NodeProcess) -> None:
+    """That of the deleted keys, and that of another key of their partition."""
+    keys = [b"{large}/%02d" % number for number in range(20)]
+    with Client(shared_one.grpc, timeout=60) as client:
+        for key in keys:
+            client.set(key, bytes(2**20))
+        with client.watch(prefix="{large}/") as own, client.watch("{large}last") as other:
+            client.batch([Delete(key) for key in keys])
+            client.set("{large}last", "v")
+            assert [change.key for change in islice(own, len(keys))] == keys
+            assert next(other).key == b"{large}last"

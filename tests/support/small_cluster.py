@@ -171,7 +171,13 @@ class SmallCluster:
             clock=self.clock,
             limits=limits,
         )
-        history = LocalHistory(groups=groups, local_queries=local_queries, engine=engine, clock=self.clock)
+        history = LocalHistory(
+            groups=groups,
+            local_queries=local_queries,
+            engine=engine,
+            clock=self.clock,
+            feature_level=lambda: self.topology.feature_level,
+        )
         feed = ChangeFeed(
             node_id=node_id,
             router=router,

@@ -14,6 +14,7 @@ from ringhold.node.statemachine.encoding import (
     CHECK,
     CHECK_VALUE,
     DELETE_RANGE,
+    KEEP_ELASTIC_HISTORY,
     KEEP_HISTORY,
     READ,
     TRANSACT,
@@ -60,7 +61,9 @@ def operation(choices: Choices) -> bytes:
         case 6:
             return encode_operation(TRANSACT, key, BRANCH_SIZES.pack(choices.byte() % 3, choices.byte() % 3))
         case 7:
-            return encode_operation(choices.pick((KEEP_HISTORY, DELETE_RANGE)), key, choices.octets())
+            return encode_operation(
+                choices.pick((KEEP_HISTORY, DELETE_RANGE, KEEP_ELASTIC_HISTORY, DELETE_RANGE)), key, choices.octets()
+            )
         case _:
             value = choices.pick((b"7", choices.octets()))
             entries = [(choices.text(), choices.octets()) for _ in range(choices.byte() % 4)]
