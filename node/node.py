@@ -374,9 +374,9 @@ class RunningNode:
             clock=clock,
         )
         self.node_admission = NodeAdmission(
-            topology_store=self.topology_store,
             topology_changes=topology_changes,
             feature_levels=self._feature_levels,
+            placement_collector=self._placement_collector,
             members=self.gossip.members,
             clock=clock,
             log=log,

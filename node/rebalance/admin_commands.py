@@ -10,7 +10,7 @@ from functools import partial
 from google.protobuf.message import DecodeError
 
 from ...api.changes import check_change
-from ...api.errors import RingholdError, error_for
+from ...api.errors import InvalidRequest, RingholdError, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Author,
     ChangeTopologyReply,
@@ -29,6 +29,7 @@ from ..peers.exchange import Respond
 from ..replication.pending import NotLeader
 from .authors import check_author
 from .cluster_upgrade import ClusterUpgrade
+from .majorities import check_majorities
 from .moves import node_names
 from .rebalancer import CollectedPlacements, PlacementCollector
 from .topology_changes import RunInThread, TopologyChanges, errors_for_clients
@@ -68,14 +69,17 @@ class AdminCommands:
         Raises AccessDenied, InvalidRequest, ChangeRefused and Unavailable.
         """
         check_change(request)
-        if request.operations[0].raise_feature_level:
-            await self._cluster_upgrade.next_level()  # a leader with an earlier release could not say what is wrong
 
         async def forward(leader: str, timeout_s: float) -> cluster_pb2.ChangeResponse:
             forwarded = Request(
                 change_topology=ChangeTopologyRequest(change=request.SerializeToString(), author=author)
             )
-            reply = await self._router.request(leader, SYSTEM_GROUP, forwarded, timeout_s)
+            try:
+                reply = await self._router.request(leader, SYSTEM_GROUP, forwarded, timeout_s)
+            except InvalidRequest:
+                if request.operations[0].raise_feature_level:  # release 8549a2d does not know it, and can't say why
+                    await self._cluster_upgrade.next_level()
+                raise
             return cluster_pb2.ChangeResponse.FromString(reply.change_topology.answer)
 
         return await self._router.call_leader(
@@ -102,43 +106,36 @@ class AdminCommands:
     async def _execute_at_leader(
         self, request: cluster_pb2.ChangeRequest, author: Author | None
     ) -> cluster_pb2.ChangeResponse:
-        placements: CollectedPlacements | None = None
-
-        def allowed(topology: Topology) -> Topology:
-            check_author(author, Right.CLUSTER_CHANGE, topology.access)
-            return topology
-
-        def change(topology: Topology) -> Topology:
-            after = self._apply_operations(request, allowed(topology))
-            if placements is not None:
-                check_majorities(topology, after, placements)
-            return after
-
+        topology_changes = self._topology_changes
         with errors_for_clients():
+            # Before any node is pinned to a feature level, which can't be undone.
+            current, _ = await topology_changes.dry_run(partial(allowed_for, author))
+            placements = await self._placement_collector.collect(current)
             if request.operations[0].raise_feature_level:
-                await self._topology_changes.dry_run(allowed)  # before any node is pinned, which can't be undone
                 before, after = await self._cluster_upgrade.raise_level(is_dry_run=request.dry_run)
-            elif request.dry_run:
-                before, after = await self._topology_changes.dry_run(change)
             else:
-                if any(operation.remove for operation in request.operations):
-                    before, _ = await self._topology_changes.dry_run(allowed)
-                    placements = await self._placement_collector.collect(before)
-                before, after = await self._topology_changes.commit(change)
-        return await self._response(before, after, before.epoch if request.dry_run else after.epoch)
-
-    async def _response(self, before: Topology, after: Topology, epoch: int) -> cluster_pb2.ChangeResponse:
-        placements = await self._placement_collector.collect(before)
+                run = topology_changes.dry_run if request.dry_run else topology_changes.commit
+                before, after = await run(partial(self._apply_operations, request, author, placements))
         topology_plan = await self._run_in_thread(
             lambda: plan_change(before, after, placements.bytes_of, self._snapshot_bytes_per_s)
         )
-        return change_response(topology_plan, after, epoch)
+        return change_response(topology_plan, after, before.epoch if request.dry_run else after.epoch)
 
-    def _apply_operations(self, request: cluster_pb2.ChangeRequest, topology: Topology) -> Topology:
-        """The topology after all operations, as one epoch. Raises ChangeRefused, InvalidRequest, InvalidTopology."""
-        after = topology
+    def _apply_operations(
+        self,
+        request: cluster_pb2.ChangeRequest,
+        author: Author | None,
+        placements: CollectedPlacements,
+        topology: Topology,
+    ) -> Topology:
+        """The topology after all operations, as one epoch.
+
+        Raises AccessDenied, ChangeRefused, InvalidRequest and InvalidTopology.
+        """
+        after = allowed_for(author, topology)
         for operation in request.operations:
             after = self._apply_operation(operation, after, is_dry_run=request.dry_run)
+        check_majorities(topology, after, placements)
         return topology.as_single_epoch(after)
 
     def _apply_operation(
@@ -159,6 +156,12 @@ class AdminCommands:
         return NODE_OPERATIONS[kind](topology, node.id)
 
 
+def allowed_for(author: Author | None, topology: Topology) -> Topology:
+    """Returns the topology. Raises AccessDenied unless its rules let the author change the cluster."""
+    check_author(author, Right.CLUSTER_CHANGE, topology.access)
+    return topology
+
+
 def check_dead(name: str, member: Member | None) -> None:
     """Raises ChangeRefused if gossip on this node reports the node as ALIVE or SUSPECT."""
     if member is None or not member.is_reachable:
@@ -168,45 +171,6 @@ def check_dead(name: str, member: Member | None) -> None:
             f"node {name} does not answer, but may still be alive; repeat the command in a few seconds"
         )
     raise changes.TopologyChangeRefused(f"node {name} is alive: decommission it instead, which moves its data first")
-
-
-def check_majorities(before: Topology, after: Topology, placements: CollectedPlacements) -> None:
-    """Raises ChangeRefused if nodes become REMOVED without which a group can never have a majority again.
-
-    A node that is only down counts as a voter, because it may return. The voters of a group that is moving are known
-    only from its leader. Without one, no node that may be among them can be removed.
-    """
-    remaining = {node.id for node in after.nodes if node.state is not NodeState.REMOVED}
-    removing = {node.id for node in before.nodes if node.state is not NodeState.REMOVED} - remaining
-    holders = dict(before.moving)
-    destroyed, unknown = [], []
-    for group in before.groups:
-        if group in placements.unsettled:
-            voters = set(placements.unsettled[group].voters)
-        elif group in placements.settled_groups:
-            voters = set(placements.topology.targets_of(group))
-        elif group not in holders:
-            voters = set(before.targets_of(group))
-        else:
-            if removing.intersection((*holders[group], *before.targets_of(group))):
-                unknown.append(group)
-            continue
-        if voters & removing and 2 * len(voters & remaining) <= len(voters):
-            destroyed.append(group)
-    if not destroyed and not unknown:
-        return
-    names = ", ".join(sorted(node.name for node in before.nodes if node.id in removing))
-    groups = destroyed or unknown
-    first = "the system group" if groups[0] == SYSTEM_GROUP else f"partition {partition_of_group(groups[0])}"
-    which = f"{first} and {len(groups) - 1} more" if len(groups) > 1 else first
-    if destroyed:
-        problem = f"without {names}, {which} would never have a majority again"
-    else:
-        problem = f"{which} may need {names} for a majority: replicas are moving, and no leader answers for them"
-    raise changes.TopologyChangeRefused(
-        f"{problem}. Start the nodes that are down with their data, and decommission those that should leave. "
-        "If their disks are lost, stop the other nodes and run `ringhold recover`"
-    )
 
 
 NODE_OPERATIONS: Mapping[str, Callable[[Topology, str], Topology]] = {

@@ -6,22 +6,27 @@ Runs on the leader of the system group. See docs/protocols/moves.md.
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
+from math import inf
 
 from ...api.errors import Overloaded, Unavailable
 from ...gossip.core.member import Member, MemberState
 from ...ring.changes import TopologyChangeRefused, admit, is_node_current, update_nodes
 from ...ring.topology import InvalidTopology, Topology
-from ..local.topology_store import TopologyStore
 from ..membership.feature_levels import FeatureLevels
 from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
+from .majorities import MajorityNeeded, check_majorities
+from .rebalancer import CollectedPlacements, PlacementCollector
 from .topology_changes import TopologyChanges
 
 RETRY_S = 0.2
 LEASE_WAIT_S_MAX = 2.5
 """How long to wait for a lease after the last event. A leader without a lease steps down earlier, and a new leader gets
 its first lease earlier."""
+
+POSTPONED_S = 2.0
+"""How long a new node waits before it tries again to replace one that a group needs. Each try asks all nodes."""
 
 MEMBERS_PER_CHANGE_MAX = 64
 """Members that one topology change adds or updates."""
@@ -31,29 +36,31 @@ class NodeAdmission:
     """Compares the members that gossip reports with the topology, and commits the differences.
 
     A member that no valid topology can contain, or whose release lacks the feature level of the cluster, is logged once
-    and ignored until its process restarts.
+    and ignored until its process restarts. One that would replace a node that a group needs is logged once, and waits.
     """
 
     def __init__(
         self,
         *,
-        topology_store: TopologyStore,
         topology_changes: TopologyChanges,
         feature_levels: FeatureLevels,
+        placement_collector: PlacementCollector,
         members: Callable[[], tuple[Member, ...]],
         clock: Clock,
         log: EventLog,
         replace_after_s: float,
     ) -> None:
         """`replace_after_s` is how long a node must be DEAD or LEFT before a new one with its name replaces it."""
-        self._store = topology_store
         self._topology_changes = topology_changes
         self._feature_levels = feature_levels
+        self._placement_collector = placement_collector
         self._members = members
         self._clock = clock
         self._log = log
         self._refused: dict[str, tuple[int, int]] = {}
         """The process incarnations that were refused, by node id."""
+        self._postponed_until: dict[str, float] = {}
+        """When new nodes try again to replace their namesakes, by node id."""
         self._replace_after_s = replace_after_s
         self._ended_since: dict[str, float] = {}
         """Since when each DEAD or LEFT member has been known as such, by node id."""
@@ -81,8 +88,7 @@ class NodeAdmission:
 
     async def _commit_differences(self) -> bool:
         """Adopt the committed topology and commit all differences. False if a difference remains."""
-        while (topology := self._topology_changes.topology) is not None:
-            await self._store.adopt(topology)
+        while (topology := await self._topology_changes.adopt_applied()) is not None:
             self._observe_ended_members()
             members = self._admissible_members()
             different = [member for member in members if self._differs(topology, member)]
@@ -91,7 +97,7 @@ class NodeAdmission:
             if not self._topology_changes.is_leader:
                 return False
             pinned = await self._pin_new_members(topology, different[:MEMBERS_PER_CHANGE_MAX])
-            if not pinned or not await self._commit(pinned, topology.feature_level):
+            if not pinned or not await self._commit(pinned, await self._placements_for(topology, pinned)):
                 return False
         return True
 
@@ -109,6 +115,12 @@ class NodeAdmission:
                 self._refuse(member, f"the cluster has feature level {level}: the node needs a newer release")
         return [member for member in members if member.node.id not in unpinned]
 
+    async def _placements_for(self, topology: Topology, members: Sequence[Member]) -> CollectedPlacements:
+        """The nodes are asked only if one of them is to be replaced."""
+        if any(self._is_waiting_for_name(topology, member) for member in members):
+            return await self._placement_collector.collect(topology)
+        return CollectedPlacements(topology)
+
     def _observe_ended_members(self) -> None:
         now = self._clock.now()
         ended = [member.node.id for member in self._members() if member.state in (MemberState.DEAD, MemberState.LEFT)]
@@ -120,6 +132,7 @@ class NodeAdmission:
         self._refused = {
             m.node.id: m.process_incarnation for m in members if self._refused.get(m.node.id) == m.process_incarnation
         }
+        self._postponed_until = {m.node.id: until for m in members if (until := self._postponed_until.get(m.node.id))}
         return [m for m in members if m.state is MemberState.ALIVE and m.node.id not in self._refused]
 
     def _differs(self, topology: Topology, member: Member) -> bool:
@@ -133,6 +146,8 @@ class NodeAdmission:
         namesake = topology.node_by_name(member.node.name)
         if namesake is None:
             return True
+        if self._clock.now() < self._postponed_until.get(member.node.id, -inf):
+            return False
         ended_since = self._ended_since.get(namesake.id)
         return ended_since is not None and self._clock.now() - ended_since >= self._replace_after_s
 
@@ -141,26 +156,34 @@ class NodeAdmission:
         namesake = topology.node_by_name(member.node.name)
         return namesake is not None and namesake.id != member.node.id and namesake.id in self._ended_since
 
-    async def _commit(self, members: Sequence[Member], level: int) -> bool:
+    async def _commit(self, members: Sequence[Member], placements: CollectedPlacements) -> bool:
         """Commit at least one of the members, or refuse one that can't be committed. False if the caller must retry."""
         try:
-            await self._topology_changes.commit(partial(self._apply_members, members, level))
+            await self._topology_changes.commit(partial(self._apply_members, members, placements))
         except (InvalidTopology, TopologyChangeRefused) as error:
             if len(members) > 1:  # halve the list until the invalid member is found
-                return await self._commit(members[: len(members) // 2], level)
-            self._refuse(members[0], str(error))
+                return await self._commit(members[: len(members) // 2], placements)
+            (self._postpone if isinstance(error, MajorityNeeded) else self._refuse)(members[0], str(error))
         except (NotLeader, AnchorOutOfRange, LeadershipLost, Overloaded, Unavailable, TimeoutError):
             return False
         return True
+
+    def _postpone(self, member: Member, reason: str) -> None:
+        node = member.node
+        if node.id not in self._postponed_until:
+            self._log("node_replacement_postponed", name=node.name, address=node.grpc_address, reason=reason)
+        self._postponed_until[node.id] = self._clock.now() + POSTPONED_S
 
     def _refuse(self, member: Member, reason: str) -> None:
         self._refused[member.node.id] = member.process_incarnation
         self._log("node_admission_refused", name=member.node.name, address=member.node.grpc_address, reason=reason)
 
-    def _apply_members(self, members: Sequence[Member], level: int, topology: Topology) -> Topology:
+    def _apply_members(
+        self, members: Sequence[Member], placements: CollectedPlacements, topology: Topology
+    ) -> Topology:
         """The topology with the members that still differ from it. Raises InvalidTopology, ChangeRefused."""
-        if topology.feature_level != level:  # raised after the new members were pinned; the next round pins them again
-            return topology
+        if topology.feature_level != placements.topology.feature_level:
+            return topology  # it was raised after the new members were pinned; the next round pins them again
         nodes = {member.node.name: member.node for member in members if self._differs(topology, member)}
         described = update_nodes(topology, nodes.values())
         new = [node for node in nodes.values() if not topology.node(node.id)]
@@ -168,4 +191,6 @@ class NodeAdmission:
             return described
         namesakes = (described.node_by_name(node.name) for node in new)
         replaced = [node.id for node in namesakes if node is not None]
-        return topology.as_single_epoch(admit(described, new, replaced))
+        after = admit(described, new, replaced)
+        check_majorities(topology, after, placements)
+        return topology.as_single_epoch(after)

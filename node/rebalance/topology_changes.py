@@ -75,6 +75,13 @@ class TopologyChanges:
         """Whether this node can commit changes now."""
         return self._groups.has_read_lease(SYSTEM_GROUP)
 
+    async def adopt_applied(self) -> Topology | None:
+        """Make `topology` the one that this node uses, and return it."""
+        topology = self.topology
+        if topology is not None:
+            await self._store.adopt(topology)
+        return topology
+
     def committed_epoch(self) -> int:
         """The epoch that has every change that was acknowledged until now. Raises NotLeader."""
         return self._topology_as_leader().epoch

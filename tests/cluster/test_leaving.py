@@ -2,15 +2,17 @@
 
 import json
 import signal
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
 from support.fake_kubernetes import FakeKubernetes, fake_kubernetes, status
-from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
+from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_until
+from support.ports import free_ports
 from support.stopped_nodes import write_to
 
-from ringhold import ChangeRefused, Client
+from ringhold import ChangeRefused, Client, RemoveNode, Set
 from ringhold.node.datadir.folder import IDENTITY_FILE, DataFolder, Identity
 from ringhold.node.local.topology_store import TOPOLOGY_KEY, stored_topology
 from ringhold.node.storage.checksums import add_checksum
@@ -208,6 +210,35 @@ def test_a_node_that_was_removed_while_down_exits(four: Sequence[NodeProcess]) -
         client.remove_node("node-4")
         wait_until(lambda: states_of(client).keys() == set(names(rest)), "it is removed")
     check_node_exits(node)
+
+
+@pytest.mark.long
+def test_a_node_that_a_partition_needs_is_not_replaced(tmp_path: Path) -> None:
+    """Not by a plan, and not by a new node with its name. It returns with its data."""
+    with running_nodes(node_processes(tmp_path, 3, ["--replication-factor", "1", "--partitions", "8"])) as nodes:
+        with Client([each.grpc for each in nodes], timeout=60) as client:
+            keys = [b"%d" % number for number in range(30)]
+            client.batch([Set(key, "v") for key in keys])
+            holders = Counter(name for partition in client.topology().partitions for name in partition.replicas)
+        # It has no replica of the system group.
+        lost = next(node for node in nodes if f"\nringhold_replicas {holders[node.name]}" in metrics_of(node))
+        others = [node for node in nodes if node is not lost]
+        lost.kill()
+        grpc, http = (f"127.0.0.1:{port}" for port in free_ports(2))
+        namesake = NodeProcess(lost.name, grpc, http, tmp_path / "new", ["--seeds", others[0].http])
+        namesake.start()
+        try:
+            wait_until(
+                lambda: any("node_replacement_postponed" in each.output for each in others), "the new node waits"
+            )
+        finally:
+            namesake.kill()
+        with Client([each.grpc for each in others], timeout=60) as client:
+            with pytest.raises(ChangeRefused, match="would never have a majority again"):
+                client.change(RemoveNode(lost.name), dry_run=True)
+            lost.start()
+            lost.wait_until_ready()
+            assert all(client.get(key).value == b"v" for key in keys)
 
 
 def test_a_decommissioned_node_exits(four: Sequence[NodeProcess]) -> None:

@@ -206,7 +206,10 @@ def test_replicas_of_a_removed_dead_node_are_replaced() -> None:
 
 
 def test_a_removal_that_would_destroy_a_majority_is_refused() -> None:
-    """With two replicas each group needs both. The node stays a member, so that it can return."""
+    """With two replicas each group needs both. The node stays a member, so that it can return.
+
+    The same holds for a dry run, and for a new node with its name.
+    """
 
     async def scenario(cluster: FaultFreeCluster) -> None:
         await cluster.write_records(20)
@@ -217,9 +220,18 @@ def test_a_removal_that_would_destroy_a_majority_is_refused() -> None:
         other = next(each for each in cluster.machines if each is not lost)
         lost.crash(0.0, silently=True)
         await pass_time(10)  # until gossip reports the node as dead
-        with pytest.raises(RingholdError, match="would never have a majority again"):
-            await cluster.change_topology(ClusterOperation(remove=lost.name), through=other.name)
+        for dry_run in (False, True):
+            with pytest.raises(RingholdError, match="would never have a majority again"):
+                await cluster.change_topology(ClusterOperation(remove=lost.name), dry_run=dry_run, through=other.name)
+        namesake = cluster.simulator.new_machine(lost.name)
+        namesake.boot()
+        await pass_time(10)
+        assert cluster.topology.node(namesake.node_id) is None
+        assert sum("node_replacement_postponed" in line for line in cluster.simulator.trace.lines) == 1
         assert cluster.state(lost.name) is NodeState.NORMAL
+        lost.boot()
+        await cluster.wait_until(lambda: lost.is_ready)
+        await cluster.check_records(20, other.name)
 
     run_without_faults(scenario)
 

@@ -136,7 +136,7 @@ def test_a_committed_admission_is_published_after_a_restart() -> None:
         await groups.propose(SYSTEM_GROUP, command, groups.log_time_ms(SYSTEM_GROUP))
         assert store.topology.epoch == 1
         admission = NodeAdmission(
-            topology_store=store,
+            placement_collector=None,  # no node is replaced
             topology_changes=TopologyChanges(groups=groups, store=store, run_in_thread=run_inline),
             feature_levels=None,  # no member is new
             members=tuple,

@@ -12,6 +12,7 @@ from ringhold.node.gateway import gateway
 from ringhold.node.membership.feature_levels import FeatureLevels
 from ringhold.node.rebalance import cluster_upgrade
 from ringhold.node.rebalance.node_admission import NodeAdmission
+from ringhold.node.rebalance.rebalancer import CollectedPlacements
 from ringhold.ring.topology import FEATURE_LEVEL
 
 
@@ -114,7 +115,7 @@ def admission_ignores_the_level():
 
 def admission_ignores_a_raised_level():
     def make(apply_members):
-        return lambda self, members, _, topology: apply_members(self, members, topology.feature_level, topology)
+        return lambda self, members, _, topology: apply_members(self, members, CollectedPlacements(topology), topology)
 
     return patched(method(NodeAdmission._apply_members), make)
 

@@ -7,7 +7,8 @@ from support.gossip import member
 from support.ring_nodes import node_records
 
 from ringhold.gossip.core.member import MemberState
-from ringhold.node.rebalance.admin_commands import check_dead, check_majorities
+from ringhold.node.rebalance.admin_commands import check_dead
+from ringhold.node.rebalance.majorities import check_majorities
 from ringhold.node.rebalance.rebalancer import CollectedPlacements
 from ringhold.node.rebalance.steps import Placement
 from ringhold.ring.changes import TopologyChangeRefused, remove

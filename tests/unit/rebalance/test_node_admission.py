@@ -18,6 +18,8 @@ from ringhold.api.errors import InDoubt, Overloaded, Unavailable
 from ringhold.gossip.core.member import Member, MemberState
 from ringhold.node.local.topology_store import TopologyStore
 from ringhold.node.rebalance.node_admission import NodeAdmission
+from ringhold.node.rebalance.rebalancer import CollectedPlacements
+from ringhold.node.rebalance.steps import Placement
 from ringhold.node.rebalance.topology_changes import TopologyChanges, run_inline
 from ringhold.node.replication.events import GroupsEvent
 from ringhold.node.replication.groups import Groups, NodeProcess
@@ -28,7 +30,7 @@ from ringhold.node.statemachine.topology import TopologyStateMachine, TopologyWr
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.changes import TopologyChange
 from ringhold.ring.placement import initial_topology
-from ringhold.ring.topology import SYSTEM_GROUP, NodeRecord, NodeState
+from ringhold.ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology
 
 
 @dataclass
@@ -49,6 +51,17 @@ class Leader:
 
     def is_admitted(self, node_id: str) -> bool:
         return self.store.topology.node(node_id) is not None
+
+
+@dataclass
+class SoleVoter:
+    """No rebalancer runs here, so the first node keeps the only replica of each group."""
+
+    node_id: str
+
+    async def collect(self, topology: Topology) -> CollectedPlacements:
+        placements = {group: Placement(group, self.node_id, 1, True, (self.node_id,)) for group in topology.groups}
+        return CollectedPlacements(topology, placements)
 
 
 @asynccontextmanager
@@ -80,9 +93,9 @@ async def leader() -> AsyncIterator[Leader]:
 
     topology_changes = TopologyChanges(groups=groups, store=store, run_in_thread=run_inline)
     admission = NodeAdmission(
-        topology_store=store,
         topology_changes=topology_changes,
         feature_levels=None,  # at level 1 no node is asked
+        placement_collector=SoleVoter(node_id),
         members=lambda: tuple(members),
         clock=LoopClock(),
         log=log,
