@@ -438,7 +438,7 @@ class RunningNode:
     async def start(self) -> None:
         """Start all loops. `is_ready` becomes true when the node serves requests."""
         save_start(self._engine, self._starts, self._incarnation)
-        self.peering.start(groups=self.groups, snapshots=self.snapshot_source)
+        self.peering.start(groups=self.groups, snapshots=self.snapshot_source, riders=[self.topology_contact])
         await self.gossip.start()
         self.supervisor.spawn("startup", self._run())
 

@@ -1,7 +1,8 @@
 """Knows whether this node may act on its access rules, which it has from its copy of the topology.
 
 A node that is paused or half connected misses a revocation and can't notice that. So it holds its rules under a lease
-(Gray and Cheriton, 1989), which only the leader of the system group renews. See docs/guide/access.md.
+(Gray and Cheriton, 1989), which only the leader of the system group renews. A node without users needs no lease,
+until a heartbeat says that it has missed the first one. See docs/guide/access.md.
 """
 
 import asyncio
@@ -9,6 +10,7 @@ import math
 from collections.abc import Awaitable, Callable
 
 from ...api.errors import RingholdError
+from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
 from ...ring.topology import Topology
 from ..runtime.clock import Clock
 
@@ -22,7 +24,7 @@ ANSWER_S_MAX = 1.0
 
 
 class TopologyContact:
-    """Renews the lease while the cluster has users. Without users it sends nothing.
+    """Renews the lease while the cluster has users, or a peer says so. Otherwise it sends nothing.
 
     `committed_epoch(deadline)` asks the leader of the system group. It raises RingholdError if none answers.
     """
@@ -32,6 +34,8 @@ class TopologyContact:
         self._clock = clock
         self._adopted: Topology | None = None
         self._has_users = asyncio.Event()
+        self._reported_epoch = 0
+        """The highest epoch that has users according to a peer, while this node has none."""
         self._current_until = -math.inf
         self._offer = (0, -math.inf)
         """The last epoch that the leader has named, and the end of the lease once this node has adopted it."""
@@ -42,14 +46,28 @@ class TopologyContact:
 
     def adopt(self, topology: Topology) -> None:
         """To be called with each topology that this node uses, in the order of epochs."""
-        if not topology.access.users:
-            self._has_users.clear()
-        elif not self._has_users.is_set():
+        if topology.access.users:
             self._has_users.set()
-            if self._adopted is not None:  # any rules allow less than this node has allowed until now
+            if self._adopted is not None and not self._adopted.access.users:  # any rules allow less than none
                 self._current_until = self._clock.now() + LEASE_S
+        elif topology.epoch >= self._reported_epoch:
+            self._has_users.clear()
         self._adopted = topology
         self._accept_offer()
+
+    def complete_heartbeat(self, heartbeat: Heartbeat) -> None:
+        """A node that has missed the first user passes that on, because others may send their requests through it."""
+        if self._adopted is not None and self._adopted.access.users:
+            heartbeat.epoch_with_users = self._adopted.epoch
+        elif not self.are_rules_current():
+            heartbeat.epoch_with_users = self._reported_epoch
+
+    def receive_heartbeat(self, heartbeat: Heartbeat) -> None:
+        """If the peer is wrong, the leader of the system group grants the lease, and this node goes on serving."""
+        epoch, adopted = heartbeat.epoch_with_users, self._adopted
+        if adopted is not None and epoch > adopted.epoch and not adopted.access.users:
+            self._reported_epoch = max(self._reported_epoch, epoch)
+            self._has_users.set()
 
     async def run(self) -> None:
         while True:

@@ -51,6 +51,16 @@ class HeartbeatTransport(Protocol):
         """As `Transport.send_heartbeat`."""
 
 
+class HeartbeatRider(Protocol):
+    """Another part of the node that uses fields of the heartbeats."""
+
+    def complete_heartbeat(self, heartbeat: Heartbeat) -> None:
+        """Add its fields to a heartbeat that is about to be sent."""
+
+    def receive_heartbeat(self, heartbeat: Heartbeat) -> None:
+        """Called before the groups get the heartbeat, and so before it can give them a lease."""
+
+
 @dataclass(frozen=True, slots=True)
 class RaftExchangeConfig:
     """Limits of frames and queues.
@@ -115,14 +125,15 @@ class RaftExchange:
     ) -> None:
         self._heartbeat_transport = heartbeat_transport
         self._started_receiver: RaftReceiver | None = None
+        self._riders: Sequence[HeartbeatRider] = ()
         self._config = config or RaftExchangeConfig()
         self.queues = SendQueues[RaftQueue](
             name="raft", supervisor=supervisor, on_session_ended=lambda queue: self.session_ended(queue.session)
         )
 
-    def start(self, receiver: RaftReceiver) -> None:
+    def start(self, receiver: RaftReceiver, riders: Sequence[HeartbeatRider] = ()) -> None:
         """Pass what peers send to `receiver`. The transport must not begin any session before."""
-        self._started_receiver = receiver
+        self._started_receiver, self._riders = receiver, riders
 
     @property
     def _receiver(self) -> RaftReceiver:
@@ -153,6 +164,8 @@ class RaftExchange:
 
     def send_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
         """As `Transport.send_heartbeat`."""
+        for rider in self._riders:
+            rider.complete_heartbeat(heartbeat)
         self._heartbeat_transport.send_heartbeat(peer_id, heartbeat)
 
     def session_began(self, session: Session[RaftFrame]) -> None:
@@ -170,4 +183,6 @@ class RaftExchange:
             self._receiver.receive(session.peer_id, frame.messages, frame.last_received_heartbeat)
 
     def receive_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
+        for rider in self._riders:
+            rider.receive_heartbeat(heartbeat)
         self._receiver.receive_heartbeat(peer_id, heartbeat)

@@ -1,11 +1,11 @@
 """The sessions of this node with its peers: requests and Raft messages over one transport."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from .exchange import Exchange
-from .raft_exchange import RaftExchange, RaftReceiver
+from .raft_exchange import HeartbeatRider, RaftExchange, RaftReceiver
 from .transport import PeerAddress, PeerHandlers, SnapshotServer, Transport
 
 FLUSH_S_MAX = 1.0
@@ -20,9 +20,9 @@ class PeerSessions:
         self.requests = requests
         self.raft = raft
 
-    def start(self, *, groups: RaftReceiver, snapshots: SnapshotServer) -> None:
+    def start(self, *, groups: RaftReceiver, snapshots: SnapshotServer, riders: Sequence[HeartbeatRider] = ()) -> None:
         """Pass the Raft messages of peers to `groups`, and their requests for snapshots to `snapshots`."""
-        self.raft.start(groups)
+        self.raft.start(groups, riders)
         self.transport.start(PeerHandlers(self.requests, self.raft, snapshots))
 
     def set_peers(self, addresses: Mapping[str, PeerAddress]) -> None:

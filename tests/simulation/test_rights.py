@@ -1,6 +1,7 @@
 """A revocation holds on whole simulated nodes, also on one that has missed it."""
 
 from hashlib import sha256
+from itertools import product
 
 import pytest
 from simulation.fault_free import FaultFreeCluster, run_without_faults
@@ -83,5 +84,30 @@ def test_a_node_that_misses_a_revocation_is_named_and_loses_its_lease(channels) 
         network.heal_all()
         await cluster.wait_until(late.node.topology_contact.are_rules_current)
         assert late.node.access_rules == cluster.topology.access
+
+    run_without_faults(scenario)
+
+
+def test_nodes_that_miss_the_first_user_serve_nobody() -> None:
+    """One has only heartbeats and requests with the others. One reaches only that one, which would relay for it."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        for _ in range(2):
+            await cluster.join()
+        await cluster.wait_until_settled()
+        voters, network = cluster.topology.system_voters, cluster.simulator.network
+        others = [each for each in cluster.machines if each.node_id in voters]
+        near, far = late = [each for each in cluster.machines if each not in others]
+        for other, (machine, channels) in product(others, [(near, (Channel.CALLS, Channel.RAFT)), (far, ())]):
+            network.block(machine.name, other.name, *channels)
+            network.block(other.name, machine.name, *channels)
+        await pass_time(10)
+        assert all(each.node.topology_contact.are_rules_current() for each in cluster.machines)
+        changed = await change_access(cluster, others[0].name, *USERS)
+        assert list(changed.unconfirmed_nodes) == sorted(each.name for each in late)
+        assert not any(each.node.access_rules.users or each.node.topology_contact.are_rules_current() for each in late)
+        network.heal_all()
+        await cluster.wait_until(lambda: all(each.node.topology_contact.are_rules_current() for each in late))
+        assert all(each.node.access_rules.users for each in late)
 
     run_without_faults(scenario)

@@ -9,6 +9,7 @@ from support.ring_nodes import node_records
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.errors import Unavailable
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
 from ringhold.node.membership.topology_contact import LEASE_S, TopologyContact
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.ring.access import User
@@ -93,3 +94,18 @@ async def test_a_cluster_without_users_asks_nobody() -> None:
         contact.adopt(FIRST)
         assert contact.are_rules_current()
         assert not await is_current_after(contact, LEASE_S + 0.01)
+
+
+@virtual_time
+async def test_a_wrong_report_of_users_is_overruled_by_the_leader() -> None:
+    """A report of an epoch that this node has passed counts for nothing."""
+    leader = Leader()
+    async with contact_with(leader, OPEN) as contact:
+        contact.receive_heartbeat(Heartbeat(epoch_with_users=OPEN.epoch))
+        assert await is_current_after(contact, 1)
+        contact.receive_heartbeat(Heartbeat(epoch_with_users=2**64 - 1))
+        assert not await is_current_after(contact, 1)
+        leader.epoch = OPEN.epoch
+        assert await is_current_after(contact, 1)
+        contact.complete_heartbeat(passed_on := Heartbeat())
+        assert not passed_on.epoch_with_users

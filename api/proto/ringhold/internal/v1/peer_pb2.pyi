@@ -53,7 +53,7 @@ class RaftFrame(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[RaftMessage, _Mapping]]] = ..., last_received_heartbeat: _Optional[int] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
-    __slots__ = ("generation", "number", "last_received", "last_received_generation", "support_epoch", "digest", "digest_differs", "refuses_leadership", "engine_id", "synced_batch", "disk_full", "position_checksum")
+    __slots__ = ("generation", "number", "last_received", "last_received_generation", "support_epoch", "digest", "digest_differs", "refuses_leadership", "engine_id", "synced_batch", "disk_full", "position_checksum", "epoch_with_users")
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     LAST_RECEIVED_FIELD_NUMBER: _ClassVar[int]
@@ -66,6 +66,7 @@ class Heartbeat(_message.Message):
     SYNCED_BATCH_FIELD_NUMBER: _ClassVar[int]
     DISK_FULL_FIELD_NUMBER: _ClassVar[int]
     POSITION_CHECKSUM_FIELD_NUMBER: _ClassVar[int]
+    EPOCH_WITH_USERS_FIELD_NUMBER: _ClassVar[int]
     generation: int
     number: int
     last_received: int
@@ -78,7 +79,8 @@ class Heartbeat(_message.Message):
     synced_batch: int
     disk_full: bool
     position_checksum: bytes
-    def __init__(self, generation: _Optional[int] = ..., number: _Optional[int] = ..., last_received: _Optional[int] = ..., last_received_generation: _Optional[int] = ..., support_epoch: _Optional[int] = ..., digest: _Optional[int] = ..., digest_differs: bool = ..., refuses_leadership: bool = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., disk_full: bool = ..., position_checksum: _Optional[bytes] = ...) -> None: ...
+    epoch_with_users: int
+    def __init__(self, generation: _Optional[int] = ..., number: _Optional[int] = ..., last_received: _Optional[int] = ..., last_received_generation: _Optional[int] = ..., support_epoch: _Optional[int] = ..., digest: _Optional[int] = ..., digest_differs: bool = ..., refuses_leadership: bool = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., disk_full: bool = ..., position_checksum: _Optional[bytes] = ..., epoch_with_users: _Optional[int] = ...) -> None: ...
 
 class RaftMessage(_message.Message):
     __slots__ = ("kind", "group", "term", "source_replica", "target_replica", "index", "log_term", "commit", "entries", "rejected", "hint", "support_epoch", "round", "transfer", "replicated_index", "without_lease", "commit_only", "needs_snapshot", "loss_generation", "last_index")
