@@ -96,7 +96,7 @@ async def wait_for_space(engine: Engine, folder: Path) -> str:
     """Maintain the engine as a node does, until it has returned most of its space. Raises BenchmarkFailed."""
     before, began = disk_bytes(folder), time.monotonic()
     async with asyncio.TaskGroup() as tasks:
-        maintenance = tasks.create_task(maintain_engine(engine, BootClock()))
+        maintenance = tasks.create_task(maintain_engine(engine, BootClock(), lambda: engine.stats().batches_written))
         for _ in range(RETURN_S_MAX):
             await asyncio.sleep(1)
             if (now := disk_bytes(folder)) <= (1 - RETURNED_SHARE) * before:

@@ -257,7 +257,8 @@ async def running_node(
         await start_servers(node, engine, checks, config, server, listeners, stack)
         follow_changed_files(node, config, checks)
         guard_descriptors(node, config)
-        node.supervisor.spawn("engine maintenance", maintain_engine(engine, BootClock()))
+        maintenance = maintain_engine(engine, BootClock(), lambda: sequenced.position.sequence)
+        node.supervisor.spawn("engine maintenance", maintenance)
         try:
             await node.start()
             yield node, folder

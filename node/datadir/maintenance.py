@@ -1,5 +1,7 @@
 """Gives the engine time for its background work, so that the work does not depend on requests arriving."""
 
+from collections.abc import Callable
+
 from ..runtime.clock import Clock
 from ..storage.engine import Engine
 
@@ -15,15 +17,18 @@ LOADED_PAUSES_MAX = 12
 soon needs again what it would return, such as the space of its logs."""
 
 
-async def maintain_engine(engine: Engine, clock: Clock) -> None:
-    """Call `Engine.maintain` until cancelled. Raises EngineFailed."""
+async def maintain_engine(engine: Engine, clock: Clock, batches_written: Callable[[], int]) -> None:
+    """Call `Engine.maintain` until cancelled. Raises EngineFailed.
+
+    `batches_written` must be cheap, unlike `Engine.stats`, which lists the files.
+    """
     while True:
         started_at = clock.now()
         if await engine.maintain():
             await clock.sleep(min(BUSY_PAUSE_FACTOR * (clock.now() - started_at), IDLE_PAUSE_S))
             continue
         for _ in range(LOADED_PAUSES_MAX):
-            written = engine.stats().batches_written
+            written = batches_written()
             await clock.sleep(IDLE_PAUSE_S)
-            if engine.stats().batches_written - written < LOADED_BATCHES_MIN:
+            if batches_written() - written < LOADED_BATCHES_MIN:
                 break

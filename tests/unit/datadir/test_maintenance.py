@@ -28,7 +28,7 @@ async def test_pauses_between_steps() -> None:
     """Waiting work gets a quarter of the time. Without work a step comes after 5 s, and under load after a minute."""
     engine = EngineWithWork()
     engine.steps_left = 10
-    running = asyncio.ensure_future(maintain_engine(engine, LoopClock()))
+    running = asyncio.ensure_future(maintain_engine(engine, LoopClock(), lambda: engine.stats().batches_written))
     await pass_time(37.5)
     assert engine.steps == 10
     await pass_time(60)
