@@ -235,6 +235,21 @@ class UnreachableNode:
 
 
 @dataclass(frozen=True, slots=True)
+class OutcomeTables:
+    """The stored outcomes of recent requests in the partitions of a node. `bytes` counts from feature level 2 on.
+
+    The table of `fullest_partition` uses `fullest_ratio` of its limits; from 0.5 on, requests may fail with
+    DEDUPE_FULL. `largest_user` holds most of it. The name is empty if less than a quarter is used.
+    """
+
+    count: int = 0
+    bytes: int = 0
+    fullest_ratio: float = 0.0
+    fullest_partition: int = 0
+    largest_user: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class NodeStatus:
     """The health and the load of a node. If it is not `reachable`, the other fields have no meaning.
 
@@ -243,7 +258,8 @@ class NodeStatus:
     scrub, None if there was none since the process started; `damage_found` counts the damaged records since then.
     `unreachable` has the nodes that this node is not connected to. `certificate_expires_in_s` is None without TLS;
     `insecure` is true if other machines can connect without TLS. `feature_level_max` is the highest feature level that
-    its release supports, 0 if the node that was asked does not report levels.
+    its release supports, 0 if the node that was asked does not report levels. `outcomes` is None if either node
+    has a release that does not report them.
     """
 
     node: Node
@@ -263,6 +279,7 @@ class NodeStatus:
     certificate_expires_in_s: float | None = None
     insecure: bool = False
     feature_level_max: int = 0
+    outcomes: OutcomeTables | None = None
 
 
 @dataclass(frozen=True, slots=True)

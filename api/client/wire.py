@@ -55,6 +55,7 @@ from .results import (
     Node,
     NodeLoad,
     NodeStatus,
+    OutcomeTables,
     Partition,
     PlannedMove,
     Record,
@@ -546,7 +547,17 @@ def _value_of(message: Message, field: Any) -> object:
 
 NESTED: Mapping[str, type[Any]] = {
     kind.__name__: kind
-    for kind in (HealthProblem, Move, Node, NodeLoad, NodeStatus, PlannedMove, UnhealthyReplica, UnreachableNode)
+    for kind in (
+        HealthProblem,
+        Move,
+        Node,
+        NodeLoad,
+        NodeStatus,
+        OutcomeTables,
+        PlannedMove,
+        UnhealthyReplica,
+        UnreachableNode,
+    )
 }
 """The dataclasses of messages that others contain. They have the same names."""
 

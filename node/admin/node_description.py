@@ -1,16 +1,31 @@
 """Describes this node for the status of the cluster. Each node collects the descriptions of all others (status.py)."""
 
+from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from ... import __version__
 from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, ScrubState, UnreachablePeer
-from ...ring.topology import SYSTEM_GROUP
+from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..local.topology_store import TopologyStore
 from ..membership.identity import NodeSettings
 from ..peers.transport import Transport
 from ..replication.groups import Groups
 from ..scrub.scrubber import Scrubber
+from ..statemachine.records import RecordStateMachine
 from .status import find_unhealthy_replicas
+
+USER_NAMED_FROM_RATIO = 0.25
+"""Finding the user who holds most of a table of outcomes needs a scan, which is not worth it for an emptier one."""
+
+
+class FullestTable(NamedTuple):
+    """How much of a partition's table of outcomes is used, and by whom most of it."""
+
+    ratio: float = 0.0
+    partition: int = 0
+    user: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +52,7 @@ def describe_node(
     """The groups, load and health of this node. `keys` and `bytes` count the partitions that it leads."""
     led = groups.led_groups
     states = [groups.state_machine(group).state for group in led if group != SYSTEM_GROUP]
-    topology = topology_store.current
+    topology, fullest = topology_store.current, find_fullest_table(groups, led)
     return DescribeReply(
         led_groups=[
             LedGroup(group=group, term=groups.term(group), log_time_ms=groups.log_time_ms(group)) for group in led
@@ -64,4 +79,22 @@ def describe_node(
         ],
         certificate_expires_in_s=security.certificate_expires_in_s,
         insecure=security.is_insecure,
+        outcomes=sum(state.dedupe_records for state in states),
+        outcome_bytes=sum(state.dedupe_bytes for state in states),
+        fullest_outcomes_ratio=fullest.ratio,
+        fullest_outcomes_partition=fullest.partition,
+        fullest_outcomes_user=fullest.user,
     )
+
+
+def find_fullest_table(groups: Groups, led: Sequence[int]) -> FullestTable:
+    """The table of outcomes that is nearest to its limits."""
+    machines = {group: groups.state_machine(group) for group in led}
+    tables = {group: each.dedupe for group, each in machines.items() if isinstance(each, RecordStateMachine)}
+    if not tables:
+        return FullestTable()
+    group, table = max(tables.items(), key=lambda each: each[1].used_ratio)
+    if table.used_ratio < USER_NAMED_FROM_RATIO:
+        return FullestTable(table.used_ratio, partition_of_group(group))
+    with closing(groups.view()) as view:
+        return FullestTable(table.used_ratio, partition_of_group(group), table.largest_user(view))

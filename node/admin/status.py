@@ -216,6 +216,17 @@ def encode_node_status(
             described.certificate_expires_in_s if described.HasField("certificate_expires_in_s") else None
         ),
         insecure=described.insecure,
+        outcomes=encode_outcome_tables(described) if described.feature_level_max else None,
+    )
+
+
+def encode_outcome_tables(described: DescribeReply) -> cluster_pb2.OutcomeTables:
+    return cluster_pb2.OutcomeTables(
+        count=described.outcomes,
+        bytes=described.outcome_bytes,
+        fullest_ratio=described.fullest_outcomes_ratio,
+        fullest_partition=described.fullest_outcomes_partition,
+        largest_user=described.fullest_outcomes_user,
     )
 
 

@@ -15,8 +15,10 @@ from ...api.commands import REQUEST_ID_BYTES
 from ...api.errors import DataLoss, InvalidRequest, RingholdError, error_for
 from ...api.limits import Limits
 from ...api.proto.ringhold.v1 import kv_pb2
+from ...ring.access import Permissions
 from ...ring.topology import Topology, group_of_partition
 from ..statemachine.encoding import DELETE_RANGE, Command, encode_operation
+from ..statemachine.levels import owner_at
 from ..statemachine.records import RANGE_KEYS_MAX
 from ..storage.keyspace import Bounds
 from . import page_token
@@ -55,7 +57,7 @@ class RangeDeletes:
         self._rng = rng
 
     async def delete_page(
-        self, request: kv_pb2.DeleteRangeRequest, topology: Topology, deadline: float
+        self, request: kv_pb2.DeleteRangeRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> kv_pb2.DeleteRangeResponse:
         """Raises InvalidRequest and DataLoss. Raises Incomplete if the same request should be repeated."""
         check_selection(request, self._limits)
@@ -63,7 +65,7 @@ class RangeDeletes:
         checksum = page_token.query_checksum(NO_INDEX, "delete", bounds, descending=False)
         position = self._decode(request.page_token, checksum, topology) if request.page_token else Position(b"", [], 0)
         try:
-            count, cursors = await self._delete(position, bounds, deadline)
+            count, cursors = await self._delete(position, bounds, owner_at(topology.feature_level, user), deadline)
             added = range(position.next_partition, topology.partitions)[: PARTITIONS_PER_PAGE - len(cursors)]
             cursors += await asyncio.gather(*(self._first_cursor(partition, deadline) for partition in added))
         except (InvalidRequest, DataLoss):
@@ -92,13 +94,15 @@ class RangeDeletes:
         answer = await self._router.read(group_of_partition(partition), (), deadline)
         return Cursor(partition, max(1, answer.log_time_ms), LOWEST_KEY)
 
-    async def _delete(self, position: Position, bounds: Bounds, deadline: float) -> tuple[int, list[Cursor]]:
+    async def _delete(
+        self, position: Position, bounds: Bounds, owner: bytes | None, deadline: float
+    ) -> tuple[int, list[Cursor]]:
         """Run the commands of a page. Returns the number of deleted records, and the cursors that are not at an end."""
         commands: list[tuple[int, Command]] = []
         for cursor in position.cursors:
             start = max(bounds.start, cursor.key)  # a forged token must not widen the range that was authorised
             operation = encode_operation(DELETE_RANGE, start, bounds.end)
-            command = Command(position.request_id, cursor.anchor_ms, operation, RANGE_KEYS_MAX)
+            command = Command(position.request_id, cursor.anchor_ms, operation, RANGE_KEYS_MAX, owner=owner)
             commands.append((group_of_partition(cursor.partition), command))
         count, cursors = 0, []
         for cursor, applied in zip(position.cursors, await self._router.propose_many(commands, deadline), strict=True):

@@ -1,7 +1,8 @@
 """Serves the requests of clients: checks them, routes them to the groups, and builds the ringhold.v1 responses.
 
 Any node can be the gateway of any request. Deadlines are points on the node's clock. Invalid input is rejected before
-anything else happens (P9). Errors are those of api/errors.py.
+anything else happens (P9). Errors are those of api/errors.py. `user` is the caller, None if the cluster has no users.
+Its rights have been checked.
 """
 
 import asyncio
@@ -18,6 +19,7 @@ from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_operation_error
 from ...api.transactions import keys_of_transaction
+from ...ring.access import Permissions
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..replication.pending import Applied
@@ -36,13 +38,13 @@ from ..statemachine.encoding import (
     may_grow,
     parse_operations,
 )
-from ..statemachine.levels import check_enabled
+from ..statemachine.levels import check_enabled, owner_at
 from .counts import Counts
 from .delete_range import RangeDeletes
 from .index_query import IndexQueries, fill_record, is_stale
 from .mutations import MutationRequest, fill_result, mutation_result, operation_of, previous_not_allowed, refusal_of
 from .ordered_commands import OrderedCommands
-from .outcomes import applied_outcome, dedupe_full, read_outcome, unreadable
+from .outcomes import applied_outcome, check_answered, read_outcome, unreadable
 from .router import Router
 from .scan import scan_page
 from .transactions import only_partition, operations_of
@@ -102,48 +104,60 @@ class Gateway:
         header, rows = await read(partition_of(key, self._topology().partitions), (key,), deadline)
         return get_response(rows[0], header)
 
-    async def set(self, request: kv_pb2.SetRequest, deadline: float) -> kv_pb2.SetResponse:
+    async def set(
+        self, request: kv_pb2.SetRequest, deadline: float, user: Permissions | None = None
+    ) -> kv_pb2.SetResponse:
         """Replace a record. Raises ConditionNotMet, Unavailable, InDoubt, Overloaded, InvalidRequest."""
         if request.return_previous:
-            result, header, previous = await self._read_and_mutate(request, deadline)
+            result, header, previous = await self._read_and_mutate(request, deadline, user)
             return kv_pb2.SetResponse(version=result.version, header=header, previous=previous)
-        result, header = await self._mutate(request, deadline)
+        result, header = await self._mutate(request, deadline, user)
         return kv_pb2.SetResponse(version=result.version, header=header)
 
-    async def delete(self, request: kv_pb2.DeleteRequest, deadline: float) -> kv_pb2.DeleteResponse:
+    async def delete(
+        self, request: kv_pb2.DeleteRequest, deadline: float, user: Permissions | None = None
+    ) -> kv_pb2.DeleteResponse:
         """Delete a record; succeeds if there is none. Raises the same errors as `set`."""
         if request.return_previous:
-            result, header, previous = await self._read_and_mutate(request, deadline)
+            result, header, previous = await self._read_and_mutate(request, deadline, user)
             return kv_pb2.DeleteResponse(
                 existed=result.existed, version=result.version, header=header, previous=previous
             )
-        result, header = await self._mutate(request, deadline)
+        result, header = await self._mutate(request, deadline, user)
         return kv_pb2.DeleteResponse(existed=result.existed, version=result.version, header=header)
 
-    async def increment(self, request: kv_pb2.IncrementRequest, deadline: float) -> kv_pb2.IncrementResponse:
+    async def increment(
+        self, request: kv_pb2.IncrementRequest, deadline: float, user: Permissions | None = None
+    ) -> kv_pb2.IncrementResponse:
         """Add to the number in a record. Raises the same errors as `set`, and Conflict if it is not a number."""
         if request.return_previous:
-            result, header, previous = await self._read_and_mutate(request, deadline)
+            result, header, previous = await self._read_and_mutate(request, deadline, user)
             return kv_pb2.IncrementResponse(
                 number=result.number, version=result.version, header=header, previous=previous
             )
-        result, header = await self._mutate(request, deadline)
+        result, header = await self._mutate(request, deadline, user)
         return kv_pb2.IncrementResponse(number=result.number, version=result.version, header=header)
 
-    async def touch(self, request: kv_pb2.TouchRequest, deadline: float) -> kv_pb2.TouchResponse:
+    async def touch(
+        self, request: kv_pb2.TouchRequest, deadline: float, user: Permissions | None = None
+    ) -> kv_pb2.TouchResponse:
         """Replace or remove the TTL of a record. Raises the same errors as `set`, and KeyNotFound."""
-        result, header = await self._mutate(request, deadline)
+        result, header = await self._mutate(request, deadline, user)
         return kv_pb2.TouchResponse(version=result.version, header=header)
 
-    async def transact(self, request: kv_pb2.TransactRequest, deadline: float) -> kv_pb2.TransactResponse:
+    async def transact(
+        self, request: kv_pb2.TransactRequest, deadline: float, user: Permissions | None = None
+    ) -> kv_pb2.TransactResponse:
         """Run a transaction as one command. Raises the errors of its mutations."""
         when, then, otherwise = operations_of(request, self._limits)
         keys = keys_of_transaction(request)
         transaction = encode_transaction(keys[0], when, then, otherwise)
-        outcome, header = await self._propose_transaction(request, keys, transaction, deadline)
+        outcome, header = await self._propose_transaction(request, keys, transaction, deadline, user)
         return transact_response(outcome, then if outcome.succeeded else otherwise, header)
 
-    async def resolve(self, request: kv_pb2.ResolveRequest, deadline: float) -> kv_pb2.ResolveResponse:
+    async def resolve(
+        self, request: kv_pb2.ResolveRequest, deadline: float, user: Permissions | None = None
+    ) -> kv_pb2.ResolveResponse:
         """Determine the outcome of an earlier request and make it final.
 
         Raises Unavailable or Overloaded if the outcome is still unknown; the call can be repeated. Raises
@@ -151,8 +165,9 @@ class Gateway:
         """
         self._limits.check_key(request.key)
         self._limits.check_resolvable(request.request_id, request.anchor)
-        command = Command(request.request_id, request.anchor, is_resolve=True)
         topology = self._topology()
+        owner = owner_at(topology.feature_level, user)
+        command = Command(request.request_id, request.anchor, is_resolve=True, owner=owner)
         partition = partition_of(request.key, topology.partitions)
         applied = await self._router.propose(group_of_partition(partition), command, deadline)
         return resolve_response(applied, header_of(partition, topology, applied.log_time_ms))
@@ -173,24 +188,29 @@ class Gateway:
         """Count one page of index entries. Raises Incomplete, DataLoss, InvalidRequest."""
         return await self._counts.indexes(request, self._topology(), deadline)
 
-    async def delete_range(self, request: kv_pb2.DeleteRangeRequest, deadline: float) -> kv_pb2.DeleteRangeResponse:
+    async def delete_range(
+        self, request: kv_pb2.DeleteRangeRequest, deadline: float, user: Permissions | None = None
+    ) -> kv_pb2.DeleteRangeResponse:
         """Delete one page of records, or count it. Raises Incomplete, DataLoss, InvalidRequest."""
         if not request.dry_run:
-            return await self._range_deletes.delete_page(request, self._topology(), deadline)
+            return await self._range_deletes.delete_page(request, self._topology(), deadline, user)
         selection: dict[str, Any] = {kind: getattr(request, kind)} if (kind := request.WhichOneof("match")) else {}
         page = await self.scan(
             kv_pb2.ScanRequest(count_only=True, page_token=request.page_token, **selection), deadline
         )
         return kv_pb2.DeleteRangeResponse(count=page.count, next_page_token=page.next_page_token)
 
-    async def batch(self, request: kv_pb2.BatchRequest, deadline: float) -> kv_pb2.BatchResponse:
+    async def batch(
+        self, request: kv_pb2.BatchRequest, deadline: float, user: Permissions | None = None
+    ) -> kv_pb2.BatchResponse:
         """Run all operations concurrently. Mutations of the same key keep their order.
 
         An error of one operation is reported in its result and does not affect the others. Raises InvalidRequest if the
         call as a whole exceeds a limit.
         """
         check_batch(request, self._limits)
-        batch = BatchInProgress(len(request.operations), self._limits.batch_bytes_max)
+        owner = owner_at(self._topology().feature_level, user)
+        batch = BatchInProgress(operations=len(request.operations), bytes_max=self._limits.batch_bytes_max, owner=owner)
         await self._sort_operations(request, batch)
         independent, ordered = batch.independent_and_ordered()
         if len(batch.reads) > READS_PER_WAVE:
@@ -330,12 +350,15 @@ class Gateway:
             left_in_slice -= len(batch_command.operations)
             fill_results(batch_command, outcome, topology, batch)
 
-    async def _mutate(self, request: MutationRequest, deadline: float) -> tuple[OperationResult, kv_pb2.Header]:
+    async def _mutate(
+        self, request: MutationRequest, deadline: float, user: Permissions | None
+    ) -> tuple[OperationResult, kv_pb2.Header]:
         """Check and execute a mutation. Returns its result and the header of the response."""
         request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
         grows = not isinstance(request, kv_pb2.DeleteRequest)
-        command = Command(request_id, request.anchor, operation_of(request, self._limits), 1, grows)
         topology = self._topology()
+        owner = owner_at(topology.feature_level, user)
+        command = Command(request_id, request.anchor, operation_of(request, self._limits), 1, grows, owner=owner)
         check_enabled(command.operations, topology.feature_level)
         partition = partition_of(request.key, topology.partitions)
         applied = await self._router.propose(group_of_partition(partition), command, deadline)
@@ -345,12 +368,12 @@ class Gateway:
         return result, header_of(partition, topology, applied.log_time_ms)
 
     async def _read_and_mutate(
-        self, request: MutationRequest, deadline: float
+        self, request: MutationRequest, deadline: float, user: Permissions | None
     ) -> tuple[OperationResult, kv_pb2.Header, kv_pb2.Record | None]:
         """As `_mutate`, and also return the record before. It is a transaction, whose outcome keeps that record."""
         steps = [encode_operation(READ, request.key), operation_of(request, self._limits)]
         transaction = encode_transaction(request.key, (), steps, ())
-        outcome, header = await self._propose_transaction(request, [request.key], transaction, deadline)
+        outcome, header = await self._propose_transaction(request, [request.key], transaction, deadline, user)
         results = outcome.results
         if results and results[-1].refusal:
             raise refusal_of(results[-1], header.log_time_ms)
@@ -369,13 +392,15 @@ class Gateway:
         keys: Sequence[bytes],
         transaction: bytes,
         deadline: float,
+        user: Permissions | None,
     ) -> tuple[Outcome, kv_pb2.Header]:
         """Execute an encoded transaction on `keys`, with the request_id and the anchor of `request`."""
         topology = self._topology()
         check_enabled(transaction, topology.feature_level)
         partition = only_partition(keys, topology.partitions)
         request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
-        command = Command(request_id, request.anchor, transaction, len(keys), may_grow(parse_operations(transaction)))
+        grows, owner = may_grow(parse_operations(transaction)), owner_at(topology.feature_level, user)
+        command = Command(request_id, request.anchor, transaction, len(keys), grows, owner=owner)
         applied = await self._router.propose(group_of_partition(partition), command, deadline)
         return applied_outcome(applied, changes=None), header_of(partition, topology, applied.log_time_ms)
 
@@ -391,6 +416,7 @@ class BatchCommand(msgspec.Struct):
     request_id: bytes
     anchor: int
     mutations_counted: int
+    owner: bytes | None
     positions: list[int] = msgspec.field(default_factory=list)
     operations: list[bytes] = msgspec.field(default_factory=list)
     grows: bool = False
@@ -403,13 +429,15 @@ class BatchCommand(msgspec.Struct):
 
     def command(self) -> Command:
         """The command for the log."""
-        return Command(self.request_id, self.anchor, b"".join(self.operations), len(self.operations), self.grows)
+        operations = b"".join(self.operations)
+        return Command(self.request_id, self.anchor, operations, len(self.operations), self.grows, owner=self.owner)
 
 
 class BatchInProgress:
     """The operations of a batch, grouped by partition, and their results by position."""
 
-    def __init__(self, operations: int, bytes_max: int) -> None:
+    def __init__(self, *, operations: int, bytes_max: int, owner: bytes | None) -> None:
+        self._owner = owner
         self.is_large = operations > OPERATIONS_PER_SLICE
         self.response = kv_pb2.BatchResponse()
         self.results = [self.response.results.add() for _ in range(operations)]
@@ -432,7 +460,7 @@ class BatchInProgress:
         counted = batch_command.mutations_counted if batch_command else 0
         if batch_command is None or counted % MUTATIONS_PER_COMMAND_MAX == 0:
             batch_command = self._open[key] = BatchCommand(
-                partition, command_id(key[1], counted), request.anchor, counted
+                partition, command_id(key[1], counted), request.anchor, counted, self._owner
             )
             self.commands.append(batch_command)
         batch_command.mutations_counted += 1
@@ -541,8 +569,7 @@ def not_found(header: kv_pb2.Header) -> KeyNotFound:
 def resolve_response(applied: Applied, header: kv_pb2.Header) -> kv_pb2.ResolveResponse:
     """Build the response of `Resolve`. Raises Overloaded if there was no room to store that the request is aborted."""
     outcome = read_outcome(applied)
-    if outcome.verdict is Verdict.DEDUPE_FULL:
-        raise dedupe_full({"log_time_ms": str(applied.log_time_ms)})
+    check_answered(applied)
     if outcome.verdict not in REQUEST_OUTCOMES:
         raise unreadable("the outcome of the request", ValueError(f"unexpected verdict {outcome.verdict.name}"))
     results = [mutation_result(each, applied.log_time_ms) for each in outcome.results]

@@ -13,7 +13,7 @@ from ...ring.topology import NodeState, Topology
 from ..raft.support import DRIFT_MAX
 
 LOG_TIME_EXTRAPOLATION_S_MAX = 12 * 3600.0
-"""An older log time is not extrapolated further: an anchor may be at most a day ahead of the group's log time."""
+"""An older log time is not extrapolated further: each change of an idle leader puts the estimate further ahead."""
 
 IsReachable: TypeAlias = Callable[[str], bool]
 """Whether a node can answer a request: it is this node, or it is connected and sent a heartbeat recently."""

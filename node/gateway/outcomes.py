@@ -1,7 +1,5 @@
 """Decodes the outcomes of commands, and turns each verdict but APPLIED into its error."""
 
-from collections.abc import Mapping
-
 from ...api.errors import Overloaded, RingholdError, error_for
 from ..replication.pending import Applied
 from ..statemachine.encoding import Outcome, Verdict, decode_outcome
@@ -37,11 +35,20 @@ def applied_outcome(applied: Applied, changes: int | None) -> Outcome:
         case Verdict.ABORTED:
             message = "this request was aborted by Resolve before it was applied; use a new request_id"
             raise error_for("REQUEST_ABORTED", message, details)
-        case Verdict.DEDUPE_FULL:
-            raise dedupe_full(details)
+    check_answered(applied)
     raise AssertionError(f"unexpected verdict: {outcome.verdict}")
 
 
-def dedupe_full(details: Mapping[str, str]) -> Overloaded:
-    message = "the deduplication table of the partition is full"
-    return Overloaded("DEDUPE_FULL", message, {**details, "retry_after_ms": "1000"})
+def check_room(applied: Applied) -> None:
+    """Raises Overloaded if the command had no room for its outcome. An earlier attempt may still find some."""
+    if applied.outcome[0] == Verdict.DEDUPE_FULL:
+        message = "the partition keeps too many outcomes of recent requests, of this user or of all"
+        raise Overloaded("DEDUPE_FULL", message, {"log_time_ms": str(applied.log_time_ms), "retry_after_ms": "1000"})
+
+
+def check_answered(applied: Applied) -> None:
+    """Raises Overloaded or Unavailable if the verdict says nothing about the request, which can be repeated."""
+    check_room(applied)
+    if applied.outcome[0] == Verdict.OWNED:
+        message = "the request_id belongs to a user, and this node does not know users or feature level 2"
+        raise error_for("RULES_OUTDATED", message)

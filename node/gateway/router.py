@@ -16,13 +16,14 @@ import msgspec
 from ...api.errors import DataLoss, RingholdError, Unavailable, error_for, number_in
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Failure, ReadRequest, RelayRequest, Reply, Request
 from ..peers.exchange import Exchange, RequestLost, RequestNotSent, Respond
-from ..replication.groups import Groups
+from ..replication.groups import ANCHOR_AHEAD_MS_MAX, Groups
 from ..replication.pending import AnchorOutOfRange, Applied, LeadershipLost, NotLeader, ReadAnswer
 from ..runtime.clock import Clock
-from ..statemachine.dedupe import DEDUPE_WINDOW_MS
+from ..statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
 from ..statemachine.encoding import Command, ParsedCommand, Verdict
 from .leader_cache import IsReachable, LeaderCache
 from .lost_groups import no_healthy_replica
+from .outcomes import check_room
 from .retries import Attempts, RetryPolicy, isolated_error
 
 COMMANDS_PER_REQUEST_MAX = 64
@@ -412,6 +413,7 @@ class Router:
                 proposal.group, proposal.target, applied.term, applied.log_time_ms, self._clock.now()
             )
         check_anchor(applied, proposal.command)
+        check_room(applied)
         return applied
 
     async def _outcome_or_error(self, proposal: Proposal) -> Applied | AttemptError:
@@ -494,7 +496,9 @@ def propose_locally(
     anchor_ms = command.anchor_ms
     if command.is_resolve and groups.has_replica(group):
         anchor_ms = max(anchor_ms, groups.log_time_ms(group))
-    return groups.propose(group, encoded, anchor_ms, max(1, command.operation_count), grows=command.grows)
+    ahead_ms_max = ANCHOR_AHEAD_MS_MAX if command.owner is None else OWNED_ANCHOR_AHEAD_MS_MAX
+    mutations = max(1, command.operation_count)
+    return groups.propose(group, encoded, anchor_ms, mutations, grows=command.grows, ahead_ms_max=ahead_ms_max)
 
 
 def check_reply(reply: Reply, group: int) -> Reply:

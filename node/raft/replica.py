@@ -73,9 +73,9 @@ PROBE_RETRY_S = 1.0
 
 SNAPSHOT_OFFER_INTERVAL_S = 1.0
 
-TIME_ENTRY_INTERVAL_S = 6 * 3600.0
+TIME_ENTRY_INTERVAL_S = 300.0
 """Interval for appending an empty entry to the log of an idle group. It bounds how far the log time of the next leader
-can be behind: a recent anchor must never seem to be more than a day in the future."""
+can be behind: a recent anchor must never seem to be more than ten minutes in the future."""
 
 SNAPSHOT_TIMEOUT_S = 30.0
 """The log is not kept any longer for a snapshot without progress for this time."""

@@ -60,7 +60,8 @@ from .replicas import ReplicaSet
 from .write_loop import RaftTransport, WriteLoop, not_leader
 
 ANCHOR_AHEAD_MS_MAX = 24 * 3600 * 1000
-"""How far an anchor may be ahead of the log time. The log time falls back if the leader of an idle group changes."""
+"""How far an anchor may be ahead of the log time below feature level 2. The log time falls back if the leader of an
+idle group changes, by up to six hours after one of release 8549a2d."""
 
 TICK_INTERVAL_S = 0.05
 
@@ -400,7 +401,14 @@ class Groups:
         return self._engine.snapshot()
 
     def propose(
-        self, group: int, command: bytes, anchor_ms: int, mutations: int = 1, *, grows: bool = True
+        self,
+        group: int,
+        command: bytes,
+        anchor_ms: int,
+        mutations: int = 1,
+        *,
+        grows: bool = True,
+        ahead_ms_max: int = ANCHOR_AHEAD_MS_MAX,
     ) -> "asyncio.Future[Applied]":
         """Propose a command. The future returns its outcome when the command is committed and applied.
 
@@ -428,7 +436,7 @@ class Groups:
             raise Overloaded("OVERLOADED", reason, {"retry_after_ms": "200"})
         now = self._clock.now()
         log_time_ms = replica.log_time_ms(now)
-        if not log_time_ms - DEDUPE_WINDOW_MS < anchor_ms <= log_time_ms + ANCHOR_AHEAD_MS_MAX:
+        if not log_time_ms - DEDUPE_WINDOW_MS < anchor_ms <= log_time_ms + ahead_ms_max:
             raise AnchorOutOfRange(log_time_ms)
         pending = self._admission.admit(command_id, len(command), now)
         replica.propose(command, pending, mutations)

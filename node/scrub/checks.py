@@ -15,7 +15,8 @@ from google.protobuf.message import DecodeError
 from ...api.keys import prefix_end
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, LogEntry, ReplicaRecord
-from ..statemachine.encoding import ROW_HEAD_BYTES, decode_outcome, decode_row, split_expiry
+from ..statemachine.dedupe import SHARES_MINUTE, decode_share, decode_stored_outcome
+from ..statemachine.encoding import ROW_HEAD_BYTES, decode_row, split_expiry
 from ..statemachine.history import decode_change
 from ..statemachine.records import record_bytes
 from ..storage import keyspace
@@ -87,8 +88,11 @@ def check_group(open_view: OpenView, now: Now, group: int, counted: RecordCount)
     yield from check_records(open_view, now, group, counted)
     yield from check_range(open_view, keyspace.kind_range(Kind.INDEX, group), check_index_rows)
     yield from check_range(open_view, keyspace.kind_range(Kind.EXPIRY, group), check_expiry_rows)
-    check_outcomes = content_check(decode_outcome, DamagedPart.ROWS, lambda _: "the outcome of a request")
-    yield from check_range(open_view, keyspace.kind_range(Kind.DEDUPE, group), check_outcomes)
+    table, shares = keyspace.kind_range(Kind.DEDUPE, group), keyspace.dedupe_key(group, SHARES_MINUTE, b"")
+    check_outcomes = content_check(decode_stored_outcome, DamagedPart.ROWS, lambda _: "the outcome of a request")
+    yield from check_range(open_view, Bounds(table.start, shares), check_outcomes)
+    check_shares = content_check(decode_share, DamagedPart.ROWS, lambda _: "a user's share of the outcomes")
+    yield from check_range(open_view, Bounds(shares, table.end), check_shares)
     check_changes = content_check(decode_change, DamagedPart.ROWS, lambda _: "a change in the history")
     yield from check_range(open_view, keyspace.kind_range(Kind.HISTORY, group), check_changes)
 

@@ -191,7 +191,7 @@ class GrpcCalls:
                     response = await handler(request, deadline)
                 else:
                     response = await access.run_restricted(
-                        method, permissions, request, context, lambda allowed: handler(allowed, deadline)
+                        method, permissions, request, context, lambda allowed, *user: handler(allowed, deadline, *user)
                     )
                 answer = response.SerializeToString()
                 if len(answer) > SMALL_ANSWER_BYTES_MAX:

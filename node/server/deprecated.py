@@ -13,11 +13,13 @@ from prometheus_client.core import Metric
 from ...api.changes import change_invalid
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.v1 import cluster_pb2, kv_pb2
+from ...ring.access import Permissions
 
 Asked = TypeVar("Asked")
 Answer = TypeVar("Answer")
 Unary: TypeAlias = Callable[[Asked, float], Awaitable[Answer]]
 Change: TypeAlias = Callable[[cluster_pb2.ChangeRequest, float, Author | None], Awaitable[cluster_pb2.ChangeResponse]]
+Resolve: TypeAlias = Callable[[kv_pb2.ResolveRequest, float, Permissions | None], Awaitable[kv_pb2.ResolveResponse]]
 Scrub: TypeAlias = Callable[[cluster_pb2.ScrubRequest], AsyncGenerator[cluster_pb2.ScrubProgress, None]]
 
 OLD_METRICS = {
@@ -65,9 +67,11 @@ def with_old_metrics(metrics: Iterable[Metric]) -> Iterator[Metric]:
             yield old
 
 
-def resolve(handler: Unary[Asked, kv_pb2.ResolveResponse]) -> Unary[Asked, kv_pb2.ResolveResponse]:
-    async def handle(request: Asked, deadline: float) -> kv_pb2.ResolveResponse:
-        response = await handler(request, deadline)
+def resolve(handler: Resolve) -> Resolve:
+    async def handle(
+        request: kv_pb2.ResolveRequest, deadline: float, user: Permissions | None = None
+    ) -> kv_pb2.ResolveResponse:
+        response = await handler(request, deadline, user)
         response.fate = response.outcome  # type: ignore[assignment] # both enumerations have the same numbers
         for result in response.results:
             response.outcomes.add(version=result.version, existed=result.existed)

@@ -71,6 +71,10 @@ class NodeCollector(Collector):
         yield gauge("ringhold_partitions_led", "Partitions whose leader is on this node.", led)
         yield gauge("ringhold_keys", "Records in the partitions led.", described.keys)
         yield gauge("ringhold_record_bytes", "Keys, values and index entries in the partitions led.", described.bytes)
+        yield gauge("ringhold_outcomes", "Outcomes of recent requests in the partitions led.", described.outcomes)
+        yield gauge("ringhold_outcome_bytes", "Their size, from feature level 2 on.", described.outcome_bytes)
+        fullest = "Use of the fullest table of outcomes. From 0.5 on, requests may fail with DEDUPE_FULL."
+        yield gauge("ringhold_outcomes_fullest_ratio", fullest, described.fullest_outcomes_ratio)
         yield gauge("ringhold_commands_pending", "Commands without an outcome.", groups.pending_commands)
         yield gauge("ringhold_commands_pending_bytes", "Size of commands without an outcome.", groups.pending_bytes)
         yield gauge("ringhold_replicas", "Replicas on this node.", len(groups.group_ids))

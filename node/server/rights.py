@@ -27,8 +27,8 @@ from .token_cipher import decrypt_token, encrypt_token
 Check: TypeAlias = Callable[[Permissions, Any], None]
 """Raises AccessDenied (PERMISSION_DENIED) if the user may not make the request."""
 
-Run: TypeAlias = Callable[[Any], Awaitable[Any]]
-"""Runs a request that is allowed."""
+Run: TypeAlias = Callable[..., Awaitable[Any]]
+"""Runs a request that is allowed. The methods that have outcomes or matches take the user as a second argument."""
 
 
 def require(permissions: Permissions, right: Right, subject: bytes = b"") -> None:
@@ -146,6 +146,14 @@ CHECKS: Final[Mapping[str, Check]] = {
 }
 """The check of each gRPC method and HTTP path for clients."""
 
+OWNED_METHODS: Final = (
+    *(f"ringhold.v1.KV/{name}" for name in ("Set", "Delete", "Increment", "Touch", "Transact", "DeleteRange")),
+    "ringhold.v1.KV/Resolve",
+    "api.DistributedStorageEngine/Set",
+    "api.DistributedStorageEngine/Delete",
+)
+"""Methods besides Batch whose outcomes are stored, each for its user."""
+
 AUDITED: Final = frozenset({"ringhold.v1.Cluster/Change", "ringhold.v1.Cluster/Scrub", "ringhold.v1.Auth/ChangeAccess"})
 """Methods whose requests are written to the audit log."""
 
@@ -156,6 +164,11 @@ class DeniedOperation:
 
     position: int
     error: RingholdError
+
+
+def run_as_user(permissions: Permissions, request: Message, run: Run) -> Awaitable[Message]:
+    """Run a request whose request_id belongs to the user."""
+    return run(request, permissions)
 
 
 async def run_batch(
@@ -173,7 +186,7 @@ async def run_batch(
         each for at, operation in enumerate(request.operations) if (each := find_denied(permissions, at, operation))
     ]
     if not denied:
-        answer: Message = await run(request)
+        answer: Message = await run(request, permissions)
         return answer
     if report_denied is not None:
         report_denied(denied[0].error, len(denied))
@@ -181,7 +194,8 @@ async def run_batch(
     allowed = [each for at, each in enumerate(request.operations) if at not in positions]
     results: list[kv_pb2.OperationResult] = []
     if allowed:
-        results += (await run(kv_pb2.BatchRequest(operations=allowed, request_id=request.request_id))).results
+        rest = kv_pb2.BatchRequest(operations=allowed, request_id=request.request_id)
+        results += (await run(rest, permissions)).results
     for each in denied:  # in ascending order, so that each insertion gets its final position
         results.insert(each.position, kv_pb2.OperationResult(error=to_operation_error(each.error)))
     return kv_pb2.BatchResponse(results=results)
@@ -243,8 +257,9 @@ async def describe_user(permissions: Permissions, _request: Message, _run: Run) 
 
 
 def restricted_methods(secrets: ClusterSecrets) -> Mapping[str, Callable[[Permissions, Any, Run], Awaitable[Message]]]:
-    """The methods whose answers depend on the rights of the user."""
+    """The methods whose answers depend on the user."""
     return {
+        **dict.fromkeys(OWNED_METHODS, run_as_user),
         "ringhold.v1.KV/Batch": run_batch,
         "ringhold.v1.KV/GetByIndex": partial(run_query, secrets=secrets),
         "ringhold.v1.KV/ListIndexes": partial(run_with_encrypted_tokens, secrets=secrets),

@@ -7,6 +7,7 @@ import grpc
 from ...api.errors import error_for
 from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ...api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
+from ...ring.access import Permissions
 from ..admin.access_commands import AccessCommands
 from ..admin.explanation import KeyExplainer
 from ..admin.scrub_reports import ScrubReports
@@ -109,14 +110,20 @@ class LegacyService:
         answer = await self._gateway.get(kv_pb2.GetRequest(key=request.key), deadline)
         return legacy_pb2.GetResponse(value=answer.value)
 
-    async def set(self, request: legacy_pb2.SetRequest, deadline: float) -> legacy_pb2.SetResponse:
+    async def set(
+        self, request: legacy_pb2.SetRequest, deadline: float, user: Permissions | None = None
+    ) -> legacy_pb2.SetResponse:
         entry = kv_pb2.IndexEntry(name=request.index, value=request.index_value)
         indexes = [entry] if request.index or request.index_value else []
-        await self._gateway.set(kv_pb2.SetRequest(key=request.key, value=request.value, indexes=indexes), deadline)
+        await self._gateway.set(
+            kv_pb2.SetRequest(key=request.key, value=request.value, indexes=indexes), deadline, user
+        )
         return legacy_pb2.SetResponse()
 
-    async def delete(self, request: legacy_pb2.DeleteRequest, deadline: float) -> legacy_pb2.DeleteResponse:
-        await self._gateway.delete(kv_pb2.DeleteRequest(key=request.key), deadline)
+    async def delete(
+        self, request: legacy_pb2.DeleteRequest, deadline: float, user: Permissions | None = None
+    ) -> legacy_pb2.DeleteResponse:
+        await self._gateway.delete(kv_pb2.DeleteRequest(key=request.key), deadline, user)
         return legacy_pb2.DeleteResponse()
 
     async def get_by_index(

@@ -1,68 +1,153 @@
-"""Deduplication of commands: the outcomes of recent commands, by anchor and request_id (P3).
+"""Deduplication of commands: the outcomes of recent commands, by anchor, request_id and owner (P3, P12).
 
 The anchor is a log time that stays the same in all retries. Commands with an anchor outside of the window are rejected.
 A record outside of the window can therefore be deleted, and younger ones never are.
 
 Resolving a request that has no outcome stores the outcome ABORTED for it. If the request arrives later, it finds this
 outcome and is not applied.
+
+A request belongs to its user, but its attempts may not all say so: one can pass a gateway that does not know feature
+level 2 or the first user yet. So the first outcome under a request_id has a key without the user, where all attempts
+find it. Only if that one names *another* user, a user's outcome gets a private key. An attempt without a user is
+applied only if the first key is free, and after that no attempt gets a private key. So none is applied under both.
 """
 
+from collections.abc import Iterator
+from struct import Struct, error
+from typing import NamedTuple
+
+from ...api.limits import MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
-from ..storage.keyspace import Kind, dedupe_key, prefix
-from .encoding import ParsedCommand, Verdict, decode_outcome, encode_outcome, fingerprint_in
+from ..storage.engine import Reader, Row
+from ..storage.keyspace import Kind, dedupe_key, kind_range, prefix
+from .encoding import (
+    Outcome,
+    ParsedCommand,
+    Verdict,
+    decode_outcome,
+    encode_outcome,
+    fingerprint_in,
+    keeps_rows,
+    split_owner,
+    with_owner,
+)
 from .staged import StagedBatch
 
 DEDUPE_WINDOW_MS = 300_000
 """Retries are recognised within five minutes of log time."""
 
+OWNED_ANCHOR_AHEAD_MS_MAX = 600_000
+"""How far the anchor of a command with an owner may be ahead of the log time. Its outcome is kept that much longer.
+Clients know log times that a new leader lacks, so it must exceed the interval of an idle leader's entries."""
+
 DEDUPE_RECORDS_MAX = 1_000_000
-"""Maximum number of records in a group, about 100 bytes each on disk. If the table is full, writes are rejected."""
+DEDUPE_BYTES_MAX = 256 * MIB
+"""The size of a group's table. Most records take about 100 bytes on disk. Only those with an owner count as bytes."""
+
+SHARE_FACTOR = 3
+"""A user may hold this multiple of what is still free. So one user gets three quarters, and leaves room for others.
+For outcomes that keep rows the factor is 1, so that they never stop the user's other writes."""
 
 MINUTE_MS = 60_000
 EVICTIONS_PER_COMMAND = 2
 EVICTIONS_PER_ENTRY = 16
+EVICTED_BYTES_MAX = 4 * MIB
+"""Ends a scan for records to evict, once the table has records with an owner."""
+
+PRIVATE_MINUTES = 2**63
+SHARES_MINUTE = 2**64 - 1
+"""No anchor has such a minute. The first is added to the minute of a private key, the second begins those of shares."""
+
+SHARES_PER_SCAN_MAX = 10_000
+
+_SHARE = Struct(">QQ")
+
+
+class Share(NamedTuple):
+    """What one user holds of the table: the number of outcomes, and the size of their keys and values."""
+
+    records: int = 0
+    size: int = 0
 
 
 class DedupeTable:
-    """The deduplication records of one group. `state.dedupe_records` is their number."""
+    """The deduplication records of one group. `state` has their number and size, and a row each user's `Share`."""
 
-    def __init__(self, *, group: int, state: GroupState, records_max: int) -> None:
+    def __init__(self, *, group: int, state: GroupState, records_max: int, bytes_max: int) -> None:
         self._group = group
         self._state = state
         self._records_max = records_max
+        self._bytes_max = bytes_max
+        self._share_prefix = dedupe_key(group, SHARES_MINUTE, b"")
         self._oldest_minute = 0  # no record has an earlier minute; only used to skip scans
-        self._oldest = prefix(Kind.DEDUPE, group)  # no record has a lower key, because new ones are in the window
+        self._oldest = {0: prefix(Kind.DEDUPE, group), PRIVATE_MINUTES: dedupe_key(group, PRIVATE_MINUTES, b"")}
+        """No record of the two ranges has a lower key, because new ones are in the window."""
         self._minute = -1  # the minute of the last key, and the prefix of its keys
         self._minute_prefix = b""
 
-    def key(self, command: ParsedCommand) -> bytes:
-        """The key of a command's record."""
+    @property
+    def used_ratio(self) -> float:
+        """How full the table is, by the limit that is nearer."""
+        return max(self._state.dedupe_records / self._records_max, self._state.dedupe_bytes / self._bytes_max)
+
+    def largest_user(self, reader: Reader) -> str:
+        """The user with the largest share, for operators. Empty if no user has one."""
+        end = kind_range(Kind.DEDUPE, self._group).end
+        ratios = {b"": 0.0}
+        for key, stored in reader.scan(self._share_prefix, end, limit=SHARES_PER_SCAN_MAX):
+            try:
+                records, size = decode_share(verify_checksum(stored))
+            except (Damaged, ValueError):
+                continue  # reported by the scrub, and by the user's next command
+            ratios[key.removeprefix(self._share_prefix)] = max(records / self._records_max, size / self._bytes_max)
+        return max(ratios, key=ratios.__getitem__).decode(errors="replace")
+
+    def first_key(self, command: ParsedCommand) -> bytes:
+        """The key of the first outcome under the command's request_id."""
         minute = command.anchor_ms // MINUTE_MS
         if minute != self._minute:
             self._minute, self._minute_prefix = minute, dedupe_key(self._group, minute, b"")
         return self._minute_prefix + command.request_id
 
+    def key(self, command: ParsedCommand, staged: StagedBatch) -> bytes:
+        """The key of a command's record. Raises Damaged."""
+        key, user = self.first_key(command), command.owner
+        if user and (stored := staged.get(key)) is not None:
+            first_user, _ = split_owner(verify_checksum(stored))
+            if first_user and first_user != user:
+                minute = PRIVATE_MINUTES + command.anchor_ms // MINUTE_MS
+                return dedupe_key(self._group, minute, with_owner(user, command.request_id))
+        return key
+
     def find_outcome(self, key: bytes, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
         """Return the outcome of a command that must not be applied, None if it is new. Rejections are not stored."""
         stored = staged.get(key)
         if stored is not None:
-            outcome = verify_checksum(stored)
+            owner, outcome = split_owner(verify_checksum(stored))
             try:
                 decode_outcome(outcome)
-            except ValueError as error:
-                raise Damaged(f"a stored outcome can't be read: {error}") from error
+            except ValueError as problem:
+                raise Damaged(f"a stored outcome can't be read: {problem}") from problem
+            if owner and not command.owner and fingerprint_in(outcome) != command.fingerprint:
+                return self._refusal(Verdict.OWNED)  # the request may have another outcome under a private key
             return outcome if command.is_resolve else self._repeated(outcome, command)
         if command.anchor_ms < self._state.log_time_ms - DEDUPE_WINDOW_MS:
             return self._refusal(Verdict.EXPIRED)
-        if self._state.dedupe_records >= self._records_max:
+        if not self._has_room(command, staged):
             return self._refusal(Verdict.DEDUPE_FULL)
         return None
 
-    def record(self, key: bytes, outcome: bytes, staged: StagedBatch) -> None:
+    def record(self, key: bytes, outcome: bytes, owner: bytes | None, staged: StagedBatch) -> None:
         """Store the outcome of a new command. Its anchor is in the window, so the records of its minute still exist."""
-        staged.changes[key] = add_checksum(outcome)
         self._state.dedupe_records += 1
+        if owner is None:
+            staged.changes[key] = add_checksum(outcome)
+            return
+        staged.changes[key] = stored = add_checksum(with_owner(owner, outcome))
+        self._state.dedupe_bytes += (size := len(key) + len(stored))
+        if owner:
+            self._change_share(owner, 1, size, staged)
 
     def evict(self, commands: int, staged: StagedBatch) -> None:
         """Delete some of the records whose whole anchor minute is outside of the window.
@@ -74,16 +159,67 @@ class DedupeTable:
         if self._oldest_minute >= end_minute:
             return
         slice_max = EVICTIONS_PER_COMMAND * commands + EVICTIONS_PER_ENTRY
-        end = dedupe_key(self._group, end_minute, b"")
-        rows = staged.scan(self._oldest, end, limit=slice_max)
+        rows = list(self._take_oldest(end_minute, slice_max, staged))
         if len(rows) > self._state.dedupe_records:
             raise Damaged("the group has more stored outcomes than its state says")
-        for key, _ in rows:
+        for key, stored in rows:
             staged.changes[key] = None
-            self._oldest = key + b"\x00"
+            if self._state.dedupe_bytes:
+                self._release(key, stored, staged)
         self._state.dedupe_records -= len(rows)
-        if len(rows) < slice_max:
+        if len(rows) < slice_max and sum(len(stored) for _, stored in rows) < EVICTED_BYTES_MAX:
             self._oldest_minute = end_minute
+
+    def _take_oldest(self, end_minute: int, count: int, staged: StagedBatch) -> Iterator[Row]:
+        """The first records before a minute, of both ranges. There are private ones only if there are owners."""
+        offsets, bytes_max = ((PRIVATE_MINUTES, 0), EVICTED_BYTES_MAX) if self._state.dedupe_bytes else ((0,), 0)
+        for offset in offsets:
+            end = dedupe_key(self._group, offset + end_minute, b"")
+            if count and (rows := staged.scan(self._oldest[offset], end, limit=count, bytes_max=bytes_max)):
+                self._oldest[offset] = rows[-1][0] + b"\x00"
+                count -= len(rows)
+                yield from rows
+
+    def _release(self, key: bytes, stored: bytes, staged: StagedBatch) -> None:
+        """Give back the room of a record that is deleted."""
+        owner, _ = split_owner(self._payload_for_counting(stored))
+        if owner is not None:
+            size = len(key) + len(stored)
+            self._state.dedupe_bytes = max(0, self._state.dedupe_bytes - size)
+            if owner:
+                self._change_share(owner, -1, -size, staged)
+
+    def _has_room(self, command: ParsedCommand, staged: StagedBatch) -> bool:
+        state, owner = self._state, command.owner
+        free_records, free_bytes = self._records_max - state.dedupe_records, self._bytes_max - state.dedupe_bytes
+        if owner is None:
+            return free_records > 0
+        records, size = self._share(owner, staged) if owner else (0, state.dedupe_bytes)
+        if records >= SHARE_FACTOR * free_records:
+            return False
+        return size < free_bytes or (size < SHARE_FACTOR * free_bytes and not keeps_rows(command.operations))
+
+    def _share(self, user: bytes, staged: StagedBatch) -> Share:
+        stored = staged.get(self._share_prefix + user)
+        payload = stored and self._payload_for_counting(stored)
+        try:
+            return decode_share(payload) if payload else Share()
+        except ValueError as problem:
+            raise Damaged(f"the share of a user can't be read: {problem}") from problem
+
+    def _change_share(self, user: bytes, records: int, size: int, staged: StagedBatch) -> None:
+        share = self._share(user, staged)
+        records, size = share.records + records, max(0, share.size + size)
+        staged.changes[self._share_prefix + user] = add_checksum(_SHARE.pack(records, size)) if records > 0 else None
+
+    def _payload_for_counting(self, stored: bytes) -> bytes:
+        """Raises Damaged, unless no other replica could count differently: a wrong count must not stop the only one."""
+        try:
+            return verify_checksum(stored)
+        except Damaged:
+            if len(self._state.configuration.voters) != 1 or self._state.configuration.learners:
+                raise
+            return b""
 
     def _repeated(self, outcome: bytes, command: ParsedCommand) -> bytes:
         if fingerprint_in(outcome) == command.fingerprint or outcome[0] == Verdict.ABORTED:
@@ -92,3 +228,16 @@ class DedupeTable:
 
     def _refusal(self, verdict: Verdict) -> bytes:
         return encode_outcome(verdict, self._state.log_time_ms)
+
+
+def decode_share(payload: bytes) -> Share:
+    """Raises ValueError if it can't be read."""
+    try:
+        return Share(*_SHARE.unpack(payload))
+    except error as problem:
+        raise ValueError("it is not a share") from problem
+
+
+def decode_stored_outcome(payload: bytes) -> Outcome:
+    """The outcome in a record of the table. Raises ValueError if it can't be read."""
+    return decode_outcome(split_owner(payload)[1])

@@ -3,7 +3,8 @@
 A command contains the *content* of a record exactly as the row stores it. Replicas therefore copy it as it is: nothing
 that a client has sent is parsed and encoded again. Numbers are unsigned and big-endian.
 
-    command     kind (1) | anchor in ms (8) | size of request_id (4) | request_id | operations
+    command     kind (1) | anchor in ms (8) | size of request_id (4) | request_id | owner if OWNED | operations
+    owner       128 + size of the user's name (1) | name
     operation   kind (1) | size of key (4) | size of content (4) | key | condition if CONDITIONAL | content
     condition   kind (1) | version (8)
     content     size of the index entries (4) | index entries | value
@@ -30,7 +31,12 @@ from .contract import UnknownCommand
 
 MUTATE = 1
 RESOLVE = 2
+OWNED_MUTATE = 3
+OWNED_RESOLVE = 4
 """The kinds of commands. Never reuse a value."""
+
+OWNER_MARK = 0x80
+"""Added to the size of an owner's name. No outcome begins with such a byte."""
 
 SET = 1
 DELETE = 2
@@ -140,6 +146,7 @@ class Verdict(IntEnum):
     * `REUSED`: the request_id was used before with other operations.
     * `DEDUPE_FULL`: there was no room for the outcome.
     * `ABORTED`: the request was resolved before it was applied, so it will never be applied.
+    * `OWNED`: the command names no user, and the outcome under its request_id belongs to one. Nothing was applied.
     """
 
     APPLIED = 1
@@ -147,6 +154,7 @@ class Verdict(IntEnum):
     REUSED = 3
     DEDUPE_FULL = 4
     ABORTED = 5
+    OWNED = 6
 
 
 class Command(msgspec.Struct):
@@ -155,7 +163,8 @@ class Command(msgspec.Struct):
     `operations` are encoded; `operation_count` is their number. `grows`: whether the stored data may increase by more
     than the outcome. Other commands are allowed on a full disk, because clients must be able to delete and to resolve.
     `is_resolve`: there are no operations. The command returns the outcome of the request. If the request was not
-    applied yet, it never will be.
+    applied yet, it never will be. `owner` is the name of the user whose request it is, empty if there are no users. It
+    is None below feature level 2, and in the commands that nodes make for themselves.
     """
 
     request_id: bytes
@@ -164,10 +173,15 @@ class Command(msgspec.Struct):
     operation_count: int = 0
     grows: bool = False
     is_resolve: bool = False
+    owner: bytes | None = None
 
     def encode(self) -> bytes:
-        kind = RESOLVE if self.is_resolve else MUTATE
-        return _COMMAND_HEAD.pack(kind, self.anchor_ms, len(self.request_id)) + self.request_id + self.operations
+        if self.owner is None:
+            kind, owner = RESOLVE if self.is_resolve else MUTATE, b""
+        else:
+            kind, owner = OWNED_RESOLVE if self.is_resolve else OWNED_MUTATE, with_owner(self.owner, b"")
+        head = _COMMAND_HEAD.pack(kind, self.anchor_ms, len(self.request_id))
+        return head + self.request_id + owner + self.operations
 
 
 class ParsedCommand(msgspec.Struct, frozen=True):
@@ -178,6 +192,7 @@ class ParsedCommand(msgspec.Struct, frozen=True):
     operations: Sequence[Operation]
     fingerprint: bytes
     is_resolve: bool
+    owner: bytes | None = None
 
     @property
     def operation_count(self) -> int:
@@ -199,13 +214,29 @@ def parse_command(encoded: bytes) -> ParsedCommand:
     try:
         kind, anchor_ms, size = _COMMAND_HEAD.unpack_from(encoded)
         start = _COMMAND_HEAD.size + size
+        request_id, owner = encoded[_COMMAND_HEAD.size : start], None
+        if kind in (OWNED_MUTATE, OWNED_RESOLVE):
+            owner, _ = split_owner(encoded[start : start + OWNER_MARK])
+            if owner is None:
+                raise UnknownCommand("the command lacks its owner")
+            kind, start = MUTATE if kind == OWNED_MUTATE else RESOLVE, start + 1 + len(owner)
         operations = parse_operations(encoded, start)
     except error as problem:
         raise UnknownCommand(f"{len(encoded)} bytes are not a valid command") from problem
     if kind not in (MUTATE, RESOLVE) or (kind == RESOLVE and operations):
         raise UnknownCommand("the command has parts that this version does not know")
-    request_id = encoded[_COMMAND_HEAD.size : start]
-    return ParsedCommand(request_id, anchor_ms, operations, xxh3_64_digest(encoded[start:]), kind == RESOLVE)
+    return ParsedCommand(request_id, anchor_ms, operations, xxh3_64_digest(encoded[start:]), kind == RESOLVE, owner)
+
+
+def with_owner(owner: bytes, rest: bytes) -> bytes:
+    """Put an owner, of less than 128 bytes, before the operations of a command or before an outcome."""
+    return b"%c%b%b" % (OWNER_MARK + len(owner), owner, rest)
+
+
+def split_owner(encoded: bytes) -> tuple[bytes | None, bytes]:
+    """The inverse of `with_owner`. The owner is None if the bytes do not begin with a whole one."""
+    end = encoded[0] - OWNER_MARK + 1 if encoded else 0
+    return (encoded[1:end], encoded[end:]) if 0 < end <= len(encoded) else (None, encoded)
 
 
 def parse_operations(encoded: bytes, start: int = 0) -> list[Operation]:
@@ -234,6 +265,16 @@ def may_grow(operations: Sequence[Operation]) -> bool:
         elif kind & ~CONDITIONAL not in (DELETE, DELETE_RANGE, TRANSACT, CHECK, CHECK_VALUE):
             return True
     return bool(read) and not read <= {key for kind, key, _ in operations if kind & ~CONDITIONAL == DELETE}
+
+
+def is_read_only(operations: Sequence[Operation]) -> bool:
+    """Whether the operations change nothing, whatever their comparisons find."""
+    return all(kind & ~CONDITIONAL in (TRANSACT, CHECK, CHECK_VALUE, READ) for kind, _, _ in operations)
+
+
+def keeps_rows(operations: Sequence[Operation]) -> bool:
+    """Whether the outcome must keep the rows that the operations read, because they can't be applied again."""
+    return any(kind == READ for kind, _, _ in operations) and not is_read_only(operations)
 
 
 def changed_keys(operations: bytes) -> list[bytes]:
@@ -537,6 +578,18 @@ def _rare_result(effect: int, value: bytes, version: int) -> OperationResult:
         present = int.from_bytes(value, "big")
         return OperationResult(present, present != 0, refusal=effect)
     raise ValueError(f"unknown effect {effect}")
+
+
+def without_rows(outcome: bytes) -> bytes:
+    """The encoded outcome of a transaction that has only read, with no bytes in place of each row."""
+    found, missing = encode_effect(FOUND, 0), bytes([UNCHANGED])
+    effects = [found if result.existed else missing for result in decode_outcome(outcome).results]
+    return outcome[: _OUTCOME_HEAD.size + len(THEN)] + b"".join(effects)
+
+
+def lacks_rows(outcome: bytes) -> bool:
+    """Whether `without_rows` has removed a row from the encoded outcome."""
+    return any(result.row == b"" for result in decode_outcome(outcome).results)
 
 
 def fingerprint_in(outcome: bytes) -> bytes:

@@ -1,13 +1,14 @@
 """The feature level that each operation needs, so that no replica gets a command that its release can't apply.
 
 Replicas never read the level when they apply a command: they learn of a new level at different times, and would
-diverge. Whatever changes what a replica stores or answers is therefore a new kind of operation, with a new level in
-this table. See docs/upgrade.md.
+diverge. Whatever changes what a replica stores or answers is therefore a new kind of operation or command, with a new
+level here. See docs/upgrade.md.
 """
 
 from collections.abc import Mapping
 
-from ...api.errors import error_for
+from ...api.errors import RingholdError, error_for
+from ...ring.access import Permissions
 from ...ring.topology import FEATURE_LEVEL
 from . import encoding
 
@@ -28,6 +29,16 @@ OPERATION_LEVELS: Mapping[int, int] = {
     encoding.KEEP_ELASTIC_HISTORY: 2,
 }
 
+OWNER_LEVEL = 2
+"""From this level on, the commands of clients have an owner."""
+
+
+def owner_at(feature_level: int, user: Permissions | None) -> bytes | None:
+    """The `Command.owner` for a request. `user` is None if the cluster has no users."""
+    if feature_level < OWNER_LEVEL:
+        return None
+    return b"" if user is None else user.user.encode()
+
 
 def level_of(operations: bytes) -> int:
     """The lowest feature level that allows all of the encoded operations."""
@@ -41,9 +52,13 @@ def check_enabled(operations: bytes, feature_level: int) -> None:
     The gateway calls this, not the leader, which may run the release that lacks the operation.
     """
     if feature_level < FEATURE_LEVEL and (needed := level_of(operations)) > feature_level:
-        raise error_for(
-            "FEATURE_NOT_ENABLED",
-            f"this needs feature level {needed}, and the cluster has level {feature_level}: when all nodes run a "
-            "release that supports it, run `ringhold cluster upgrade`",
-            {"needed_level": str(needed), "feature_level": str(feature_level)},
-        )
+        raise not_enabled(needed, feature_level)
+
+
+def not_enabled(needed: int, feature_level: int) -> RingholdError:
+    return error_for(
+        "FEATURE_NOT_ENABLED",
+        f"this needs feature level {needed}, and the cluster has level {feature_level}: when all nodes run a "
+        "release that supports it, run `ringhold cluster upgrade`",
+        {"needed_level": str(needed), "feature_level": str(feature_level)},
+    )

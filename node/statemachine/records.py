@@ -6,13 +6,13 @@ are written atomically (P4). See docs/storage-format.md.
 
 from collections.abc import Sequence
 
-from ...api.limits import MIB
+from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import WriteBatch
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, prefix, row_ranges
 from .contract import advance, stage_state
-from .dedupe import DEDUPE_RECORDS_MAX, DedupeTable
+from .dedupe import DEDUPE_BYTES_MAX, DEDUPE_RECORDS_MAX, DedupeTable
 from .dependent import Refused, to_plain_operation
 from .encoding import (
     BRANCH_SIZES,
@@ -48,10 +48,13 @@ from .encoding import (
     decode_row,
     encode_effect,
     encode_outcome,
+    is_read_only,
+    lacks_rows,
     parse_command,
     split_expiry,
     split_indexes,
     split_ttl,
+    without_rows,
 )
 from .entry_progress import EntryProgress
 from .expiry import ExpiryIndex, ReadTime
@@ -63,6 +66,9 @@ NO_EFFECT = bytes([UNCHANGED])
 READ_BYTES_MAX = 2 * MIB
 """What a transaction may read. Its outcome stores the rows, so that a retry returns the same ones (P3)."""
 
+READ_ONLY_KEPT_BYTES_MAX = KIB
+"""A larger outcome of a transaction without mutations is stored without its rows, and a retry reads again (P12)."""
+
 RANGE_KEYS_MAX = 64
 RANGE_BYTES_MAX = MIB
 """A DELETE_RANGE ends when it has reached one of these (P8)."""
@@ -73,12 +79,19 @@ RANGE_ROWS_PER_SCAN = 16
 class RecordStateMachine:
     """Applies mutations to the rows of one group. Takes over `state` and changes it in place."""
 
-    def __init__(self, *, group: int, state: GroupState, dedupe_records_max: int = DEDUPE_RECORDS_MAX) -> None:
+    def __init__(
+        self,
+        *,
+        group: int,
+        state: GroupState,
+        dedupe_records_max: int = DEDUPE_RECORDS_MAX,
+        dedupe_bytes_max: int = DEDUPE_BYTES_MAX,
+    ) -> None:
         self.state = state
         self.expiry_index = ExpiryIndex(group, state)
         self.history = History(group, state)
+        self.dedupe = DedupeTable(group=group, state=state, records_max=dedupe_records_max, bytes_max=dedupe_bytes_max)
         self._group = group
-        self._dedupe = DedupeTable(group=group, state=state, records_max=dedupe_records_max)
         self._row_prefix = prefix(Kind.ROW, group)
         self._index_prefix = prefix(Kind.INDEX, group)
         self._parsed: dict[int, tuple[LogEntry, list[ParsedCommand]]] = {}
@@ -93,7 +106,7 @@ class RecordStateMachine:
         if state.HasField("unfinished"):
             self._progress.resume(state, entry)
         else:
-            self._dedupe.evict(len(commands), staged)
+            self.dedupe.evict(len(commands), staged)
             self._progress = EntryProgress(state.history_changes, [])
         progress = self._progress
         for command in commands[len(progress.outcomes) :]:
@@ -125,7 +138,7 @@ class RecordStateMachine:
     def keys_to_prefetch(self, index: int, entry: LogEntry) -> list[bytes]:
         """The keys of deduplication records and rows. See `StateMachine`."""
         commands = self._commands(index, entry)
-        keys = [self._dedupe.key(command) for command in commands]
+        keys = [self.dedupe.first_key(command) for command in commands]
         row_prefix = self._row_prefix
         keys += [row_prefix + key for command in commands for _, key, _ in command.operations]
         return keys
@@ -135,10 +148,10 @@ class RecordStateMachine:
 
     def _run(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
         """Return the outcome of a command, which is applied unless it has an outcome already. None after a pause."""
-        key = self._dedupe.key(command)
-        outcome = self._dedupe.find_outcome(key, command, staged)
-        if outcome is not None:
-            return outcome
+        key = self.dedupe.key(command, staged)
+        known = self.dedupe.find_outcome(key, command, staged)
+        if known is not None and not must_run_anyway(command, known):
+            return known
         if command.is_resolve:
             outcome = encode_outcome(Verdict.ABORTED, self.state.log_time_ms)
         else:
@@ -148,7 +161,10 @@ class RecordStateMachine:
             version, effects = progress.end_command()
             log_time_ms = self.state.log_time_ms
             outcome = encode_outcome(Verdict.APPLIED, log_time_ms, command.fingerprint, version, effects)
-        self._dedupe.record(key, outcome, staged)
+        if known is None:
+            is_large = len(outcome) > READ_ONLY_KEPT_BYTES_MAX and command.owner is not None
+            kept = without_rows(outcome) if is_large and is_read_only(command.operations) else outcome
+            self.dedupe.record(key, kept, command.owner, staged)
         return outcome
 
     def _execute(self, operations: Sequence[Operation], progress: EntryProgress, staged: StagedBatch) -> bool:
@@ -324,6 +340,15 @@ class RecordStateMachine:
         for entry in new:
             if entry not in old:
                 staged.changes[self._index_prefix + entry + key] = b""
+
+
+def must_run_anyway(command: ParsedCommand, known: bytes) -> bool:
+    """Whether a command that can be repeated without harm is applied, although the table has an answer for it."""
+    if not command.operations:
+        return False
+    if known[0] == Verdict.OWNED:  # a user who guesses the ids of a node's own commands must not hold them up
+        return command.operations[0][0] in (CHECK, *KEEPING_HISTORY)
+    return is_read_only(command.operations) and lacks_rows(known)
 
 
 def version_of(row: bytes) -> int:

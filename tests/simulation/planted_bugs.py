@@ -37,7 +37,7 @@ def dedupe_table_ignored() -> Iterator[None]:
         return lambda self, key, command, staged: None
 
     def keep_count(_: Any) -> Any:
-        def record(self: DedupeTable, key: bytes, outcome: bytes, staged: Any) -> None:
+        def record(self: DedupeTable, key: bytes, outcome: bytes, owner: bytes | None, staged: Any) -> None:
             self._state.dedupe_records += staged.get(key) is None
             staged.changes[key] = b""
 

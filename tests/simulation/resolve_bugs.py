@@ -8,7 +8,7 @@ from typing import Any
 from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.pending import Applied
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
-from ringhold.node.statemachine.encoding import Command, Verdict, encode_outcome
+from ringhold.node.statemachine.encoding import Command, Verdict, encode_outcome, split_owner
 from ringhold.node.storage.checksums import verify_checksum
 from ringhold.node.storage.keyspace import dedupe_key
 
@@ -42,7 +42,7 @@ def answer_from_dedupe_table(groups: Groups, group: int, command: Command) -> "a
     is_old = command.anchor_ms < log_time_ms - DEDUPE_WINDOW_MS
     missing = encode_outcome(Verdict.EXPIRED if is_old else Verdict.ABORTED, log_time_ms)
     answer: asyncio.Future[Applied] = asyncio.get_running_loop().create_future()
-    outcome = missing if stored is None else verify_checksum(stored)
+    outcome = missing if stored is None else split_owner(verify_checksum(stored))[1]
     answer.set_result(Applied(outcome, groups.term(group), log_time_ms))
     return answer
 

@@ -5,11 +5,20 @@ from collections.abc import Iterable, Mapping
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.encoding import StoredRecord, decode_row, encode_content
+from ringhold.node.statemachine.dedupe import SHARES_MINUTE, decode_share
+from ringhold.node.statemachine.encoding import StoredRecord, decode_row, encode_content, split_owner
 from ringhold.node.statemachine.records import record_bytes
-from ringhold.node.storage.checksums import verify_checksum
+from ringhold.node.storage.checksums import HEADER_BYTES, verify_checksum
 from ringhold.node.storage.engine import Engine
-from ringhold.node.storage.keyspace import GROUP_KINDS, Kind, expiry_key, index_key, kind_range, split_row_key
+from ringhold.node.storage.keyspace import (
+    GROUP_KINDS,
+    Kind,
+    dedupe_key,
+    expiry_key,
+    index_key,
+    kind_range,
+    split_row_key,
+)
 from ringhold.node.storage.replica_records import GONE, load_replica_record
 
 SCAN_MAX = 1_000_000
@@ -80,14 +89,34 @@ def check_group(engine: Engine, group: int) -> list[str]:
         "expiring_keys": len(expiries),
         "bytes": sum(record_bytes(key, encode_content(row.value, row.indexes)) for key, row in rows),
         "history_changes": len(rows_of_kind(engine, Kind.HISTORY, group)),
-        "dedupe_records": len(rows_of_kind(engine, Kind.DEDUPE, group)),
     }
     return [
+        *check_outcomes(engine, group),
         *(f"group {group}: the index entry {entry!r} has no record" for entry in sorted(entries - expected)),
         *(f"group {group}: the index entry {entry!r} is missing" for entry in sorted(expected - entries)),
         *check_counters(group, state, counted),
         *check_versions(group, state, rows),
     ]
+
+
+def check_outcomes(engine: Engine, group: int) -> list[str]:
+    """The differences between the stored outcomes, their counters, and the shares of their users."""
+    share_prefix = dedupe_key(group, SHARES_MINUTE, b"")
+    sizes: dict[bytes | None, list[int]] = {}
+    shares = {}
+    for key, stored in rows_of_kind(engine, Kind.DEDUPE, group):
+        if key.startswith(share_prefix):
+            shares[key.removeprefix(share_prefix)] = decode_share(verify_checksum(stored))
+        else:
+            sizes.setdefault(split_owner(stored[HEADER_BYTES:])[0], []).append(len(key) + len(stored))
+    counted = {
+        "dedupe_records": sum(map(len, sizes.values())),
+        "dedupe_bytes": sum(sum(some) for owner, some in sizes.items() if owner is not None),
+    }
+    wrong = check_counters(group, load_state(engine, group), counted)
+    if shares != (held := {user: (len(some), sum(some)) for user, some in sizes.items() if user}):
+        wrong.append(f"group {group}: the shares are {shares}, but the users hold {held}")
+    return wrong
 
 
 def check_counters(group: int, state: GroupState, counted: dict[str, int]) -> list[str]:

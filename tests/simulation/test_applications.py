@@ -70,9 +70,9 @@ def forget_position(original: Any) -> Any:
 
 
 def forget_refusals(original: Any) -> Any:
-    def record(self: Any, key: bytes, outcome: bytes, staged: Any) -> None:
+    def record(self: Any, key: bytes, outcome: bytes, *arguments: Any) -> None:
         if not any(result.refusal for result in decode_outcome(outcome).results):
-            original(self, key, outcome, staged)
+            original(self, key, outcome, *arguments)
 
     return record
 

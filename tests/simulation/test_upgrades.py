@@ -7,6 +7,7 @@ from simulation.loop import holds_within
 from simulation.patches import patched
 from simulation.seams import method, used_by
 from simulation.upgrades import OLD_LEVEL, RAISE, run_upgrade
+from simulation.workload import WorkloadSettings
 
 from ringhold.node.gateway import gateway
 from ringhold.node.membership.feature_levels import FeatureLevels
@@ -37,6 +38,11 @@ async def new_operation_with_an_old_node(simulator, releases):
         assert (releases.level, reason) == (OLD_LEVEL, "FEATURE_NOT_ENABLED")
         assert not await simulator.membership.change_topology(RAISE)
         assert [machine.pinned_level for machine in simulator.machines] == [OLD_LEVEL] * 3
+
+
+async def requests_with_an_old_node(simulator, releases):
+    await start(simulator, releases)
+    await simulator.run_workload(WorkloadSettings(0.12, 10.0, may_fail=False), 1)
 
 
 async def node_goes_back_after_it_has_answered(simulator, releases):
@@ -102,6 +108,10 @@ def gateway_ignores_the_level():
     return patched(used_by(gateway, gateway.check_enabled), lambda _: lambda operations, level: None)
 
 
+def owners_ignore_the_level():
+    return patched(used_by(gateway, gateway.owner_at), lambda owner_at: lambda _, user: owner_at(FEATURE_LEVEL, user))
+
+
 def answers_are_trusted_without_a_pin():
     return patched(used_by(cluster_upgrade, cluster_upgrade.names_except), lambda _: lambda nodes, node_ids: "")
 
@@ -125,6 +135,7 @@ def admission_ignores_a_raised_level():
     ("script", "bug", "violation"),
     [
         (new_operation_with_an_old_node, gateway_ignores_the_level, "is sent a command that its release lacks"),
+        (requests_with_an_old_node, owners_ignore_the_level, "is sent a command that its release lacks"),
         (node_goes_back_after_it_has_answered, answers_are_trusted_without_a_pin, "can run a release below"),
         (old_node_joins_a_new_cluster, admission_ignores_the_level, "can run a release below"),
         (level_is_raised_while_a_node_is_admitted, admission_ignores_a_raised_level, "can run a release below"),

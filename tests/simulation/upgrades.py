@@ -2,23 +2,32 @@
 
 The earlier release is the product with `feature_level_max` 1. At each start a machine picks a release, unless its data
 directory is pinned. After the faults the remaining nodes are upgraded one by one, and no operation may fail (P14).
+
+Requests have an owner from level 2 on. Each call comes from a user or from nobody, as if only some gateways knew the
+first user, and another user tries to abort some of them.
 """
 
 import asyncio
 import random
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
-from ringhold.api.proto.ringhold.v1.kv_pb2 import IncrementRequest, SetRequest
+from ringhold.api.proto.ringhold.v1.kv_pb2 import IncrementRequest, ResolveRequest, SetRequest
+from ringhold.node.gateway.gateway import Gateway
 from ringhold.node.statemachine.encoding import CONDITIONAL, KEEP_HISTORY, parse_command
 from ringhold.node.statemachine.topology import decode_change
 from ringhold.node.storage.engine import EngineFailed
+from ringhold.ring.access import permissions_of
 from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP, NodeState
 
 from .loop import holds_within
 from .machines import Machine
 from .membership_nemesis import newest_topology
+from .patches import patched
+from .seams import method
 from .simulator import FAULT_FREE_S, RUN_S_MIN, RunResult, Simulator, run_scenario
 from .workload import WorkloadSettings
 
@@ -26,6 +35,11 @@ UPGRADE_SEEDS = range(3, 2**63, 5)
 OLD_LEVEL = 1
 NEW_RELEASE_CHANCE = 0.75
 RAISE = ClusterOperation(raise_feature_level=True)
+
+USER, RIVAL = permissions_of("user", ()), permissions_of("rival", ())
+USER_CHANCE = 0.8
+RIVAL_CHANCE = 0.2
+RIVAL_TIMEOUT_S = 0.1
 
 
 class MixedReleases:
@@ -153,8 +167,32 @@ class MixedReleases:
 def needed_level(group: int, command: bytes) -> int:
     if group == SYSTEM_GROUP:
         return decode_change(command).feature_level or OLD_LEVEL
-    kinds = (kind & ~CONDITIONAL for kind, _, _ in parse_command(command).operations)
-    return OLD_LEVEL if max(kinds, default=0) <= KEEP_HISTORY else FEATURE_LEVEL  # the last kind of that release
+    parsed = parse_command(command)
+    newest = max((kind & ~CONDITIONAL for kind, _, _ in parsed.operations), default=0)
+    is_old = parsed.owner is None and newest <= KEEP_HISTORY  # the last kind of that release
+    return OLD_LEVEL if is_old else FEATURE_LEVEL
+
+
+@contextmanager
+def calls_of_users(rng: random.Random) -> Iterator[None]:
+    """Gateways serve most calls for USER. At level 2, RIVAL may resolve the same request_id before."""
+    resolve = Gateway.resolve
+
+    def make(original):
+        async def call(self, request, deadline):
+            has_id = isinstance(getattr(request, "key", None), bytes) and request.request_id and request.anchor
+            if has_id and self._topology().feature_level > OLD_LEVEL and rng.random() < RIVAL_CHANCE:
+                same = ResolveRequest(key=request.key, request_id=request.request_id, anchor=request.anchor)
+                with suppress(RingholdError):
+                    await resolve(self, same, min(deadline, self._router._clock.now() + RIVAL_TIMEOUT_S), RIVAL)
+            return await original(self, request, deadline, USER if rng.random() < USER_CHANCE else None)
+
+        return call
+
+    with ExitStack() as stack:
+        for name in ("set", "delete", "increment", "touch", "transact", "batch", "delete_range", "resolve"):
+            stack.enter_context(patched(method(getattr(Gateway, name)), make))
+        yield
 
 
 async def upgrade_under_faults(simulator: Simulator, releases: MixedReleases) -> None:
@@ -180,4 +218,5 @@ async def upgrade_under_faults(simulator: Simulator, releases: MixedReleases) ->
 
 def run_upgrade(seed: int, script=upgrade_under_faults) -> RunResult:
     """Run `script(simulator, releases)` on a cluster with mixed releases."""
-    return run_scenario(lambda simulator: script(simulator, MixedReleases(simulator, seed)), seed)
+    with calls_of_users(random.Random(f"users {seed}")):
+        return run_scenario(lambda simulator: script(simulator, MixedReleases(simulator, seed)), seed)

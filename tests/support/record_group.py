@@ -1,7 +1,7 @@
 """The state machine of one group of records over a dict, for tests of single commands."""
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as records
-from ringhold.node.statemachine.dedupe import MINUTE_MS
+from ringhold.node.statemachine.dedupe import DEDUPE_BYTES_MAX, MINUTE_MS
 from ringhold.node.statemachine.encoding import Outcome, StoredRecord, decode_outcome, decode_row
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.storage import keyspace
@@ -16,9 +16,11 @@ START_MS = 20 * MINUTE_MS
 class Group:
     """The state machine of one group. Every command is a separate entry."""
 
-    def __init__(self, records_max: int = 1_000) -> None:
+    def __init__(self, records_max: int = 1_000, bytes_max: int = DEDUPE_BYTES_MAX) -> None:
         self.rows = DictEngine()
-        self.state_machine = RecordStateMachine(group=GROUP, state=records.GroupState(), dedupe_records_max=records_max)
+        self.state_machine = RecordStateMachine(
+            group=GROUP, state=records.GroupState(), dedupe_records_max=records_max, dedupe_bytes_max=bytes_max
+        )
         self.log_time_ms = START_MS
         self.requests = 0
 

@@ -43,6 +43,9 @@ DAY_S = 86_400
 CERTIFICATE_S_MIN = 30 * DAY_S
 """`status` names certificates that expire sooner."""
 
+OUTCOMES_RATIO_MIN = 0.25
+"""`status` names the tables of outcomes that are fuller."""
+
 NO_ANSWER = "no answer"
 STYLES = {
     NO_ANSWER: "bold red",
@@ -128,6 +131,17 @@ def notes(status: "ClusterStatus") -> "Iterator[Text]":
     yield from unreachable_lines(status)
     yield from health_lines(status)
     yield from security_lines(status)
+    yield from outcome_lines(status)
+
+
+def outcome_lines(status: "ClusterStatus") -> "Iterator[Text]":
+    """For each node, the fullest table of outcomes, well before requests fail with DEDUPE_FULL."""
+    for each in status.nodes:
+        tables = each.outcomes
+        if tables and tables.fullest_ratio >= OUTCOMES_RATIO_MIN:
+            holder = f", mostly by user {tables.largest_user}" if tables.largest_user else ""
+            used = f"{tables.fullest_ratio:.0%} of the room for outcomes of requests is used{holder}"
+            yield styled(f"partition {tables.fullest_partition}: {used}", "yellow")
 
 
 def version_lines(status: "ClusterStatus") -> "Iterator[Text]":
@@ -247,6 +261,7 @@ COLUMNS: "Mapping[str, tuple[bool, bool, Callable[[NodeStatus], str]]]" = {
     "replicas": (False, True, lambda each: str(each.replicas)),
     "keys": (False, True, lambda each: str(each.keys)),
     "bytes": (False, True, lambda each: size_text(each.bytes)),
+    "outcomes": (True, True, lambda each: str(each.outcomes.count) if each.outcomes else "-"),
     "engine": (True, True, lambda each: each.engine),
     "version": (True, True, lambda each: each.version),
     "certificate": (True, True, lambda each: certificate_text(each.certificate_expires_in_s)),

@@ -39,6 +39,7 @@ from ringhold.node.storage.memory import MemoryEngine
 
 GROUP = 1
 LIMITS = Limits()
+OWNERS = (None, b"", b"ann", b"bob")
 
 
 def operation(choices: Choices) -> bytes:
@@ -73,7 +74,9 @@ def operation(choices: Choices) -> bytes:
 def command(choices: Choices) -> bytes:
     """An encoded command, sometimes with a few other bytes somewhere in it."""
     operations = b"".join(operation(choices) for _ in range(choices.byte() % 4))
-    encoded = Command(choices.octets(), choices.number(64), operations, is_resolve=choices.byte() % 8 == 7).encode()
+    request_id, anchor_ms, kind = choices.octets(), choices.number(64), choices.byte()
+    owner = OWNERS[kind // 8 % len(OWNERS)]
+    encoded = Command(request_id, anchor_ms, operations, is_resolve=kind % 8 == 7, owner=owner).encode()
     if choices.byte() % 4 != 3:
         return encoded
     at = choices.number(16) % (len(encoded) + 1)

@@ -26,6 +26,7 @@ FIXED_LIMITS = [
     ("page of `DeleteRange`", records.RANGE_BYTES_MAX),
     ("page of `DeleteRange`", delete_range.PARTITIONS_PER_PAGE),
     ("outcomes that a partition", dedupe.DEDUPE_RECORDS_MAX),
+    ("size of these outcomes", dedupe.DEDUPE_BYTES_MAX),
     ("page of changes", watches.PAGE_BYTES_MAX),
     ("history of a partition", history.HISTORY_BYTES_MAX),
     ("watches of a node", watches.PARTITIONS_PER_WATCH),

@@ -1,5 +1,6 @@
 """`Resolve` determines the outcome of a request, and this outcome never changes (P3)."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -10,9 +11,10 @@ from ringhold.api.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import InDoubt, InvalidRequest, Overloaded, Unavailable
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.gateway import resolve_response
+from ringhold.node.raft.replica import TIME_ENTRY_INTERVAL_S
 from ringhold.node.replication.groups import ANCHOR_AHEAD_MS_MAX
 from ringhold.node.replication.pending import Applied
-from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
+from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
 from ringhold.node.statemachine.encoding import Verdict, encode_outcome
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
@@ -103,15 +105,20 @@ async def test_aborted_request_stays_aborted_under_the_next_leader() -> None:
         assert caught.value.reason == "REQUEST_ABORTED"
 
 
+@pytest.mark.parametrize(("level", "ahead_ms"), [(1, ANCHOR_AHEAD_MS_MAX), (2, OWNED_ANCHOR_AHEAD_MS_MAX)])
 @pytest.mark.parametrize("owner", ["a", "b"])
 @virtual_time
-async def test_anchor_far_in_the_future_is_invalid(owner: str) -> None:
-    """Its record would be kept for days. An anchor slightly in the future is normal after a change of the leader."""
+async def test_anchor_far_in_the_future_is_invalid(owner: str, level: int, ahead_ms: int) -> None:
+    """Its record would be kept until then. An anchor slightly in the future is normal after a change of the leader."""
+    assert ahead_ms >= 2 * TIME_ENTRY_INTERVAL_S * 1000
     async with small_cluster() as cluster:
+        cluster.topology = replace(cluster.topology, feature_level=level)
         key = cluster.key_at(owner)
         now = log_time_ms(cluster, owner, key)
-        assert (await resolve(cluster, key, now + ANCHOR_AHEAD_MS_MAX // 2)).outcome == kv_pb2.REQUEST_OUTCOME_ABORTED
-        for anchor in (now + 2 * ANCHOR_AHEAD_MS_MAX, 2**64 - 1):
+        assert (await resolve(cluster, key, now + ahead_ms)).outcome == kv_pb2.REQUEST_OUTCOME_ABORTED
+        for anchor in (now + ahead_ms + 60_000, 2**64 - 1):
+            with pytest.raises(InvalidRequest, match="outside the deduplication window"):
+                await change(cluster, key, anchor)
             with pytest.raises(InvalidRequest) as caught:
                 await resolve(cluster, key, anchor)
             assert caught.value.reason == "ANCHOR_INVALID"
@@ -163,6 +170,22 @@ async def test_resolve_works_on_a_full_disk() -> None:
         with pytest.raises(Overloaded):
             await change(cluster, key, anchor)
         assert (await resolve(cluster, key, anchor)).outcome == kv_pb2.REQUEST_OUTCOME_ABORTED
+
+
+@virtual_time
+async def test_a_full_table_says_nothing_about_a_lost_attempt() -> None:
+    """That attempt may arrive when there is room again."""
+    async with small_cluster() as cluster:
+        key = cluster.key_at("b")
+        group = group_of_partition(partition_of(key, cluster.topology.partitions))
+        for node_id in cluster.topology.targets_of(group):
+            cluster.nodes[node_id].groups.state_machine(group).dedupe._records_max = 0
+        with pytest.raises(Overloaded, match="too many outcomes"):
+            await change(cluster, key, log_time_ms(cluster, "b", key))
+        faults = iter([REQUEST_LOST])
+        cluster.request_faults = lambda *_: next(faults, None)
+        with pytest.raises(InDoubt):
+            await change(cluster, key, log_time_ms(cluster, "b", key))
 
 
 def test_resolve_fails_if_the_dedupe_table_is_full() -> None:

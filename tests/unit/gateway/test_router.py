@@ -367,7 +367,7 @@ async def test_overload_after_a_lost_attempt_is_in_doubt() -> None:
         leader = cluster.nodes["b"].groups
         propose = leader.propose
 
-        def refuse(group: int, command: bytes, anchor_ms: int, mutations: int = 1, *, grows: bool = True) -> NoReturn:
+        def refuse(*_arguments: object, **_named: object) -> NoReturn:
             raise Overloaded("OVERLOADED", "full", {"retry_after_ms": "50"})
 
         leader.propose = refuse  # type: ignore[method-assign]

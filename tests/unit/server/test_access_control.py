@@ -290,7 +290,7 @@ async def test_operations_of_a_batch_are_refused_one_by_one() -> None:
     """Clients send the operations of several callers together. The others keep their order and the request_id."""
     sent: list[kv_pb2.BatchRequest] = []
 
-    async def run(request: kv_pb2.BatchRequest) -> kv_pb2.BatchResponse:
+    async def run(request: kv_pb2.BatchRequest, _user) -> kv_pb2.BatchResponse:
         sent.append(request)
         results = [kv_pb2.OperationResult(get=kv_pb2.GetResponse(value=each.get.key)) for each in request.operations]
         return kv_pb2.BatchResponse(results=results)
@@ -314,7 +314,7 @@ async def test_operations_of_a_batch_are_refused_one_by_one() -> None:
 async def test_an_increment_in_a_batch_needs_both_rights() -> None:
     """It returns the number, and changes it."""
 
-    async def run(request: kv_pb2.BatchRequest) -> kv_pb2.BatchResponse:
+    async def run(request: kv_pb2.BatchRequest, _user) -> kv_pb2.BatchResponse:
         results = [kv_pb2.OperationResult(increment=kv_pb2.IncrementResponse(number=1)) for _ in request.operations]
         return kv_pb2.BatchResponse(results=results)
 

@@ -1,0 +1,71 @@
+"""Two users on one running node do not get in each other's way."""
+
+from collections.abc import Iterator
+from contextlib import ExitStack
+
+import pytest
+from support.nodes import node_processes, running_nodes
+
+from ringhold import Client, Get, Grant, Increment, Right, Role, Touch
+from ringhold.node.cli.views.cluster import outcome_lines
+
+
+@pytest.fixture(scope="module")
+def clients(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Client]]:
+    """By user: root, and ann and bob, who have their own keys, the keys shared/, and all indexes."""
+    with running_nodes(node_processes(tmp_path_factory.mktemp("tenants"), 1)) as (node,), ExitStack() as stack:
+        with Client([node.grpc]) as nobody:
+            clients = {"root": Client([node.grpc], token=nobody.create_user("root", roles=["admin"]))}
+        root = stack.enter_context(clients["root"])
+        for name in ("ann", "bob"):
+            prefixes, rights = (f"{name}/".encode(), b"shared/"), (Right.READ, Right.WRITE, Right.WATCH)
+            grants = [Grant(right, prefix) for right in rights for prefix in prefixes]
+            root.change_access(Role(name, (*grants, Grant(Right.QUERY))))
+            clients[name] = stack.enter_context(Client([node.grpc], token=root.create_user(name, roles=[name])))
+        clients["ann again"] = stack.enter_context(Client([node.grpc], token=root.create_token("ann")))
+        yield clients
+
+
+def anchor_of(client: Client, key: str) -> int:
+    partition = client.explain(key).partition
+    return max(1, client.topology().partitions[partition].log_time_ms)
+
+
+CALLS = {
+    "set": lambda client, key, **named: client.set(key, "1", **named),
+    "previous": lambda client, key, **named: client.set(key, "1", return_previous=True, **named),
+    "delete": lambda client, key, **named: client.delete(key, **named),
+    "increment": lambda client, key, **named: client.increment(key, **named),
+    "touch": lambda client, key, **named: client.touch(key, ttl=1000, **named),
+    "batch": lambda client, key, **named: client.batch([Increment(key, **named)]),
+    "transaction": lambda client, key, **named: client.transact().then(Increment(key)).commit(**named),
+}
+
+
+@pytest.mark.parametrize("call", CALLS)
+def test_a_request_id_belongs_to_its_user(clients: dict[str, Client], call: str) -> None:
+    """Another user neither finds nor aborts the request. Another token of the same user finds it."""
+    key = f"shared/{call}"
+    clients["ann"].set(key, "1")
+    named = {"request_id": call.encode(), "anchor": anchor_of(clients["ann"], key)}
+    assert clients["bob"].resolve(key=key, **named).outcome.name == "ABORTED"
+    first = CALLS[call](clients["ann"], key, **named)
+    assert CALLS[call](clients["ann again"], key, **named) == first
+    outcomes = [clients[user].resolve(key=key, **named).outcome.name for user in ("ann again", "bob", "root")]
+    assert outcomes == ["APPLIED", "ABORTED", "ABORTED"]
+
+
+def test_the_status_shows_who_fills_a_table_of_outcomes(clients: dict[str, Client]) -> None:
+    """Transactions that only read take no room."""
+    ann, key = clients["ann"], "ann/large"
+    ann.set(key, bytes(1_000_000))
+    for _ in range(3):
+        ann.transact().then(Get(key), Get(key)).commit()
+    assert 0 < clients["root"].status().nodes[0].outcomes.bytes < 100_000
+    for _ in range(34):
+        ann.transact().then(Get(key), Get(key), Touch(key, ttl=1000)).commit()
+    status = clients["root"].status()
+    expected = (
+        f"partition {ann.explain(key).partition}: 25% of the room for outcomes of requests is used, mostly by user ann"
+    )
+    assert [str(line) for line in outcome_lines(status)] == [expected]
