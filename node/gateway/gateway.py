@@ -172,11 +172,13 @@ class Gateway:
         applied = await self._router.propose(group_of_partition(partition), command, deadline)
         return resolve_response(applied, header_of(partition, topology, applied.log_time_ms))
 
-    async def get_by_index(self, request: kv_pb2.GetByIndexRequest, deadline: float) -> kv_pb2.GetByIndexResponse:
+    async def get_by_index(
+        self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None = None
+    ) -> kv_pb2.GetByIndexResponse:
         """Return one page of matches, or their number. Raises Incomplete, DataLoss, InvalidRequest."""
         if request.count_only:
             return await self._counts.matches(request, self._topology(), deadline)
-        return await self._index_queries.get_page(request, self._topology(), deadline)
+        return await self._index_queries.get_page(request, self._topology(), deadline, user)
 
     async def scan(self, request: kv_pb2.ScanRequest, deadline: float) -> kv_pb2.ScanResponse:
         """Return one page of records, or their number. Raises Incomplete, DataLoss, InvalidRequest."""

@@ -20,6 +20,7 @@ from ...api.errors import Incomplete, InvalidRequest, RingholdError
 from ...api.limits import Limits
 from ...api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryReply, QueryRequest, Request
 from ...api.proto.ringhold.v1 import kv_pb2
+from ...ring.access import Permissions, Right
 from ...ring.topology import Topology, group_of_partition, partition_of_group
 from ..peers.exchange import RequestLost, RequestNotSent
 from ..replication.pending import NotLeader
@@ -36,6 +37,7 @@ from .local_query import MATCHES_PER_SLICE, NO_MATCHES, LocalQueries, NodeAnswer
 from .lost_groups import LostReplicas, no_healthy_replica
 from .retries import RetryPolicy
 from .router import Router
+from .visible_matches import bounds_of_keys, visible_page
 
 PAGE_ITEMS_DEFAULT = 100
 
@@ -118,13 +120,19 @@ class IndexQueries:
         self._limits = limits
 
     async def get_page(
-        self, request: kv_pb2.GetByIndexRequest, topology: Topology, deadline: float
+        self, request: kv_pb2.GetByIndexRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> kv_pb2.GetByIndexResponse:
-        """Return one page of matches. Raises InvalidRequest; Incomplete and DataLoss unless `allow_partial`."""
+        """Return one page of the matches that the user may read.
+
+        Raises InvalidRequest; Incomplete and DataLoss unless `allow_partial`.
+        """
         bounds, where = selected_pairs(request, self._limits), filters_of(request, self._limits)
         checksum = page_token.query_checksum(
             request.index, request.WhichOneof("match") or "", bounds, *where, descending=request.descending
         )
+        prefixes = None if user is None or user.allows(Right.READ) else user.prefixes[Right.READ]
+        if prefixes and request.HasField("equals"):
+            bounds = bounds_of_keys(bounds, prefixes)
         if request.page_token:
             last = page_token.decode(request.page_token, checksum)
             bounds = keyspace.bounds_after(bounds, last, descending=request.descending)
@@ -136,17 +144,30 @@ class IndexQueries:
             bytes_max=self._limits.page_bytes_max,
             with_records=request.with_records,
             where=where,
-            examined_max=self._limits.page_examined_max if where else 0,
+            examined_max=self._limits.page_examined_max if where else self._limits.page_counted_max,
+            key_prefixes=prefixes or (),
         )
         groups = groups_of(topology)
-        gathered = await self.gather(groups, spec, request, deadline)
-        page = merge_answers(gathered.answers, spec, groups)
-        response = kv_pb2.GetByIndexResponse(next_page_token=next_token(page, checksum), examined=gathered.examined)
-        describe_coverage(response, gathered, topology)
+        whole = GatheredPage([], is_stale(request.consistency), LostReplicas(self._clock, self._leader_cache))
+        response = kv_pb2.GetByIndexResponse()
+
+        async def read(part: QuerySpec) -> Page:
+            gathered = await self.gather(groups, part, request, deadline)
+            whole.missing = sorted({*whole.missing, *gathered.missing})
+            whole.behind_ms = max_behind_ms((whole.behind_ms, gathered.behind_ms))
+            response.examined = gathered.examined if prefixes is None else 0
+            return merge_answers(gathered.answers, part, groups)
+
+        if prefixes is None:
+            page = await read(spec)
+        else:
+            page = await visible_page(spec, read, self._clock, deadline) if prefixes else Page([], False, None)
         try:
             await fill_matches(response, page, with_records=spec.with_records)
         except ValueError as error:  # a pair or a row that another node has sent
             raise incomplete_error(groups) from error
+        response.next_page_token = next_token(page, checksum)
+        describe_coverage(response, whole, topology)
         return response
 
     async def gather(
@@ -358,6 +379,7 @@ def query_request(groups: Sequence[int], spec: QuerySpec) -> QueryRequest:
         where=[EntryRange(start=start, end=end) for start, end in spec.where],
         examined_max=spec.examined_max,
         all_indexes=spec.all_indexes,
+        key_prefixes=spec.key_prefixes,
     )
 
 
@@ -381,6 +403,7 @@ def query_spec(request: QueryRequest) -> QuerySpec:
         where=[Bounds(each.start, each.end) for each in request.where],
         examined_max=request.examined_max,
         all_indexes=request.all_indexes,
+        key_prefixes=tuple(request.key_prefixes),
     )
 
 

@@ -175,6 +175,8 @@ def check_query(request: QueryRequest) -> None:
         raise RingholdError("UNKNOWN_REQUEST", "the query has an invalid limit")
     if len(request.where) > FILTERS_MAX or (request.all_indexes and (request.index or not request.count_only)):
         raise RingholdError("UNKNOWN_REQUEST", "the query has invalid conditions")
+    if request.key_prefixes and (request.count_only or not request.index):
+        raise RingholdError("UNKNOWN_REQUEST", "only the matches of an index query are selected by prefixes of keys")
 
 
 def read_reply(answer: ReadAnswer, keys: Sequence[bytes]) -> ReadReply:

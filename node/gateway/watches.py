@@ -11,7 +11,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from math import ceil
-from typing import cast
+from typing import TypeAlias, cast
 
 from ...api.errors import Compacted, InvalidRequest, Overloaded, RingholdError, Unavailable
 from ...api.limits import KIB, Limits
@@ -41,6 +41,9 @@ PARTITIONS_PER_WATCH = 128
 
 ANY_SELECTION = Selection("key", b"")
 """That of the token of a whole stream. No key is empty."""
+
+Hide: TypeAlias = Callable[[kv_pb2.WatchResponse], None]
+"""Removes the changes that the reader of a stream may not see."""
 
 
 class Watches:
@@ -142,18 +145,20 @@ class WatchStream:
             self.remove(watch_id)
         del self._watches.streams[self]
 
-    async def next_response(self) -> kv_pb2.WatchResponse:
+    async def next_response(self, hide: Hide | None = None) -> kv_pb2.WatchResponse:
         """Wait for changes, or until progress must be reported. The first response of a watch says that it has begun.
+
+        With `hide`, the responses to watches of index entries don't show that a hidden record has had the entry.
 
         Raises Incomplete if a watched partition has no leader, Unavailable if the node is stopping, and as `refuse`.
         """
         while not self._watches.is_closed:
             response = None
             if self._clock.now() >= self._report_at:
-                response = self._report_progress()
+                response = self._report_progress(hide)
             elif self._turn:
                 await next_slice()
-                response = await self._serve(self._turn.popleft())
+                response = await self._serve(self._turn.popleft(), hide)
             elif self._starting or self._ready:
                 await self._start_watchers()
                 self._turn, self._ready = deque(self._ready), {}
@@ -175,7 +180,7 @@ class WatchStream:
         finally:
             timer.cancel()
 
-    def _report_progress(self) -> kv_pb2.WatchResponse | None:
+    def _report_progress(self, hide: Hide | None) -> kv_pb2.WatchResponse | None:
         """One token for all watchers at the end of their tails. Others get their own, and so does a single watcher."""
         self._report_at = self._clock.now() + PROGRESS_INTERVAL_S
         groups = [group for group, watchers in self._groups.items() if watchers]
@@ -183,6 +188,11 @@ class WatchStream:
             raise incomplete_error(sorted(silent))
         is_single = len(self.watchers) == 1
         excluded = [each for each in self.watchers.values() if each.positions or each.is_report_due or is_single]
+        if hide is not None:  # all of them, whether or not a hidden change has left them behind
+            indexed = [each for each in self.watchers.values() if each.selection.match == "index"]
+            excluded = [each for each in excluded if each.selection.match != "index"] + indexed
+            for watcher in indexed:
+                self._ready.pop(watcher, None)
         for watcher in excluded:
             if watcher not in self._starting:
                 watcher.is_report_due = True
@@ -226,7 +236,7 @@ class WatchStream:
         unplaced = {group for watcher in watchers for group in watcher.groups if group not in watcher.positions}
         return sorted(group for group in groups if group in unplaced or not self._feed.is_current(group))
 
-    async def _serve(self, watcher: Watcher) -> kv_pb2.WatchResponse | None:
+    async def _serve(self, watcher: Watcher, hide: Hide | None) -> kv_pb2.WatchResponse | None:
         """Read the next page of a watcher. None if it has nothing to report."""
         if not self._is_running(watcher):
             return None
@@ -249,6 +259,8 @@ class WatchStream:
                 positions[group] = position + passed
         if room < PAGE_BYTES_MAX and any(position < tails[group].revision for group, position in positions.items()):
             self._ready[watcher] = None
+        if hide is not None and response.changes:
+            hide(response)
         if not response.changes and not watcher.is_report_due:
             return None
         watcher.is_report_due = False

@@ -14,7 +14,6 @@ from google.protobuf.message import Message
 
 from ...api.access import grant_messages
 from ...api.errors import RingholdError, error_for, format_key
-from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ...api.proto.ringhold.v1 import auth_pb2, kv_pb2
 from ...api.status import to_operation_error
 from ...api.transactions import keys_of_transaction
@@ -167,7 +166,7 @@ class DeniedOperation:
 
 
 def run_as_user(permissions: Permissions, request: Message, run: Run) -> Awaitable[Message]:
-    """Run a request whose request_id belongs to the user."""
+    """Run a request whose request_id belongs to the user, or whose matches the user must be able to read."""
     return run(request, permissions)
 
 
@@ -215,13 +214,9 @@ def find_denied(permissions: Permissions, position: int, operation: kv_pb2.Opera
 
 async def run_query(
     permissions: Permissions, request: kv_pb2.GetByIndexRequest, run: Run, *, secrets: ClusterSecrets
-) -> Message:
-    """Run an index query, and remove the matches whose keys the user may not read."""
-    answer: kv_pb2.GetByIndexResponse = await run_with_encrypted_tokens(permissions, request, run, secrets=secrets)
-    if not permissions.allows(Right.READ):
-        answer.examined = 0
-        keep_allowed(permissions, Right.READ, answer.matches)
-    return answer
+) -> Any:
+    """Run an index query for the matches whose keys the user may read."""
+    return await run_with_encrypted_tokens(permissions, request, lambda each: run(each, permissions), secrets=secrets)
 
 
 async def run_with_encrypted_tokens(
@@ -244,12 +239,6 @@ def keep_allowed(permissions: Permissions, right: Right, items: MutableSequence[
         items.extend(allowed)
 
 
-async def run_legacy_query(permissions: Permissions, request: legacy_pb2.GetByIndexRequest, run: Run) -> Message:
-    """As `run_query`, for the older contract."""
-    answer: legacy_pb2.GetByIndexResponse = await run(request)
-    return legacy_pb2.GetByIndexResponse(keys=[key for key in answer.keys if permissions.allows(Right.READ, key)])
-
-
 async def describe_user(permissions: Permissions, _request: Message, _run: Run) -> Message:
     """The answer to WhoAmI if there are users."""
     grants = [Grant(right, prefix) for right, prefixes in permissions.prefixes.items() for prefix in prefixes]
@@ -263,6 +252,6 @@ def restricted_methods(secrets: ClusterSecrets) -> Mapping[str, Callable[[Permis
         "ringhold.v1.KV/Batch": run_batch,
         "ringhold.v1.KV/GetByIndex": partial(run_query, secrets=secrets),
         "ringhold.v1.KV/ListIndexes": partial(run_with_encrypted_tokens, secrets=secrets),
-        "api.DistributedStorageEngine/GetByIndex": run_legacy_query,
+        "api.DistributedStorageEngine/GetByIndex": run_as_user,
         "ringhold.v1.Auth/WhoAmI": describe_user,
     }

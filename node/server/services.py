@@ -127,13 +127,13 @@ class LegacyService:
         return legacy_pb2.DeleteResponse()
 
     async def get_by_index(
-        self, request: legacy_pb2.GetByIndexRequest, deadline: float
+        self, request: legacy_pb2.GetByIndexRequest, deadline: float, user: Permissions | None = None
     ) -> legacy_pb2.GetByIndexResponse:
         """All keys in one answer, because the contract has no pages. Raises InvalidRequest if they are too large."""
         query = kv_pb2.GetByIndexRequest(index=request.index, equals=request.value, limit=PAGE_ITEMS)
         answer, size = legacy_pb2.GetByIndexResponse(), 0
         while True:
-            page = await self._gateway.get_by_index(query, deadline)
+            page = await self._gateway.get_by_index(query, deadline, user)
             size += sum(len(match.key) for match in page.matches)
             if size > ANSWER_BYTES_MAX:
                 message = "the keys do not fit into one answer; ringhold.v1.KV.GetByIndex returns them in pages"

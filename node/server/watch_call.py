@@ -46,7 +46,7 @@ class WatchCall:
             async with asyncio.TaskGroup() as tasks:
                 receiving = tasks.create_task(self._receive(requests, parse))
                 while self._stream.watchers or not receiving.done():
-                    await self._send(await self._stream.next_response())
+                    await self._send(await self._stream.next_response(None if self._sees_all else self._hide))
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
 
@@ -76,6 +76,14 @@ class WatchCall:
             keep_allowed(permissions, Right.WATCH, response.changes)
         if not was_running or response.watch_id in self._stream.watchers:
             await self._write(response)
+
+    @property
+    def _sees_all(self) -> bool:
+        return bool(self._admitted_with) and all(not each or each.allows(Right.WATCH) for each in self._admitted_with)
+
+    def _hide(self, response: WatchResponse) -> None:
+        if (permissions := self._authorize(None)) is not None:
+            keep_allowed(permissions, Right.WATCH, response.changes)
 
     async def _check_all_watches(self) -> None:
         for number, watcher in enumerate(list(self._stream.watchers.values()), 1):

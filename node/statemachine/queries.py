@@ -88,6 +88,9 @@ class QuerySpec:
 
     A record matches only if it has an index entry in each range of `where` (`keyspace.entry_range`). Such a query for
     matches fails if it reads more than `examined_max` pairs.
+
+    If there are `key_prefixes`, other keys are skipped without reading their records. Such a query does not fail after
+    `examined_max` pairs, which may all be those of other users, but ends early.
     """
 
     index: str
@@ -100,6 +103,7 @@ class QuerySpec:
     where: Sequence[Bounds] = ()
     examined_max: int = 0
     all_indexes: bool = False
+    key_prefixes: tuple[bytes, ...] = ()
 
     def stored_ranges(self, groups: Sequence[int]) -> list[KeyRange]:
         """The range of stored keys in each group."""
@@ -299,42 +303,50 @@ def _first_pairs(
     """
     chunk = share = min(spec.limit + 1, -(-spec.limit // max(1, len(groups))) + CHUNK_SPARE)
     left = dict(zip(groups, spec.stored_ranges(groups), strict=True))
-    skip = spec.pair_offset()
+    skip, prefixes = spec.pair_offset(), spec.key_prefixes
     found: list[GroupPair] = []
-    examined = expired = tested_bytes = 0
+    examined = expired = hidden = tested_bytes = 0
     while left:
         last_keys: dict[int, bytes] = {}  # of the groups that may have more
         for some in _slices_of(list(left)):
             scans = view.scan_keys([left[group] for group in some], limit=chunk, reverse=spec.descending)
             for group, scanned in zip(some, scans, strict=True):
                 examined += len(scanned)
-                if spec.where and examined > spec.examined_max:
+                if spec.where and not prefixes and examined > spec.examined_max:
                     raise _too_many_examined(spec)
-                keys = live = scanned
+                visible = [key for key in scanned if has_key_prefix(key[skip:], prefixes)] if prefixes else scanned
+                hidden += len(scanned) - len(visible)
+                tested = live = visible
                 if spec.where or group in times:
-                    keys, live, size = yield from _matching(view, group, scanned, spec, times, tested_bytes)
+                    tested, live, size = yield from _matching(view, group, visible, spec, times, tested_bytes)
                     tested_bytes += size
                 if _has_expired_rows(group, times):
-                    expired += len(keys) - len(live)
+                    expired += len(tested) - len(live)
                 found += [(key[skip:], group) for key in live]
-                if len(scanned) == chunk or len(keys) < len(scanned):
-                    last_keys[group] = keys[-1]
+                if (is_cut := len(tested) < len(visible)) or len(scanned) == chunk:
+                    last_keys[group] = tested[-1] if is_cut else scanned[-1]
             found.sort(reverse=spec.descending)
             del found[spec.limit + 1 :]
-            if len(some) == SCANS_PER_SLICE:
+            if len(some) == SCANS_PER_SLICE or hidden:
                 yield
         left = {
             group: _after(left[group], key, spec)
             for group, key in last_keys.items()
             if len(found) <= spec.limit or _precedes(key[skip:], found[-1][0], spec)
         }
-        if left and (expired >= EXPIRED_PER_PAGE_MAX or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX):
+        has_read_enough = expired >= EXPIRED_PER_PAGE_MAX or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX
+        if left and (has_read_enough or (prefixes and examined >= spec.examined_max)):
             until = (max if spec.descending else min)(last_keys[group][skip:] for group in left)
             return [each for each in found if not _precedes(until, each[0], spec)], examined, until
-        is_first_large = chunk == share >= LARGE_SHARE and not spec.where and not expired
-        chunk_max = 2 * ROWS_PER_SLICE if spec.where or expired else spec.limit + 1
+        is_first_large = chunk == share >= LARGE_SHARE and not spec.where and not expired and not hidden
+        chunk_max = 2 * ROWS_PER_SLICE if spec.where or expired or hidden else spec.limit + 1
         chunk, share = chunk // 3 if is_first_large else min(chunk * 2, chunk_max), 0
     return found, examined, b""
+
+
+def has_key_prefix(pair: bytes, key_prefixes: tuple[bytes, ...]) -> bool:
+    """Whether the key of an index entry starts with one of the prefixes."""
+    return pair.partition(END)[2].startswith(key_prefixes)
 
 
 def _too_many_examined(spec: QuerySpec) -> InvalidRequest:

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 import pytest
 from support.nodes import node_processes, running_nodes
 
-from ringhold import Client, Get, Grant, Increment, Right, Role, Touch
+from ringhold import Client, Get, Grant, Increment, Right, Role, StartsWith, Touch
 from ringhold.node.cli.views.cluster import outcome_lines
 
 
@@ -69,3 +69,14 @@ def test_the_status_shows_who_fills_a_table_of_outcomes(clients: dict[str, Clien
         f"partition {ann.explain(key).partition}: 25% of the room for outcomes of requests is used, mostly by user ann"
     )
     assert [str(line) for line in outcome_lines(status)] == [expected]
+
+
+def test_queries_and_watches_have_only_the_keys_of_their_user(clients: dict[str, Client]) -> None:
+    """Although the users share an index."""
+    ann, bob = clients["ann"], clients["bob"]
+    with ann.watch(index=("mail", "x")) as changes:
+        bob.set("bob/1", "", indexes={"mail": "x", "pay": "73500"})
+        ann.set("ann/1", "", indexes={"mail": "x", "pay": "7"})
+        assert next(changes).key == b"ann/1"
+    assert [match.key for match in ann.find("mail", prefix="x", where={"pay": StartsWith("7")})] == [b"ann/1"]
+    assert list(ann.find("mail", "x", where={"pay": StartsWith("73")})) == []

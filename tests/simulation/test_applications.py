@@ -53,8 +53,8 @@ def skip_after_failover(original: Any) -> Any:
 
 
 def exclude_no_watch(original: Any) -> Any:
-    def report_progress(self: Any) -> Any:
-        if response := original(self):
+    def report_progress(self: Any, hide: Any) -> Any:
+        if response := original(self, hide):
             response.progress.ClearField("excluded_watch_ids")
         return response
 

@@ -328,24 +328,10 @@ async def test_an_increment_in_a_batch_needs_both_rights() -> None:
     ]
 
 
-async def test_a_query_answers_only_with_readable_keys() -> None:
-    """The right for an index does not show the keys of others."""
-
-    async def run(_request: object) -> kv_pb2.GetByIndexResponse:
-        matches = [kv_pb2.Match(key=key) for key in (b"orders/1", b"users/1", b"orders/2")]
-        return kv_pb2.GetByIndexResponse(matches=matches, next_page_token=b"next")
-
-    answer: Any = await run_query(
-        SHOP, kv_pb2.GetByIndexRequest(index="city"), run, secrets=ClusterSecrets([b"secret"])
-    )
-    assert [match.key for match in answer.matches] == [b"orders/1", b"orders/2"]
-    assert answer.next_page_token
-
-
 async def test_a_page_token_does_not_show_its_key() -> None:
     """It may be one that the user may not read. Any node that accepts the cluster secret continues the query."""
 
-    async def run(request: kv_pb2.GetByIndexRequest) -> kv_pb2.GetByIndexResponse:
+    async def run(request: kv_pb2.GetByIndexRequest, _user) -> kv_pb2.GetByIndexResponse:
         return kv_pb2.GetByIndexResponse(next_page_token={b"": b"users/1", b"users/1": b""}[request.page_token])
 
     async def next_token(token: bytes, *secrets: bytes) -> bytes:

@@ -157,7 +157,7 @@ class EndlessWatch:
     def close(self) -> None:
         self.watchers.clear()
 
-    async def next_response(self) -> kv_pb2.WatchResponse:
+    async def next_response(self, _hide: object) -> kv_pb2.WatchResponse:
         self.responses += 1
         return kv_pb2.WatchResponse(token=bytes(100 * KIB))
 

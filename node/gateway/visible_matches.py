@@ -1,0 +1,79 @@
+"""Builds the page of an index query for a user who may not read all keys.
+
+All users share the indexes. So that the entries of other keys neither fail a query nor show through it, nodes skip them
+before they test or count anything, and the gateway asks again until the page is what it would be without them. Only if
+that takes too long, the page ends early. See docs/guide/access.md.
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+
+from ...api.keys import prefix_end
+from ..runtime.clock import Clock
+from ..statemachine.merge import Match, Page, response_bytes, truncate_to_bytes
+from ..statemachine.queries import QuerySpec, has_key_prefix
+from ..storage.keyspace import END, Bounds, bounds_after, make_pair, split_pair
+
+SKIPPING_S_MAX = 1.0
+"""Then a page ends, full or not (P12). Lowering it lets users see smaller numbers of hidden entries as short pages."""
+
+
+async def visible_page(
+    spec: QuerySpec, read: Callable[[QuerySpec], Awaitable[Page]], clock: Clock, deadline: float
+) -> Page:
+    """The first matches with one of `spec.key_prefixes`. `read` queries all partitions once.
+
+    One match more than the page has room for shows that there is a next page.
+    """
+    stop_at = clock.now() + min(SKIPPING_S_MAX, (deadline - clock.now()) / 2)
+    rest = replace(spec, limit=spec.limit + 1)
+    matches: list[Match] = []
+    passed = b""
+    while True:
+        page = await read(rest)
+        # Nodes of release 8549a2d don't know the prefixes.
+        matches += [match for match in page.matches if has_key_prefix(match[0], spec.key_prefixes)]
+        shown = truncate_to_bytes(matches[: spec.limit], spec.bytes_max)
+        if len(shown) == len(matches) and not page.more:
+            return Page(shown, False, None)
+        is_late = clock.now() >= stop_at
+        if len(shown) < len(matches) or (is_late and shown):
+            return Page(shown, True, shown[-1][0])
+        assert page.resume is not None, "a page that is not the last one has an end"
+        if is_late and passed:
+            return Page([], True, shortest_between(passed, page.resume))
+        passed, room = page.resume, max(1, spec.bytes_max - response_bytes(matches))
+        rest = replace(rest, bounds=bounds_after(rest.bounds, passed, descending=spec.descending), bytes_max=room)
+
+
+def shortest_between(passed: bytes, reached: bytes) -> bytes:
+    r"""A short pair that is beyond `passed`, and not beyond `reached`. Both may be of hidden records.
+
+    Encrypting a position does not hide it: its user can store records around it, and see which are in the next page.
+    This one has only what all entries between the two have in common, and one more byte.
+
+    >>> shortest_between(make_pair(b"ann@x", b"k1"), make_pair(b"arthur@x", b"k2"))
+    b'ar\x00\x01'
+    >>> shortest_between(make_pair(b"Paris", b"u/900"), make_pair(b"Paris", b"u/123"))
+    b'Paris\x00\x01u/2'
+    """
+    value, key = split_pair(reached) if END in reached else (b"", b"")  # the token of a damaged pair is refused
+    is_ascending = passed < reached
+    rounded = bytes if is_ascending else prefix_end
+    values = (make_pair(rounded(value[:size]), b"") for size in range(1, len(value) + 1))
+    keys = (make_pair(value, rounded(key[:size])) for size in range(len(key) + 1))
+    for candidates in (values, keys):
+        for pair in candidates:
+            if passed < pair <= reached or reached <= pair < passed:
+                return pair
+    return reached
+
+
+def bounds_of_keys(equal: Bounds, key_prefixes: Sequence[bytes]) -> Bounds:
+    r"""Narrow the bounds of one index value, whose pairs are ordered by key, to the keys around the prefixes.
+
+    >>> bounds_of_keys(Bounds(b"v\x00\x01", b"v\x00\x02"), [b"b/", b"a/"])
+    Bounds(start=b'v\x00\x01a/', end=b'v\x00\x01b0')
+    """
+    ends = [prefix_end(each) for each in key_prefixes]
+    return Bounds(equal.start + min(key_prefixes), equal.start + max(ends) if all(ends) else equal.end)
