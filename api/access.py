@@ -34,7 +34,9 @@ def operation_of(message: auth_pb2.AccessOperation) -> AccessOperation:
         case "delete_all_users" if message.delete_all_users:
             return DeleteAllUsers()
         case "put_role":
-            return Role(message.put_role.name, grants_of(message.put_role.grants))
+            return role_of(message.put_role)
+        case "put_limited_role":
+            return role_of(message.put_limited_role)
         case "delete_role":
             return DeleteRole(message.delete_role)
         case "put_token":
@@ -55,6 +57,8 @@ def message_of(operation: AccessOperation) -> auth_pb2.AccessOperation:
             return auth_pb2.AccessOperation(delete_user=name)
         case DeleteAllUsers():
             return auth_pb2.AccessOperation(delete_all_users=True)
+        case Role(has_limits=True):
+            return auth_pb2.AccessOperation(put_limited_role=role_message(operation))
         case Role():
             return auth_pb2.AccessOperation(put_role=role_message(operation))
         case DeleteRole(name):
@@ -95,7 +99,17 @@ def user_message(user: User) -> auth_pb2.User:
 
 
 def role_message(role: Role) -> auth_pb2.Role:
-    return auth_pb2.Role(name=role.name, grants=grant_messages(role.grants))
+    return auth_pb2.Role(
+        name=role.name,
+        grants=grant_messages(role.grants),
+        requests_per_s_max=role.requests_per_s_max,
+        written_bytes_per_s_max=role.written_bytes_per_s_max,
+    )
+
+
+def role_of(message: auth_pb2.Role) -> Role:
+    """Raises InvalidAccessRules."""
+    return Role(message.name, grants_of(message.grants), message.requests_per_s_max, message.written_bytes_per_s_max)
 
 
 def grant_messages(grants: Iterable[Grant]) -> list[auth_pb2.Grant]:

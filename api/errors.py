@@ -176,6 +176,15 @@ class Overloaded(RingholdError):
     code = Code.RESOURCE_EXHAUSTED
 
 
+class RateLimited(Overloaded):
+    """The user has exceeded a limit of its roles on this node. Nothing was applied. See docs/guide/access.md."""
+
+    @property
+    def retry_after_s(self) -> float:
+        """The time until the node admits the request, unless other requests of the user come first."""
+        return (number_in(self.details, "retry_after_ms") or 0) / 1000
+
+
 class DataLoss(RingholdError):
     """No healthy replica of the record is left."""
 
@@ -315,6 +324,7 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     "OVERLOADED": Overloaded,
     "DEDUPE_FULL": Overloaded,
     "DISK_FULL": Overloaded,
+    "RATE_LIMITED": RateLimited,
     "NO_HEALTHY_REPLICA": DataLoss,
     "CLUSTER_MISMATCH": ClusterMismatch,
     "UNAUTHENTICATED": AccessDenied,

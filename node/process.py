@@ -567,7 +567,12 @@ async def start_servers(
     server.add_generic_rpc_handlers((*services, transport.service()))
     await server.start()
     collector = NodeCollector(
-        node=node, engine=engine, calls=calls.counters, refused_callers=checks.refused_callers, clock=clock
+        node=node,
+        engine=engine,
+        calls=calls.counters,
+        rate_limited=access.rate_limits.refused,
+        refused_callers=checks.refused_callers,
+        clock=clock,
     )
     rest = RestApi(
         calls=calls,

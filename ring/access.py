@@ -6,7 +6,7 @@ long as there are no users, every request is allowed. See docs/guide/access.md.
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from operator import attrgetter
 from typing import Any, TypeAlias
@@ -19,6 +19,7 @@ ACCESS_BYTES_MAX = 1024 * 1024
 SCOPE_BYTES_MAX = 1_024
 DESCRIPTION_CHARACTERS_MAX = 200
 EXPIRY_MS_MAX = 2**53 - 1
+RATE_MAX = 2**53 - 1
 HASH_BYTES = 32
 TOKEN_ID_CHARACTERS = 12
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}", re.ASCII)
@@ -64,10 +65,21 @@ class Grant:
 
 @dataclass(frozen=True, slots=True)
 class Role:
-    """A named set of grants."""
+    """A named set of grants, and limits for each of its users on each node. A limit of 0 means none."""
 
     name: str
     grants: tuple[Grant, ...] = ()
+    requests_per_s_max: int = 0
+    written_bytes_per_s_max: int = 0
+
+    def __post_init__(self) -> None:
+        for limit in (self.requests_per_s_max, self.written_bytes_per_s_max):
+            if type(limit) is not int or not 0 <= limit <= RATE_MAX:
+                raise InvalidAccessRules(f"the limit of a role is a whole number from 0 to {RATE_MAX}, not {limit!r}")
+
+    @property
+    def has_limits(self) -> bool:
+        return bool(self.requests_per_s_max or self.written_bytes_per_s_max)
 
 
 ADMIN_ROLE = Role("admin", (Grant(Right.ADMIN),))
@@ -142,10 +154,15 @@ AccessOperation: TypeAlias = User | Role | Token | DeleteUser | DeleteAllUsers |
 
 @dataclass(frozen=True, slots=True)
 class Permissions:
-    """All rights of one user. `prefixes` are those for which each right is granted."""
+    """All rights of one user. `prefixes` are those for which each right is granted.
+
+    Each limit is the highest among the user's roles that have it; 0 if none does.
+    """
 
     user: str
     prefixes: Mapping[Right, tuple[bytes, ...]]
+    requests_per_s_max: int = 0
+    written_bytes_per_s_max: int = 0
 
     def allows(self, right: Right, subject: bytes = b"") -> bool:
         """Whether the user has a right for `subject`: a key, or the name of an index.
@@ -193,7 +210,12 @@ class AccessRules:
     @property
     def encoded_bytes(self) -> int:
         """The size of the JSON encoding."""
-        return len(msgspec.json.encode(self))
+        return len(msgspec.json.encode(self.document()))
+
+    def document(self) -> dict[str, object]:
+        """What is encoded as JSON. Limits appear only in roles that have one: release 8549a2d rejects these fields."""
+        roles = [role if role.has_limits else {"name": role.name, "grants": role.grants} for role in self.roles]
+        return {"users": self.users, "roles": roles, "tokens": self.tokens}
 
     def permissions(self) -> Mapping[str, Permissions]:
         """The rights of each user, by name."""
@@ -235,19 +257,23 @@ class PermissionsByUser(Mapping[str, Permissions]):
     """Computes the rights of a user when they are first needed: for all at once it would take users times grants."""
 
     def __init__(self, rules: AccessRules) -> None:
-        self._grants = {role.name: role.grants for role in (ADMIN_ROLE, *rules.roles)}
+        self._roles_by_name = {role.name: role for role in (ADMIN_ROLE, *rules.roles)}
         self._roles = {user.name: user.roles for user in rules.users}
-        self._prefixes: dict[tuple[str, ...], Mapping[Right, tuple[bytes, ...]]] = {}
+        self._of_roles: dict[tuple[str, ...], Permissions] = {}
         """Shared by the users with the same roles."""
         self._known: dict[str, Permissions] = {}
 
     def __getitem__(self, user: str) -> Permissions:
         if user not in self._known:
-            roles = tuple(dict.fromkeys(self._roles[user]))
-            if roles not in self._prefixes:
-                grants = (grant for role in roles for grant in self._grants[role])
-                self._prefixes[roles] = permissions_of(user, grants).prefixes
-            self._known[user] = Permissions(user, self._prefixes[roles])
+            names = tuple(dict.fromkeys(self._roles[user]))
+            if names not in self._of_roles:
+                roles = [self._roles_by_name[name] for name in names]
+                self._of_roles[names] = replace(
+                    permissions_of(user, (grant for role in roles for grant in role.grants)),
+                    requests_per_s_max=max((role.requests_per_s_max for role in roles), default=0),
+                    written_bytes_per_s_max=max((role.written_bytes_per_s_max for role in roles), default=0),
+                )
+            self._known[user] = replace(self._of_roles[names], user=user)
         return self._known[user]
 
     def __iter__(self) -> Iterator[str]:

@@ -27,6 +27,7 @@ EPOCH_JUMP_MAX = 2**32
 """How many changes a node can have missed. Without a limit, one wrong topology could use up all epochs."""
 
 FEATURE_LEVEL_MAX = 2**31 - 1
+ROLE_LIMITS_LEVEL = 2
 NODES_MAX = 4_096
 REPLICATION_FACTOR_MAX = 9
 TEXT_CHARACTERS_MAX = 256
@@ -118,6 +119,8 @@ class Topology:
         if ids != sorted(set(ids)):
             raise InvalidTopology("the nodes are not in ascending order of their ids, or not unique")
         _check_distinct("a node's name", [node.name for node in self.nodes if node.state is not NodeState.REMOVED])
+        if self.feature_level < ROLE_LIMITS_LEVEL and any(role.has_limits for role in self.access.roles):
+            raise InvalidTopology(f"the limits of roles need feature level {ROLE_LIMITS_LEVEL}")
         _check_targets(self)
         _check_size(self)
 
@@ -175,6 +178,7 @@ class Topology:
         document = {
             **{field.name: getattr(self, field.name) for field in fields(self)},
             "targets": [[position[node_id] for node_id in replicas] for replicas in self.targets],
+            "access": self.access.document(),
             "system_voters": [position[node_id] for node_id in self.system_voters],
             "moving": [[group, [position[node_id] for node_id in holders]] for group, holders in self.moving],
         }

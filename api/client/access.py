@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 
 from ...ring.access import AccessOperation, Grant, InvalidAccessRules, Role, Token, User
-from ..access import grants_of, message_of, operations_of
+from ..access import grants_of, message_of, operations_of, role_of
 from ..errors import InvalidRequest
 from ..proto.ringhold.v1 import auth_pb2
 from .arguments import check_seconds, check_str, wrong_type
@@ -48,10 +48,15 @@ class AccessChange:
 
 @dataclass(frozen=True, slots=True)
 class AuthenticatedUser:
-    """The user of a client, and what it may do. `user` is empty if the cluster has no users: everything is allowed."""
+    """The user of a client, and what it may do. `user` is empty if the cluster has no users: everything is allowed.
+
+    The limits are those of `Role`.
+    """
 
     user: str
     grants: tuple[Grant, ...]
+    requests_per_s_max: int = 0
+    written_bytes_per_s_max: int = 0
 
 
 def new_token() -> str:
@@ -104,10 +109,15 @@ def change_access_request(operations: tuple[AccessOperation, ...]) -> auth_pb2.C
     return request
 
 
+def authenticated_user_of(answer: auth_pb2.WhoAmIResponse) -> AuthenticatedUser:
+    limits = answer.requests_per_s_max, answer.written_bytes_per_s_max
+    return AuthenticatedUser(answer.user, grants_of(answer.grants), *limits)
+
+
 def access_list_of(answer: auth_pb2.ListAccessResponse) -> AccessList:
     return AccessList(
         users=tuple(User(user.name, tuple(user.roles)) for user in answer.users),
-        roles=tuple(Role(role.name, grants_of(role.grants)) for role in answer.roles),
+        roles=tuple(map(role_of, answer.roles)),
         tokens=tuple(
             TokenDescription(token.id, token.user, token.expires_at_ms, token.description) for token in answer.tokens
         ),

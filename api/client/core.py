@@ -11,7 +11,6 @@ from typing import Any, TypeVar
 from google.protobuf.message import Message
 
 from ...ring.access import AccessOperation
-from ..access import grants_of
 from ..commands import REQUEST_ID_BYTES
 from ..errors import InDoubt, InvalidRequest
 from ..proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
@@ -22,6 +21,7 @@ from .access import (
     AccessList,
     AuthenticatedUser,
     access_list_of,
+    authenticated_user_of,
     change_access_request,
     check_token,
     credentials,
@@ -422,7 +422,7 @@ class ClientCore:
         return self._bulk_call(
             auth_pb2.WhoAmIRequest(),
             timeout,
-            lambda answer, _: AuthenticatedUser(answer.user, grants_of(answer.grants)),
+            lambda answer, _: authenticated_user_of(answer),
         )
 
     def list_access(self, timeout: Duration | None) -> Call[AccessList]:

@@ -19,8 +19,8 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
 from ...api.proto.ringhold.v1 import auth_pb2
 from ...gossip.core.member import Member
 from ...ring import changes
-from ...ring.access import AccessOperation, Right
-from ...ring.topology import SYSTEM_GROUP, NodeState, Topology
+from ...ring.access import AccessOperation, Right, Role
+from ...ring.topology import ROLE_LIMITS_LEVEL, SYSTEM_GROUP, NodeState, Topology
 from ..gateway.router import Router, to_failure
 from ..membership.topology_follower import wait_until_adopted
 from ..peers.exchange import Respond
@@ -28,6 +28,7 @@ from ..rebalance.authors import check_author
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
 from ..replication.pending import NotLeader
 from ..runtime.clock import Clock
+from ..statemachine.levels import not_enabled
 
 
 class AccessCommands:
@@ -57,9 +58,11 @@ class AccessCommands:
     ) -> auth_pb2.ChangeAccessResponse:
         """Commit a change if its author still has the right, and wait until the nodes use it.
 
-        Raises AccessDenied, InvalidRequest, ChangeRefused and Unavailable.
+        Raises AccessDenied, InvalidRequest, ChangeRefused, Unsupported and Unavailable.
         """
-        operations = operations_of(request)
+        operations, level = operations_of(request), self._topology().feature_level
+        if level < ROLE_LIMITS_LEVEL and any(isinstance(each, Role) and each.has_limits for each in operations):
+            raise not_enabled(ROLE_LIMITS_LEVEL, level)  # here, because a leader of release 8549a2d may ignore them
 
         async def forward(leader: str, timeout_s: float) -> int:
             forwarded = Request(change_access=ChangeAccessRequest(change=request.SerializeToString(), author=author))

@@ -19,6 +19,7 @@ from ..runtime.log_limit import LogRateLimit
 from ..tls.subject import Subject
 from .authentication import Authentication, token_id
 from .client_certificates import certificate_user, user_of_certificate
+from .rate_limits import RateLimits
 from .rights import AUDITED, CHECKS, Check, Run, anybody, restricted_methods, run_batch
 
 FIRST_USER_METHOD: Final = "ringhold.v1.Auth/ChangeAccess"
@@ -69,6 +70,7 @@ class AccessControl:
     ) -> None:
         self._are_rules_current = are_rules_current
         self.restricted = restricted_methods(secrets)
+        self.rate_limits = RateLimits(rules=rules, clock=clock)
         self._needs_users = needs_users
         self._cluster = cluster
         self._authentication = Authentication(rules=rules)
@@ -80,9 +82,11 @@ class AccessControl:
     def authorize(self, method: str, request: Message, context: Any) -> Permissions | None:
         """Return the user of a gRPC request; None if there are no users.
 
-        Raises AccessDenied if the request is not allowed, and Unavailable if another node may allow it.
+        Raises AccessDenied if the request is not allowed, Unavailable if another node may allow it, and RateLimited.
         """
         permissions = self._check_call(method, CHECKS[method], request, context)
+        if permissions is not None and (permissions.requests_per_s_max or permissions.written_bytes_per_s_max):
+            self.rate_limits.admit(permissions, method, request)
         if method in AUDITED and method not in CHANGE_METHODS:
             self._log_allowed(method, permissions, request, context)
         return permissions

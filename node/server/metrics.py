@@ -31,12 +31,14 @@ class NodeCollector(Collector):
         engine: Engine,
         calls: CallCounters,
         refused_callers: RefusedCallers,
+        rate_limited: Mapping[tuple[str, str], int],
         clock: Clock,
     ) -> None:
         self._node = node
         self._clock = clock
         self._engine = engine
         self._calls = calls
+        self._rate_limited = rate_limited
         self._refused_callers = refused_callers
 
     def collect(self) -> Iterable[Metric]:
@@ -49,6 +51,14 @@ class NodeCollector(Collector):
         for (method, reason), count in self._calls.finished.items():
             finished.add_metric([method, reason], count)
         yield finished
+        limited = CounterMetricFamily(
+            "ringhold_requests_rate_limited",
+            "Requests refused by a limit of the user's roles.",
+            labels=["user", "rate"],
+        )
+        for labels, count in self._rate_limited.items():
+            limited.add_metric(labels, count)
+        yield limited
         yield gauge("ringhold_requests_in_flight", "Client requests being processed.", self._calls.in_flight)
         watches = self._node.gateway.watches
         yield gauge("ringhold_watchers", "Watches of all streams.", watches.count)

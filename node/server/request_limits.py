@@ -32,7 +32,7 @@ def check_cluster_change(request: cluster_pb2.ChangeRequest, _limits: Limits) ->
 
 def check_access_change(request: auth_pb2.ChangeAccessRequest, _limits: Limits) -> None:
     check_operation_count(len(request.operations))
-    grants = sum(len(each.put_role.grants) for each in request.operations)
+    grants = sum(len(each.put_role.grants) + len(each.put_limited_role.grants) for each in request.operations)
     roles = sum(len(each.put_user.roles) for each in request.operations)
     if max(request.ByteSize(), grants * GRANT_BYTES_MIN + roles * ROLE_NAME_BYTES_MIN) > ACCESS_BYTES_MAX:
         raise change_invalid(f"the change is larger than the {ACCESS_BYTES_MAX} bytes that all rules may take")

@@ -242,7 +242,12 @@ def keep_allowed(permissions: Permissions, right: Right, items: MutableSequence[
 async def describe_user(permissions: Permissions, _request: Message, _run: Run) -> Message:
     """The answer to WhoAmI if there are users."""
     grants = [Grant(right, prefix) for right, prefixes in permissions.prefixes.items() for prefix in prefixes]
-    return auth_pb2.WhoAmIResponse(user=permissions.user, grants=grant_messages(grants))
+    return auth_pb2.WhoAmIResponse(
+        user=permissions.user,
+        grants=grant_messages(grants),
+        requests_per_s_max=permissions.requests_per_s_max,
+        written_bytes_per_s_max=permissions.written_bytes_per_s_max,
+    )
 
 
 def restricted_methods(secrets: ClusterSecrets) -> Mapping[str, Callable[[Permissions, Any, Run], Awaitable[Message]]]:

@@ -5,10 +5,11 @@ epoch. If two proposers see the same epoch, only one succeeds, and a retry has n
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from enum import StrEnum
 
 import msgspec
+from msgspec import UNSET
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
 from ...ring.changes import TopologyChange
@@ -37,7 +38,8 @@ class TopologyVerdict(StrEnum):
 
 def encode_change(change: TopologyChange) -> bytes:
     """Encode a command for the log: JSON {field of TopologyChange: value, ...}, with sorted keys."""
-    return msgspec.json.encode(change, order="sorted")
+    document = {field.name: value for field in fields(change) if (value := getattr(change, field.name)) is not UNSET}
+    return msgspec.json.encode({**document, "access": change.access and change.access.document()}, order="sorted")
 
 
 def decode_change(encoded: bytes) -> TopologyChange:

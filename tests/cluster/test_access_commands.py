@@ -41,6 +41,8 @@ def test_mistakes_change_nothing(tmp_path):
                 assert refused.returncode != 0
                 assert message in refused.stderr
             assert client.list_access() == before
+        assert ringhold("role set slow read --requests-per-s-max 5 --written-bytes-per-s-max 70").returncode == 0
+        assert "slow\tread\t5 requests/s, 70 written bytes/s" in ringhold("role list -o plain").stdout
         assert ringhold(f"{revoke} --force").returncode == 0
 
 

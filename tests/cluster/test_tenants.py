@@ -2,18 +2,26 @@
 
 from collections.abc import Iterator
 from contextlib import ExitStack
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
 
 import pytest
-from support.nodes import node_processes, running_nodes
+from support.nodes import NodeProcess, node_processes, running_nodes
 
-from ringhold import Client, Get, Grant, Increment, Right, Role, StartsWith, Touch
+from ringhold import Client, Get, Grant, Increment, RateLimited, Right, Role, StartsWith, Touch
 from ringhold.node.cli.views.cluster import outcome_lines
 
 
 @pytest.fixture(scope="module")
-def clients(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Client]]:
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    with running_nodes(node_processes(tmp_path_factory.mktemp("tenants"), 1)) as (node,):
+        yield node
+
+
+@pytest.fixture(scope="module")
+def clients(node: NodeProcess) -> Iterator[dict[str, Client]]:
     """By user: root, and ann and bob, who have their own keys, the keys shared/, and all indexes."""
-    with running_nodes(node_processes(tmp_path_factory.mktemp("tenants"), 1)) as (node,), ExitStack() as stack:
+    with ExitStack() as stack:
         with Client([node.grpc]) as nobody:
             clients = {"root": Client([node.grpc], token=nobody.create_user("root", roles=["admin"]))}
         root = stack.enter_context(clients["root"])
@@ -80,3 +88,28 @@ def test_queries_and_watches_have_only_the_keys_of_their_user(clients: dict[str,
         assert next(changes).key == b"ann/1"
     assert [match.key for match in ann.find("mail", prefix="x", where={"pay": StartsWith("7")})] == [b"ann/1"]
     assert list(ann.find("mail", "x", where={"pay": StartsWith("73")})) == []
+
+
+def test_a_limited_user_is_told_when_to_retry(clients: dict[str, Client], node: NodeProcess) -> None:
+    """By the client and by REST, and the metrics count it. Reads go on."""
+    root, role = clients["root"], Role("slow", (Grant(Right.READ), Grant(Right.WRITE), Grant(Right.METRICS)), 10_000, 1)
+    root.change_access(role)
+    assert role in root.list_access().roles
+    token = root.create_user("slow", roles=["slow"])
+
+    def http(path: str, **named):
+        headers = {"Authorization": f"Bearer {token}"}
+        return urlopen(Request(f"http://{node.http}{path}", headers=headers, **named), timeout=30)
+
+    with Client([node.grpc], token=token) as slow:
+        assert slow.whoami().written_bytes_per_s_max == 1
+        slow.set("slow", bytes(10_000))
+        with pytest.raises(RateLimited, match="user slow is limited to 1 written bytes per second") as refused:
+            slow.set("slow", "")
+        assert 9_000 < refused.value.retry_after_s < 10_100
+        assert slow.get("slow").value == bytes(10_000)
+    with pytest.raises(HTTPError) as failed:
+        http("/v1/kv/slow", method="DELETE")
+    with failed.value as answer, http("/metrics") as metrics:
+        assert (answer.code, int(answer.headers["Retry-After"]) > 9_000) == (429, True)
+        assert b'ringhold_requests_rate_limited_total{rate="written_bytes",user="slow"}' in metrics.read()

@@ -1,5 +1,6 @@
 """The feature level holds in clusters with two releases, and the checks of such runs detect what would break it."""
 
+import asyncio
 from contextlib import nullcontext
 
 import pytest
@@ -9,6 +10,8 @@ from simulation.seams import method, used_by
 from simulation.upgrades import OLD_LEVEL, RAISE, run_upgrade
 from simulation.workload import WorkloadSettings
 
+from ringhold.api.errors import Unsupported
+from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ringhold.node.gateway import gateway
 from ringhold.node.membership.feature_levels import FeatureLevels
 from ringhold.node.rebalance import cluster_upgrade
@@ -43,6 +46,28 @@ async def new_operation_with_an_old_node(simulator, releases):
 async def requests_with_an_old_node(simulator, releases):
     await start(simulator, releases)
     await simulator.run_workload(WorkloadSettings(0.12, 10.0, may_fail=False), 1)
+
+
+async def limits_wait_for_the_level(simulator, releases):
+    async def put_role():
+        machine = simulator.machines[1]
+        request = ChangeAccessRequest(operations=[{"put_role": {"name": "slow", "requests_per_s_max": 5}}])
+        change = machine.node.access_commands.change_access(request, machine.clock.now() + 10)
+        await machine.process.run(asyncio.ensure_future, change)
+
+    await start(simulator, releases)
+    with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
+        await put_role()
+    await upgrade_first_node(simulator, releases)
+    assert await simulator.membership.change_topology(RAISE)
+    await put_role()
+    assert [machine.node.access_rules.roles[0].requests_per_s_max for machine in simulator.machines] == [5] * 3
+
+
+def test_roles_get_limits_only_when_all_nodes_can_read_them():
+    """Before, the error names the command that raises the level."""
+    result = run_upgrade(0, limits_wait_for_the_level)
+    assert not result.violations, result.describe()
 
 
 async def node_goes_back_after_it_has_answered(simulator, releases):

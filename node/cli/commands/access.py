@@ -114,7 +114,13 @@ def list_users(options: ClientOptions) -> None:
         options.show(users_view(client.list_access()))
 
 
-@role.command("set", epilog=examples("ringhold role set shop read,write:orders/ query:orders_ cluster.view"))
+@role.command(
+    "set",
+    epilog=examples(
+        "ringhold role set shop read,write:orders/ query:orders_ cluster.view",
+        "ringhold role set jobs read,write:jobs/ --requests-per-s-max 500",
+    ),
+)
 @with_client_options
 def set_role(
     options: ClientOptions,
@@ -122,16 +128,26 @@ def set_role(
     grants: Annotated[
         list[str], typer.Argument(metavar="RIGHT[,RIGHT][:PREFIX]", help="What the role allows.", show_default=False)
     ],
+    requests_per_s_max: Annotated[
+        int, typer.Option(min=0, metavar="N", help="Requests per second, of each user on each node. 0: no limit.")
+    ] = 0,
+    written_bytes_per_s_max: Annotated[
+        int, typer.Option(min=0, metavar="N", help="Bytes of mutations per second, likewise.")
+    ] = 0,
     force: Force = False,
 ) -> None:
-    """Create a role, or replace its rights.
+    """Create a role, or replace its rights and limits.
 
     Rights: read, write and watch for keys with a prefix, query for indexes whose name has a prefix, cluster.view,
     cluster.change, metrics and admin. Without a colon and a prefix, the right is granted for all keys or indexes.
     """
-    from ....api.client import Role
+    from ....ring.access import InvalidAccessRules, Role
 
-    changed = Role(name, tuple(grant for text in grants for grant in parse_grants(text)))
+    parsed = tuple(grant for text in grants for grant in parse_grants(text))
+    try:
+        changed = Role(name, parsed, requests_per_s_max, written_bytes_per_s_max)
+    except InvalidAccessRules as error:
+        raise CommandFailed(str(error), ExitCode.USAGE) from error
     check_change(options, changed, force=force)
     change(options, f"role {name} set", changed)
 
@@ -149,7 +165,7 @@ def delete_role(options: ClientOptions, name: RoleName) -> None:
 @role.command("list", epilog=examples("ringhold role list"))
 @with_client_options
 def list_roles(options: ClientOptions) -> None:
-    """Show all roles and their rights."""
+    """Show all roles, their rights and their limits."""
     from ..views.access import roles_view
 
     with options.connect() as client:
@@ -200,7 +216,7 @@ def list_tokens(options: ClientOptions) -> None:
 @app.command("whoami", rich_help_panel=PANEL, epilog=examples("ringhold whoami"))
 @with_client_options
 def show_identity(options: ClientOptions) -> None:
-    """Show your user and its rights."""
+    """Show your user, its rights and its limits."""
     from ..views.access import identity_view
 
     with options.connect() as client:
@@ -222,7 +238,7 @@ def change(options: ClientOptions, what: str, *operations: "AccessOperation") ->
 def check_change(options: ClientOptions, operation: "AccessOperation", *, force: bool) -> None:
     """Raises CommandFailed if the operation names something that does not exist, or locks the administrators out.
 
-    Nodes accept both: a change must be repeatable, and administrators may have certificates instead of tokens.
+    Nodes accept both: a change must be repeatable, and programs may take the last token on purpose.
     """
     from ....ring.access import ADMIN_ROLE, DeleteRole, DeleteUser, RevokeToken, User
 

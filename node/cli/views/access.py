@@ -10,7 +10,7 @@ from ..output import OutputView, Unwrapped, borderless_table, printable, stacked
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from ....api.client import AccessChange, AccessList, AuthenticatedUser, Grant
+    from ....api.client import AccessChange, AccessList, AuthenticatedUser, Grant, Role
 
 YEAR_10000_MS = 253_402_300_800_000
 """`datetime` ends here."""
@@ -47,7 +47,11 @@ def users_view(access: "AccessList") -> OutputView:
 
 def roles_view(access: "AccessList") -> OutputView:
     rows = [("admin", "admin"), *((role.name, " ".join(grant_texts(role.grants))) for role in access.roles)]
-    return list_view(("role", "rights"), rows, "", {"roles": list(map(asdict, access.roles))})
+    json: dict[str, object] = {"roles": list(map(asdict, access.roles))}
+    if not any(role.has_limits for role in access.roles):
+        return list_view(("role", "rights"), rows, "", json)
+    limits = ["", *map(limits_text, access.roles)]
+    return list_view(("role", "rights", "limits"), [(*a, b) for a, b in zip(rows, limits, strict=True)], "", json)
 
 
 def tokens_view(access: "AccessList") -> OutputView:
@@ -67,6 +71,8 @@ def identity_view(identity: "AuthenticatedUser") -> OutputView:
         if identity.user
         else "The cluster has no users: everything is allowed."
     )
+    if limits := limits_text(identity):
+        text += f"; limits on each node: {limits}"
     return OutputView(
         table=lambda: styled(text),
         json=lambda: asdict(identity),
@@ -93,6 +99,12 @@ def list_view(
 def grant_texts(grants: "Iterable[Grant]") -> list[str]:
     """The grants as the command line takes them."""
     return [f"{grant.right}:{printable(grant.prefix)}" if grant.prefix else str(grant.right) for grant in grants]
+
+
+def limits_text(limited: "Role | AuthenticatedUser") -> str:
+    """Empty if there are no limits."""
+    rates = ((limited.requests_per_s_max, "requests/s"), (limited.written_bytes_per_s_max, "written bytes/s"))
+    return ", ".join(f"{rate} {unit}" for rate, unit in rates if rate)
 
 
 def expiry_text(expires_at_ms: int) -> str:

@@ -151,6 +151,7 @@ def metrics_of(machine: Machine) -> str:
             NodeCollector(
                 node=machine.node,
                 engine=machine.engine,
+                rate_limited={},
                 calls=CallCounters(UnreadAnswers(1)),
                 refused_callers=RefusedCallers(warn=ignore_log, clock=machine.node._clock),
                 clock=machine.node._clock,

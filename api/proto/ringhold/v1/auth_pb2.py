@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n)ringhold/api/proto/ringhold/v1/auth.proto\x12\x0bringhold.v1\":\n\x05Grant\x12!\n\x05right\x18\x01 \x01(\x0e\x32\x12.ringhold.v1.Right\x12\x0e\n\x06prefix\x18\x02 \x01(\x0c\"8\n\x04Role\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\"\n\x06grants\x18\x02 \x03(\x0b\x32\x12.ringhold.v1.Grant\"#\n\x04User\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05roles\x18\x02 \x03(\t\"]\n\x05Token\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04user\x18\x02 \x01(\t\x12\x15\n\rexpires_at_ms\x18\x03 \x01(\x04\x12\x13\n\x0b\x64\x65scription\x18\x04 \x01(\t\x12\x0e\n\x06sha256\x18\x05 \x01(\x0c\"\xf2\x01\n\x0f\x41\x63\x63\x65ssOperation\x12%\n\x08put_user\x18\x01 \x01(\x0b\x32\x11.ringhold.v1.UserH\x00\x12\x15\n\x0b\x64\x65lete_user\x18\x02 \x01(\tH\x00\x12%\n\x08put_role\x18\x03 \x01(\x0b\x32\x11.ringhold.v1.RoleH\x00\x12\x15\n\x0b\x64\x65lete_role\x18\x04 \x01(\tH\x00\x12\'\n\tput_token\x18\x05 \x01(\x0b\x32\x12.ringhold.v1.TokenH\x00\x12\x16\n\x0crevoke_token\x18\x06 \x01(\tH\x00\x12\x1a\n\x10\x64\x65lete_all_users\x18\x07 \x01(\x08H\x00\x42\x06\n\x04kind\"\x0f\n\rWhoAmIRequest\"B\n\x0eWhoAmIResponse\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\"\n\x06grants\x18\x02 \x03(\x0b\x32\x12.ringhold.v1.Grant\"\x13\n\x11ListAccessRequest\"|\n\x12ListAccessResponse\x12 \n\x05users\x18\x01 \x03(\x0b\x32\x11.ringhold.v1.User\x12 \n\x05roles\x18\x02 \x03(\x0b\x32\x11.ringhold.v1.Role\x12\"\n\x06tokens\x18\x03 \x03(\x0b\x32\x12.ringhold.v1.Token\"G\n\x13\x43hangeAccessRequest\x12\x30\n\noperations\x18\x01 \x03(\x0b\x32\x1c.ringhold.v1.AccessOperation\"@\n\x14\x43hangeAccessResponse\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12\x19\n\x11unconfirmed_nodes\x18\x02 \x03(\t*\xb7\x01\n\x05Right\x12\x15\n\x11RIGHT_UNSPECIFIED\x10\x00\x12\x0e\n\nRIGHT_READ\x10\x01\x12\x0f\n\x0bRIGHT_WRITE\x10\x02\x12\x0f\n\x0bRIGHT_QUERY\x10\x03\x12\x16\n\x12RIGHT_CLUSTER_VIEW\x10\x04\x12\x18\n\x14RIGHT_CLUSTER_CHANGE\x10\x05\x12\x11\n\rRIGHT_METRICS\x10\x06\x12\x0f\n\x0bRIGHT_ADMIN\x10\x07\x12\x0f\n\x0bRIGHT_WATCH\x10\x08\x32\xed\x01\n\x04\x41uth\x12\x41\n\x06WhoAmI\x12\x1a.ringhold.v1.WhoAmIRequest\x1a\x1b.ringhold.v1.WhoAmIResponse\x12M\n\nListAccess\x12\x1e.ringhold.v1.ListAccessRequest\x1a\x1f.ringhold.v1.ListAccessResponse\x12S\n\x0c\x43hangeAccess\x12 .ringhold.v1.ChangeAccessRequest\x1a!.ringhold.v1.ChangeAccessResponseB2\n\x0bringhold.v1B\tAuthProtoP\x01Z\x16ringhold/v1;ringholdv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n)ringhold/api/proto/ringhold/v1/auth.proto\x12\x0bringhold.v1\":\n\x05Grant\x12!\n\x05right\x18\x01 \x01(\x0e\x32\x12.ringhold.v1.Right\x12\x0e\n\x06prefix\x18\x02 \x01(\x0c\"u\n\x04Role\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\"\n\x06grants\x18\x02 \x03(\x0b\x32\x12.ringhold.v1.Grant\x12\x1a\n\x12requests_per_s_max\x18\x03 \x01(\x04\x12\x1f\n\x17written_bytes_per_s_max\x18\x04 \x01(\x04\"#\n\x04User\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05roles\x18\x02 \x03(\t\"]\n\x05Token\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04user\x18\x02 \x01(\t\x12\x15\n\rexpires_at_ms\x18\x03 \x01(\x04\x12\x13\n\x0b\x64\x65scription\x18\x04 \x01(\t\x12\x0e\n\x06sha256\x18\x05 \x01(\x0c\"\xa1\x02\n\x0f\x41\x63\x63\x65ssOperation\x12%\n\x08put_user\x18\x01 \x01(\x0b\x32\x11.ringhold.v1.UserH\x00\x12\x15\n\x0b\x64\x65lete_user\x18\x02 \x01(\tH\x00\x12%\n\x08put_role\x18\x03 \x01(\x0b\x32\x11.ringhold.v1.RoleH\x00\x12\x15\n\x0b\x64\x65lete_role\x18\x04 \x01(\tH\x00\x12\'\n\tput_token\x18\x05 \x01(\x0b\x32\x12.ringhold.v1.TokenH\x00\x12\x16\n\x0crevoke_token\x18\x06 \x01(\tH\x00\x12\x1a\n\x10\x64\x65lete_all_users\x18\x07 \x01(\x08H\x00\x12-\n\x10put_limited_role\x18\x08 \x01(\x0b\x32\x11.ringhold.v1.RoleH\x00\x42\x06\n\x04kind\"\x0f\n\rWhoAmIRequest\"\x7f\n\x0eWhoAmIResponse\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\"\n\x06grants\x18\x02 \x03(\x0b\x32\x12.ringhold.v1.Grant\x12\x1a\n\x12requests_per_s_max\x18\x03 \x01(\x04\x12\x1f\n\x17written_bytes_per_s_max\x18\x04 \x01(\x04\"\x13\n\x11ListAccessRequest\"|\n\x12ListAccessResponse\x12 \n\x05users\x18\x01 \x03(\x0b\x32\x11.ringhold.v1.User\x12 \n\x05roles\x18\x02 \x03(\x0b\x32\x11.ringhold.v1.Role\x12\"\n\x06tokens\x18\x03 \x03(\x0b\x32\x12.ringhold.v1.Token\"G\n\x13\x43hangeAccessRequest\x12\x30\n\noperations\x18\x01 \x03(\x0b\x32\x1c.ringhold.v1.AccessOperation\"@\n\x14\x43hangeAccessResponse\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12\x19\n\x11unconfirmed_nodes\x18\x02 \x03(\t*\xb7\x01\n\x05Right\x12\x15\n\x11RIGHT_UNSPECIFIED\x10\x00\x12\x0e\n\nRIGHT_READ\x10\x01\x12\x0f\n\x0bRIGHT_WRITE\x10\x02\x12\x0f\n\x0bRIGHT_QUERY\x10\x03\x12\x16\n\x12RIGHT_CLUSTER_VIEW\x10\x04\x12\x18\n\x14RIGHT_CLUSTER_CHANGE\x10\x05\x12\x11\n\rRIGHT_METRICS\x10\x06\x12\x0f\n\x0bRIGHT_ADMIN\x10\x07\x12\x0f\n\x0bRIGHT_WATCH\x10\x08\x32\xed\x01\n\x04\x41uth\x12\x41\n\x06WhoAmI\x12\x1a.ringhold.v1.WhoAmIRequest\x1a\x1b.ringhold.v1.WhoAmIResponse\x12M\n\nListAccess\x12\x1e.ringhold.v1.ListAccessRequest\x1a\x1f.ringhold.v1.ListAccessResponse\x12S\n\x0c\x43hangeAccess\x12 .ringhold.v1.ChangeAccessRequest\x1a!.ringhold.v1.ChangeAccessResponseB2\n\x0bringhold.v1B\tAuthProtoP\x01Z\x16ringhold/v1;ringholdv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,30 +32,30 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'ringhold.api.proto.ringhold
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\013ringhold.v1B\tAuthProtoP\001Z\026ringhold/v1;ringholdv1'
-  _globals['_RIGHT']._serialized_start=925
-  _globals['_RIGHT']._serialized_end=1108
+  _globals['_RIGHT']._serialized_start=1094
+  _globals['_RIGHT']._serialized_end=1277
   _globals['_GRANT']._serialized_start=58
   _globals['_GRANT']._serialized_end=116
   _globals['_ROLE']._serialized_start=118
-  _globals['_ROLE']._serialized_end=174
-  _globals['_USER']._serialized_start=176
-  _globals['_USER']._serialized_end=211
-  _globals['_TOKEN']._serialized_start=213
-  _globals['_TOKEN']._serialized_end=306
-  _globals['_ACCESSOPERATION']._serialized_start=309
-  _globals['_ACCESSOPERATION']._serialized_end=551
-  _globals['_WHOAMIREQUEST']._serialized_start=553
-  _globals['_WHOAMIREQUEST']._serialized_end=568
-  _globals['_WHOAMIRESPONSE']._serialized_start=570
-  _globals['_WHOAMIRESPONSE']._serialized_end=636
-  _globals['_LISTACCESSREQUEST']._serialized_start=638
-  _globals['_LISTACCESSREQUEST']._serialized_end=657
-  _globals['_LISTACCESSRESPONSE']._serialized_start=659
-  _globals['_LISTACCESSRESPONSE']._serialized_end=783
-  _globals['_CHANGEACCESSREQUEST']._serialized_start=785
-  _globals['_CHANGEACCESSREQUEST']._serialized_end=856
-  _globals['_CHANGEACCESSRESPONSE']._serialized_start=858
-  _globals['_CHANGEACCESSRESPONSE']._serialized_end=922
-  _globals['_AUTH']._serialized_start=1111
-  _globals['_AUTH']._serialized_end=1348
+  _globals['_ROLE']._serialized_end=235
+  _globals['_USER']._serialized_start=237
+  _globals['_USER']._serialized_end=272
+  _globals['_TOKEN']._serialized_start=274
+  _globals['_TOKEN']._serialized_end=367
+  _globals['_ACCESSOPERATION']._serialized_start=370
+  _globals['_ACCESSOPERATION']._serialized_end=659
+  _globals['_WHOAMIREQUEST']._serialized_start=661
+  _globals['_WHOAMIREQUEST']._serialized_end=676
+  _globals['_WHOAMIRESPONSE']._serialized_start=678
+  _globals['_WHOAMIRESPONSE']._serialized_end=805
+  _globals['_LISTACCESSREQUEST']._serialized_start=807
+  _globals['_LISTACCESSREQUEST']._serialized_end=826
+  _globals['_LISTACCESSRESPONSE']._serialized_start=828
+  _globals['_LISTACCESSRESPONSE']._serialized_end=952
+  _globals['_CHANGEACCESSREQUEST']._serialized_start=954
+  _globals['_CHANGEACCESSREQUEST']._serialized_end=1025
+  _globals['_CHANGEACCESSRESPONSE']._serialized_start=1027
+  _globals['_CHANGEACCESSRESPONSE']._serialized_end=1091
+  _globals['_AUTH']._serialized_start=1280
+  _globals['_AUTH']._serialized_end=1517
 # @@protoc_insertion_point(module_scope)

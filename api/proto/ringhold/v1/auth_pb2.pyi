@@ -37,12 +37,16 @@ class Grant(_message.Message):
     def __init__(self, right: _Optional[_Union[Right, str]] = ..., prefix: _Optional[bytes] = ...) -> None: ...
 
 class Role(_message.Message):
-    __slots__ = ("name", "grants")
+    __slots__ = ("name", "grants", "requests_per_s_max", "written_bytes_per_s_max")
     NAME_FIELD_NUMBER: _ClassVar[int]
     GRANTS_FIELD_NUMBER: _ClassVar[int]
+    REQUESTS_PER_S_MAX_FIELD_NUMBER: _ClassVar[int]
+    WRITTEN_BYTES_PER_S_MAX_FIELD_NUMBER: _ClassVar[int]
     name: str
     grants: _containers.RepeatedCompositeFieldContainer[Grant]
-    def __init__(self, name: _Optional[str] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ...) -> None: ...
+    requests_per_s_max: int
+    written_bytes_per_s_max: int
+    def __init__(self, name: _Optional[str] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., requests_per_s_max: _Optional[int] = ..., written_bytes_per_s_max: _Optional[int] = ...) -> None: ...
 
 class User(_message.Message):
     __slots__ = ("name", "roles")
@@ -67,7 +71,7 @@ class Token(_message.Message):
     def __init__(self, id: _Optional[str] = ..., user: _Optional[str] = ..., expires_at_ms: _Optional[int] = ..., description: _Optional[str] = ..., sha256: _Optional[bytes] = ...) -> None: ...
 
 class AccessOperation(_message.Message):
-    __slots__ = ("put_user", "delete_user", "put_role", "delete_role", "put_token", "revoke_token", "delete_all_users")
+    __slots__ = ("put_user", "delete_user", "put_role", "delete_role", "put_token", "revoke_token", "delete_all_users", "put_limited_role")
     PUT_USER_FIELD_NUMBER: _ClassVar[int]
     DELETE_USER_FIELD_NUMBER: _ClassVar[int]
     PUT_ROLE_FIELD_NUMBER: _ClassVar[int]
@@ -75,6 +79,7 @@ class AccessOperation(_message.Message):
     PUT_TOKEN_FIELD_NUMBER: _ClassVar[int]
     REVOKE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     DELETE_ALL_USERS_FIELD_NUMBER: _ClassVar[int]
+    PUT_LIMITED_ROLE_FIELD_NUMBER: _ClassVar[int]
     put_user: User
     delete_user: str
     put_role: Role
@@ -82,19 +87,24 @@ class AccessOperation(_message.Message):
     put_token: Token
     revoke_token: str
     delete_all_users: bool
-    def __init__(self, put_user: _Optional[_Union[User, _Mapping]] = ..., delete_user: _Optional[str] = ..., put_role: _Optional[_Union[Role, _Mapping]] = ..., delete_role: _Optional[str] = ..., put_token: _Optional[_Union[Token, _Mapping]] = ..., revoke_token: _Optional[str] = ..., delete_all_users: bool = ...) -> None: ...
+    put_limited_role: Role
+    def __init__(self, put_user: _Optional[_Union[User, _Mapping]] = ..., delete_user: _Optional[str] = ..., put_role: _Optional[_Union[Role, _Mapping]] = ..., delete_role: _Optional[str] = ..., put_token: _Optional[_Union[Token, _Mapping]] = ..., revoke_token: _Optional[str] = ..., delete_all_users: bool = ..., put_limited_role: _Optional[_Union[Role, _Mapping]] = ...) -> None: ...
 
 class WhoAmIRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
 class WhoAmIResponse(_message.Message):
-    __slots__ = ("user", "grants")
+    __slots__ = ("user", "grants", "requests_per_s_max", "written_bytes_per_s_max")
     USER_FIELD_NUMBER: _ClassVar[int]
     GRANTS_FIELD_NUMBER: _ClassVar[int]
+    REQUESTS_PER_S_MAX_FIELD_NUMBER: _ClassVar[int]
+    WRITTEN_BYTES_PER_S_MAX_FIELD_NUMBER: _ClassVar[int]
     user: str
     grants: _containers.RepeatedCompositeFieldContainer[Grant]
-    def __init__(self, user: _Optional[str] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ...) -> None: ...
+    requests_per_s_max: int
+    written_bytes_per_s_max: int
+    def __init__(self, user: _Optional[str] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., requests_per_s_max: _Optional[int] = ..., written_bytes_per_s_max: _Optional[int] = ...) -> None: ...
 
 class ListAccessRequest(_message.Message):
     __slots__ = ()

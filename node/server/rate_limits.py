@@ -1,0 +1,98 @@
+"""Holds users to the limits of their roles, with a token bucket for each user and limit. See docs/guide/access.md.
+
+Each node counts for itself, so a request needs no other node to be admitted. A bucket holds one second of its rate. A
+larger request is admitted too and leaves a debt, because it could never be made otherwise.
+"""
+
+from collections import Counter
+from collections.abc import Callable
+from math import ceil
+from typing import Final, NamedTuple
+
+from google.protobuf.message import Message
+
+from ...api.errors import RateLimited
+from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
+from ...api.proto.ringhold.v1 import kv_pb2
+from ...ring.access import AccessRules, Permissions
+from ..gateway.mutations import MutationRequest
+from ..runtime.clock import Clock
+
+LIMITED_METHODS: Final = ("ringhold.v1.KV/", "api.DistributedStorageEngine/", "ringhold.v1.Cluster/Explain")
+"""How the names of the limited methods begin. Clients need the topology, and administrators must be able to undo."""
+
+REQUESTS, WRITTEN_BYTES = "requests", "written_bytes"
+
+WRITES: Final = MutationRequest | kv_pb2.DeleteRangeRequest | legacy_pb2.SetRequest | legacy_pb2.DeleteRequest
+
+
+class Bucket(NamedTuple):
+    """What a user had left at a time. It is negative after a large request."""
+
+    balance: float
+    at: float
+
+
+class RateLimits:
+    """The buckets of all users with limits. `refused` counts requests by user and limit."""
+
+    def __init__(self, *, rules: Callable[[], AccessRules], clock: Clock) -> None:
+        self.refused: Counter[tuple[str, str]] = Counter()
+        self._rules = rules
+        self._clock = clock
+        self._known_rules = AccessRules()
+        self._buckets: dict[tuple[str, str], Bucket] = {}
+
+    def admit(self, permissions: Permissions, method: str, request: Message) -> None:
+        """Count a request. Raises RateLimited, and then counts nothing."""
+        if not method.startswith(LIMITED_METHODS):
+            return
+        if isinstance(request, kv_pb2.WatchRequest):  # checked again while it runs, and limited by `watches_max`
+            return
+        self._forget_deleted_users()
+        now, (requests, written_bytes) = self._clock.now(), cost_of(request)
+        charged: dict[tuple[str, str], Bucket] = {}
+        waits: list[tuple[float, str, int]] = []
+        for limit, rate, cost in (
+            (REQUESTS, permissions.requests_per_s_max, requests),
+            (WRITTEN_BYTES, permissions.written_bytes_per_s_max, written_bytes),
+        ):
+            if rate and cost:
+                balance, at = self._buckets.get((permissions.user, limit), (rate, now))
+                balance = min(rate, balance + (now - at) * rate)
+                charged[permissions.user, limit] = Bucket(balance - cost, now)
+                if balance < 1:
+                    waits.append(((1 - balance) / rate, limit, rate))
+        if waits:
+            wait_s, limit, rate = max(waits)
+            self.refused[permissions.user, limit] += 1
+            raise rate_limited(permissions.user, limit, rate, wait_s)
+        self._buckets.update(charged)
+
+    def _forget_deleted_users(self) -> None:
+        if (rules := self._rules()) is self._known_rules:
+            return
+        self._known_rules, users = rules, {user.name for user in rules.users}
+        for key in [key for key in self._buckets if key[0] not in users]:
+            del self._buckets[key]
+            del self.refused[key]
+
+
+def cost_of(request: Message) -> tuple[int, int]:
+    """The number of requests that one counts as, and its written bytes.
+
+    Operations count one by one, because clients combine concurrent calls into batches.
+    """
+    if isinstance(request, kv_pb2.BatchRequest):
+        operations = list(request.operations)
+    elif isinstance(request, kv_pb2.TransactRequest):
+        operations = [*request.then, *request.otherwise]
+    else:
+        return 1, request.ByteSize() if isinstance(request, WRITES) else 0
+    return max(1, len(operations)), sum(each.ByteSize() for each in operations if not each.HasField("get"))
+
+
+def rate_limited(user: str, limit: str, rate: int, wait_s: float) -> RateLimited:
+    wait_ms = ceil(wait_s * 1000)
+    message = f"user {user} is limited to {rate} {limit.replace('_', ' ')} per second; retry in {wait_ms} ms"
+    return RateLimited("RATE_LIMITED", message, {"rate": limit, "limit": str(rate), "retry_after_ms": str(wait_ms)})
