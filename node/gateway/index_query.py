@@ -192,15 +192,16 @@ class IndexQueries:
         most twice.
         """
         groups = len(page_so_far.missing)
-        attempt = 0
+        attempt = unanswered = 0
         while True:
-            timeout_s = self._retry_policy.timeout_s(deadline)
+            began_at, timeout_s = self._clock.now(), self._retry_policy.timeout_s(deadline, unanswered)
             rounds = sorted(self._assign_nodes(page_so_far).items(), key=self._is_local)
             shares = {node: with_node_limit(spec, len(asked), groups, len(rounds)) for node, asked in rounds}
             await asyncio.gather(
                 *(self._query_node(node, asked, shares[node], timeout_s, page_so_far) for node, asked in rounds)
             )
             attempt += 1
+            unanswered += self._clock.now() - began_at >= 0.9 * timeout_s  # else a slow node would only ever begin
             if wait_for_all and page_so_far.lost_groups:
                 raise no_healthy_replica(page_so_far.lost_groups)
             if not page_so_far.missing or (attempt == 2 and not wait_for_all) or self._router.is_isolated:

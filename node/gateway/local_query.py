@@ -9,6 +9,7 @@ from typing import NamedTuple, TypeAlias
 from ...api.errors import Overloaded
 from ..replication.groups import Groups
 from ..replication.pending import NotLeader
+from ..runtime.backlog_limit import BacklogLimit
 from ..runtime.event_loop import next_slice
 from ..statemachine.merge import NodeMatches
 from ..statemachine.queries import GroupCount, QuerySpec, RowsDamaged, count_in_slices, query_in_slices
@@ -70,6 +71,9 @@ class LocalQueries:
     def __init__(self, groups: Groups) -> None:
         self._groups = groups
         self._query_slots = asyncio.Semaphore(QUERIES_AT_ONCE_MAX)
+        self._backlog = 0
+        self._backlog_limit = BacklogLimit(QUERIES_AT_ONCE_MAX)
+        self.refused = 0
 
     @property
     def hosted(self) -> frozenset[int]:
@@ -103,6 +107,20 @@ class LocalQueries:
         return await self._query_in_slot(groups, spec, self._select_hosted)
 
     async def _query_in_slot(self, groups: Sequence[int], spec: QuerySpec, select: SelectGroups) -> NodeAnswer:
+        """Raises Overloaded at once if the query would wait for too long, whichever gateways have sent the others."""
+        now, limit = asyncio.get_running_loop().time, self._backlog_limit
+        arrived_at, backlog = now(), self._backlog + 1
+        if arrived_at < limit.until and backlog > limit.limit:
+            self.refused += 1
+            raise Overloaded("OVERLOADED", "too many queries wait on this node", {"retry_after_ms": "100"})
+        self._backlog += 1
+        try:
+            return await self._query_when_free(groups, spec, select)
+        finally:
+            self._backlog -= 1
+            limit.record(backlog, (ended_at := now()) - arrived_at, ended_at)
+
+    async def _query_when_free(self, groups: Sequence[int], spec: QuerySpec, select: SelectGroups) -> NodeAnswer:
         damaged: dict[int, None] = {}
         views_closed = 0
         async with self._query_slots:

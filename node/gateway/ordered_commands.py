@@ -44,7 +44,8 @@ class OrderedCommands:
     async def run(self, group: int, commands: Sequence[Command], deadline: float) -> list[Applied | RingholdError]:
         """Run commands in their order. Returns for each what `Router.propose` would return or raise.
 
-        A command that fails does not prevent the next ones.
+        A command that fails does not prevent the next ones, unless it is refused for load: the client retries it, and
+        it must not follow them.
         """
         outcomes: list[Applied | RingholdError] = []
         proposed = 0  # the log may have commands before this position
@@ -64,6 +65,8 @@ class OrderedCommands:
             if len(outcomes) == start:
                 is_repeated = start < proposed
                 outcomes.append(await self._run_one(group, commands[start], deadline, is_repeated=is_repeated))
+                if isinstance(refusal := outcomes[-1], RingholdError) and refusal.reason == "OVERLOADED":
+                    outcomes += [refusal] * (len(commands) - len(outcomes))
         return outcomes
 
     async def _run_one(

@@ -36,7 +36,7 @@ from ..statemachine.queries import FILTERS_MAX
 from .index_query import query_spec
 from .local_history import LocalHistory
 from .local_query import LocalQueries
-from .router import call_when_done, propose_locally, to_failure
+from .router import call_when_done, propose_locally, time_out, to_failure
 
 MATCHES_MAX = 100_000
 BYTES_MAX = 64 * MIB
@@ -87,10 +87,10 @@ class PeerService:
                 case "read":
                     self._read(request, respond)
                 case "propose":
-                    self._propose(request.propose, respond)
+                    self._propose(request.propose, request.timeout_ms, respond)
                 case "query":
                     check_query(request.query)
-                    self._answer_later("query of a peer", self._query(request.query, respond), respond)
+                    self._answer_later("query of a peer", self._query(request, respond), respond)
                 case "history":
                     self._answer_later("changes for a peer", self._read_history(request.history, respond), respond)
                 case _:
@@ -122,8 +122,8 @@ class PeerService:
         except (NotLeader, RingholdError) as error:
             respond(Reply(failure=to_failure(error)))
 
-    def _propose(self, request: ProposeRequest, respond: Respond) -> None:
-        """Answer when all commands have an outcome."""
+    def _propose(self, request: ProposeRequest, timeout_ms: int, respond: Respond) -> None:
+        """Answer when all commands have an outcome, or the sender no longer waits: then queued ones are dropped."""
         groups, commands = request.groups, request.commands
         if len(groups) != len(commands):
             raise RingholdError("UNKNOWN_REQUEST", "each command needs a group")
@@ -131,7 +131,16 @@ class PeerService:
         for group, command in zip(groups, commands, strict=True):
             is_refused = request.in_order and pending and pending[-1].done()
             pending.append(pending[-1] if is_refused else self._append(group, command))
-        call_when_done(iter(pending), lambda: respond(propose_reply(pending)))
+        timer = asyncio.get_running_loop().call_later(self._timeout_s(timeout_ms), time_out, pending)
+
+        def answer() -> None:
+            timer.cancel()
+            respond(propose_reply(pending))
+
+        call_when_done(iter(pending), answer)
+
+    def _timeout_s(self, timeout_ms: int) -> float:
+        return timeout_ms / 1000 or self._limits.deadline_max_s
 
     def _append(self, group: int, encoded: bytes) -> "asyncio.Future[Applied]":
         """Append the command of another node to the log. Errors are raised by the future."""
@@ -145,10 +154,15 @@ class PeerService:
     async def _read_history(self, request: HistoryRequest, respond: Respond) -> None:
         respond(Reply(history=await self._local_history.read(request)))
 
-    async def _query(self, request: QueryRequest, respond: Respond) -> None:
+    async def _query(self, sent: Request, respond: Respond) -> None:
+        request = sent.query
         query = self._local_queries.query_stale if request.stale else self._local_queries.query
         try:
-            answer, refused, behind_ms, lost, counts = await query(request.groups, query_spec(request))
+            async with asyncio.timeout(self._timeout_s(sent.timeout_ms)):
+                answer, refused, behind_ms, lost, counts = await query(request.groups, query_spec(request))
+        except TimeoutError:
+            respond(Reply(failure=to_failure(RequestLost("the query did not end in time"))))
+            return
         except RingholdError as error:
             respond(Reply(failure=to_failure(error)))
             return
@@ -198,7 +212,7 @@ def propose_reply(pending: "Sequence[asyncio.Future[Applied]]") -> Reply:
     for position, outcome in enumerate(pending):
         try:
             applied = outcome.result()
-        except (NotLeader, LeadershipLost, AnchorOutOfRange, RingholdError) as error:
+        except (NotLeader, LeadershipLost, RequestLost, AnchorOutOfRange, RingholdError) as error:
             answer.failures[position].CopyFrom(to_failure(error))
             applied = NOT_APPLIED
         outcomes.append(applied.outcome)

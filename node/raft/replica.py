@@ -8,7 +8,7 @@ write cycle of the caller calls `write`, stores the `Writes`, syncs, and calls `
 sync are in the `Ready` of `persisted`, so they can't be sent earlier.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from math import inf
 from typing import Any, Generic, TypeVar
@@ -237,6 +237,13 @@ class Replica(Generic[Pending]):
         assert self.leader_state is not None, "a command was proposed to a replica that is not the leader"
         self._queued.append(QueuedCommand(command, pending, weight))
 
+    def withdraw_queued(self, is_unwanted: Callable[[Pending], bool]) -> list[Pending]:
+        """Removes and returns the unwanted ones among the commands that are in no entry yet."""
+        withdrawn = [each.pending for each in self._queued if is_unwanted(each.pending)]
+        if withdrawn:
+            self._queued = [each for each in self._queued if not is_unwanted(each.pending)]
+        return withdrawn
+
     def propose_configuration(
         self, configuration: Configuration, expected_index: int, now: float
     ) -> Ready[Pending] | None:
@@ -431,7 +438,7 @@ class Replica(Generic[Pending]):
             return None
         if self._campaign_at is None:
             self._reset_election_timer(now)
-        elif now >= self._campaign_at:
+        elif self.support.patience.has_expired(self._campaign_at, now):
             self._campaign(now)
         return self._take_ready()
 
@@ -899,7 +906,7 @@ class Replica(Generic[Pending]):
     def _tick_leader(self, state: LeaderState[Pending], now: float) -> None:
         if now < state.lease_cached_until or self._quorum_supported_until(state) > now:
             state.quorum_active_at = now
-        elif now - state.quorum_active_at >= SUPPORT_S:
+        elif self.support.patience.has_expired(state.quorum_active_at + SUPPORT_S, now):
             self._become_follower(self.term, None, now)  # check-quorum (section 6.2)
             return
         if state.transfer is not None and now >= state.transfer.deadline:

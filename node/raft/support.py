@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from math import inf
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
+from .patience import Patience
 
 HEARTBEAT_INTERVAL_S = 0.15
 """Must be well below `SUPPORT_S`. A lower value renews leases sooner, and costs more messages."""
@@ -75,6 +76,7 @@ class Support:
         self._support_from: dict[str, SupportFrom] = {}
         self._heartbeats_sent_at: dict[str, dict[int, float]] = {}
         self._refusing_leadership: set[str] = set()
+        self.patience = Patience()
         self.is_disk_full = False
         """Whether the disk of this node has less free space than its reserve."""
         self.full_disks: set[str] = set()

@@ -267,6 +267,10 @@ class Groups:
         return sum(replica.log.size_bytes for replica in self._replicas.values())
 
     @property
+    def admission(self) -> CommandAdmission:
+        return self._admission
+
+    @property
     def pending_commands(self) -> int:
         return self._admission.pending_commands
 
@@ -552,8 +556,10 @@ class Groups:
     async def run_ticks(self) -> None:
         """Tick the timers of all replicas, check for a stuck sync, and start leadership transfers, until cancelled."""
         while True:
+            due_at = self._clock.now() + TICK_INTERVAL_S
             await self._clock.sleep(TICK_INTERVAL_S)
             now = self._clock.now()
+            self._support.patience.record_delay(now - due_at, now)
             for count, replica in enumerate(list(self._replicas.values()), 1):
                 if (ready := replica.tick(now)) is not None:
                     self._write_loop.carry_out(replica, ready)
@@ -562,7 +568,7 @@ class Groups:
                 if count % REPLICAS_PER_SLICE == 0:
                     await asyncio.sleep(0)
                     now = self._clock.now()
-            if self.sync_running_s >= SYNC_STUCK_S:
+            if self._support.patience.has_expired(now - self.sync_running_s + SYNC_STUCK_S, now):
                 self._sync_stuck_until = now + SYNC_STUCK_HOLD_S
             self._transfers.set_leadership_blocker(SYNC_STUCK, now < self._sync_stuck_until)
             self._write_loop.measure_backlog()

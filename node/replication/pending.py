@@ -7,9 +7,20 @@ from typing import Any, TypeAlias
 import msgspec
 
 from ...api.errors import DataLoss, Overloaded
-from ...ring.topology import partition_of_group
+from ...api.limits import KIB
+from ...ring.topology import SYSTEM_GROUP, partition_of_group
+from ..runtime.backlog_limit import BacklogLimit
 from ..storage.checksums import Damaged
 from .command_latency import CommandLatency
+
+COMMAND_OVERHEAD_BYTES = 256
+"""In the backlog a command counts as so much larger, because it takes time whatever its size."""
+
+BACKLOG_BYTES_MIN = 256 * KIB
+"""This much is accepted however slow commits are: a slow disk or link needs large write cycles."""
+
+ABANDONED_AFTER_S = 0.1
+"""While no command has waited for this long, none is checked for whether its callers have gone."""
 
 
 class NotLeader(Exception):
@@ -66,7 +77,7 @@ CommandId: TypeAlias = tuple[int, bytes]
 class PendingCommand(msgspec.Struct, eq=False):
     """A command that waits for its outcome, or a read that waits for a confirmed leadership (with size 0).
 
-    `repeats` are the futures of later proposals of the same command.
+    `repeats` are the futures of later proposals of the same command. `backlog` is that of the node when it arrived.
     """
 
     future: "asyncio.Future[Any]"
@@ -74,18 +85,27 @@ class PendingCommand(msgspec.Struct, eq=False):
     proposed_at: float
     command_id: CommandId | None = None
     repeats: "list[asyncio.Future[Applied]]" = msgspec.field(default_factory=list)
+    backlog: int = 0
+
+    def is_abandoned(self) -> bool:
+        """Whether all callers have gone, or have reached their deadlines."""
+        return self.future.done() and all(repeat.done() for repeat in self.repeats)
 
 
 class CommandAdmission:
     """Counts the pending commands of this node, and refuses more than `commands_max` or `bytes_max`.
 
-    `latency` contains the commands that were applied.
+    It also refuses commands that would wait for too long, except in the system group. `latency` contains the
+    commands that were applied.
     """
 
     def __init__(self, *, commands_max: int, bytes_max: int, latency: CommandLatency) -> None:
         self.latency = latency
         self.pending_commands = 0
         self.pending_bytes = 0
+        self.refused = 0
+        self.dropped = 0
+        self._backlog_limit = BacklogLimit(BACKLOG_BYTES_MIN)
         self.idle = asyncio.Event()
         self.idle.set()
         self._commands_max = commands_max
@@ -106,14 +126,32 @@ class CommandAdmission:
 
     def admit(self, command_id: CommandId, size: int, now: float) -> PendingCommand:
         """Count a new command of `size` bytes. Raises Overloaded."""
-        if self.pending_commands >= self._commands_max or self.pending_bytes >= self._bytes_max:
+        backlog = self.pending_bytes + self.pending_commands * COMMAND_OVERHEAD_BYTES
+        is_full = self.pending_commands >= self._commands_max or self.pending_bytes >= self._bytes_max
+        is_slow = now < self._backlog_limit.until and backlog >= self._backlog_limit.limit
+        if (is_full or is_slow) and command_id[0] != SYSTEM_GROUP:
+            self.refused += 1
             raise Overloaded("OVERLOADED", "too many commands wait for their commit", {"retry_after_ms": "50"})
         self.pending_commands += 1
         self.pending_bytes += size
         self.idle.clear()
         pending = PendingCommand(asyncio.get_running_loop().create_future(), size, now, command_id)
+        pending.backlog = backlog + size + COMMAND_OVERHEAD_BYTES
         self._pending[command_id] = pending
         return pending
+
+    def has_old_commands(self, now: float) -> bool:
+        """Whether it is worth looking for abandoned commands."""
+        return bool(self._pending) and now - next(iter(self._pending.values())).proposed_at > ABANDONED_AFTER_S
+
+    def drop(self, pending: PendingCommand) -> None:
+        """Stop counting an abandoned command that was not appended."""
+        self.dropped += 1
+        self.complete(pending, LeadershipLost("no caller waits for the command"))
+
+    def record_applied(self, pending: PendingCommand, now: float) -> None:
+        self.latency.observe(now - pending.proposed_at, now)
+        self._backlog_limit.record(pending.backlog, now - pending.proposed_at, now)
 
     def complete(self, pending: PendingCommand, outcome: Applied | Exception) -> None:
         """Pass the outcome to the callers that still wait, and stop counting the command."""

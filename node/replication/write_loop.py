@@ -239,6 +239,10 @@ class WriteLoop:
         now, limits = self._clock.now(), self._applier.config
         stored: list[tuple[Replica[PendingCommand], Writes]] = []
         size = 0
+        if replicas and self._admission.has_old_commands(now):
+            for replica in replicas:
+                for abandoned in replica.withdraw_queued(PendingCommand.is_abandoned):
+                    self._admission.drop(abandoned)
         for replica in replicas:
             if size >= limits.bytes_stored_max or self._applier.is_behind(replica):
                 self.schedule(replica.group)
@@ -260,7 +264,7 @@ class WriteLoop:
             log_time_ms = committed.entry.content.log_time_ms
             for command, outcome in zip(committed.pending, each.outcomes, strict=bool(committed.pending)):
                 self._admission.complete(command, Applied(outcome, replica.term, log_time_ms))
-                self._admission.latency.observe(now - command.proposed_at, now)
+                self._admission.record_applied(command, now)
         for group in dict.fromkeys(each.group for each in applied):
             self._applier.state_machines[group].after_write()
         for each in applied:
