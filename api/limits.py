@@ -56,7 +56,8 @@ class Limits:
     """Requests that the node processes at a time. More are rejected as `OVERLOADED`. If one client uses them up, others
     can exceed the limit by a quarter."""
     request_bytes_in_flight_max: int = limit(64 * MIB)
-    """Size of the commands that wait for their commit on the node. More are rejected as `OVERLOADED`."""
+    """Size of the writes, batches and queries of clients that run or wait on the node, and again of the commands that
+    wait for their commit on it. More are rejected as `OVERLOADED`."""
     requests_waiting_max: int = limit(8_192)
     """Requests that wait while the event loop of the node is busy. More are cancelled by gRPC."""
     unread_answer_bytes_max: int = limit(128 * MIB)

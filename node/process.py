@@ -571,6 +571,7 @@ async def start_servers(
         engine=engine,
         calls=calls.counters,
         rate_limited=access.rate_limits.refused,
+        admission=calls.admission,
         refused_callers=checks.refused_callers,
         clock=clock,
     )

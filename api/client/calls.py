@@ -7,7 +7,7 @@ failure its `RetryState` decides whether it tries again. The clients carry out t
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Generic, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
@@ -17,6 +17,7 @@ from ..errors import ClusterMismatch, KeyNotFound, RingholdError, error_for, num
 from ..proto.ringhold.v1.cluster_pb2 import TopologyRequest, TopologyResponse
 from ..proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, ScanRequest, TransactRequest
 from .config import ClientConfig
+from .retry_budget import RetryBudget
 from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_time_in, without_doubt
 from .routing import Routing
 from .wire import MutationRequest, explained
@@ -111,6 +112,7 @@ class CallContext:
     routing: Routing
     config: ClientConfig
     rng: random.Random
+    retry_budget: RetryBudget = field(default_factory=RetryBudget)
 
 
 class Call(ABC, Generic[Result]):
@@ -123,6 +125,11 @@ class Call(ABC, Generic[Result]):
     _rounds = 0
     _known_partition: int | None = None
     _address = ""
+    _was_refused = False
+    """Whether an attempt was refused as OVERLOADED."""
+    _is_refused = False
+    """Whether the last one was."""
+    _has_other_failure = False
 
     def __init__(self, context: CallContext, key: bytes | None, timeout_s: float) -> None:
         self._context = context
@@ -143,12 +150,13 @@ class Call(ABC, Generic[Result]):
     def handle(self, event: Event, now: float) -> Effect[Result]:
         """Returns the next effect, given the event that followed the previous one."""
         if isinstance(event, SleepEnded):
-            return self._next_step(now)
+            return self._retry_within_budget(now) if self._is_refused else self._next_step(now)
         on_response, on_error = self._on_response, self._on_error
         del self._on_response, self._on_error  # a reference cycle would keep the request until a garbage collection
         match event:
             case ResponseReceived():
                 self._context.routing.mark_reachable(self._address)
+                self._context.retry_budget.answers += 1
                 return on_response(event.response, now)
             case AttemptFailed(error=ClusterMismatch() as error):
                 return self._leave_other_cluster(error, now)
@@ -215,9 +223,9 @@ class Call(ABC, Generic[Result]):
         self._on_response, self._on_error = on_response, on_error
         partition = self._partition()
         self._address = self._choose_endpoint(partition, now)
-        is_first_attempt = not self._tried and self._rounds == 0
+        has_no_failure = not self._tried and not self._has_other_failure
         timeout_s = min(attempt_timeout_s or self._attempt_timeout_s, self._deadline - now)
-        may_coalesce = is_first_attempt and self._may_coalesce(partition)
+        may_coalesce = has_no_failure and self._may_coalesce(partition)
         return SendRequest(self._address, request, timeout_s, self._context.routing.metadata, may_coalesce)
 
     def _choose_endpoint(self, partition: int | None, now: float) -> str:
@@ -231,8 +239,12 @@ class Call(ABC, Generic[Result]):
         """Tries the next endpoint at once if the last one was at fault, otherwise pauses first.
 
         If the attempt ran out of time, the next one may take twice as long: repeated attempts would add to the load of
-        a cluster that is overloaded.
+        a cluster that is overloaded. So may the next one after OVERLOADED, which lets it wait longer than new calls.
         """
+        self._is_refused = error.reason == "OVERLOADED"
+        if self._is_refused:
+            return self._pause_after_refusal(error, now)
+        self._has_other_failure = True
         if error.reason in TIMEOUTS:
             self._attempt_timeout_s *= 2
         self._tried.add(self._address)
@@ -241,8 +253,30 @@ class Call(ABC, Generic[Result]):
             return self._next_step(now)
         if not has_untried(self._tried):
             self._tried.clear()
+        return self._pause(number_in(error.details, "retry_after_ms") or 0, now)
+
+    def _pause_after_refusal(self, error: RingholdError, now: float) -> Effect[Result]:
+        """The call stays with the leader: another gateway would only forward it there, at a higher cost."""
+        if not self._was_refused:
+            self._was_refused = True
+            self._context.retry_budget.record_refused_call(now)
+        if self._is_out_of_budget(now):
+            return self._on_deadline()
+        self._attempt_timeout_s = min(2 * self._attempt_timeout_s, self._timeout_s)
+        return self._pause(number_in(error.details, "retry_after_ms") or 0, now)
+
+    def _retry_within_budget(self, now: float) -> Effect[Result]:
+        if self._is_out_of_budget(now):
+            return self._on_deadline()
+        return self._next_step(now) if self._context.retry_budget.take_retry(now) else self._pause(0, now)
+
+    def _is_out_of_budget(self, now: float) -> bool:
+        """A call that has met another failure goes on, because it may have lost a node, or have an unknown outcome."""
+        return not self._has_other_failure and self._context.retry_budget.is_exhausted(now)
+
+    def _pause(self, retry_after_ms: int, now: float) -> Effect[Result]:
         self._rounds += 1
-        config, retry_after_ms = self._context.config, number_in(error.details, "retry_after_ms") or 0
+        config = self._context.config
         backoff_s = longest_pause_s(self._rounds, config.backoff_s_min, config.backoff_s_max)
         pause_s = max(backoff_s * self._context.rng.uniform(0.5, 1.0), retry_after_ms / 1000)
         return Sleep(pause_s) if self._has_time(now + pause_s) else self._on_deadline()

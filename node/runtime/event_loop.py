@@ -16,32 +16,49 @@ Returns whether it has scheduled callbacks, so that the loop must not wait.
 class PollingSelector(selectors.DefaultSelector):
     """The system's selector. Polls other sources before it looks for events of files and sockets."""
 
-    def __init__(self) -> None:
+    def __init__(self, now: Callable[[], float]) -> None:
         super().__init__()
+        self._now = now
         self.polls: list[Poll] = []
+        self.idle_s = 0.0
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         is_idle = timeout is None or timeout > 0
         for poll in self.polls:
             if poll(is_idle):
                 timeout = 0
-        return super().select(timeout)
+        if timeout == 0:
+            return super().select(timeout)
+        began_at = self._now()
+        events = super().select(timeout)
+        self.idle_s += self._now() - began_at
+        return events
 
 
 class NodeEventLoop(asyncio.SelectorEventLoop):
     """asyncio's event loop with a PollingSelector."""
 
     def __init__(self) -> None:
-        self._polling_selector = PollingSelector()
+        self._polling_selector = PollingSelector(self.time)
         super().__init__(self._polling_selector)
         self.slice_lock = asyncio.Lock()
         """See `next_slice`."""
+
+    @property
+    def idle_s(self) -> float:
+        return self._polling_selector.idle_s
 
     def add_poll(self, poll: Poll) -> None:
         self._polling_selector.polls.append(poll)
 
     def remove_poll(self, poll: Poll) -> None:
         self._polling_selector.polls.remove(poll)
+
+
+def idle_s() -> float:
+    """The time for which the running loop has waited for events so far. Other kinds of loops count as always idle."""
+    loop = asyncio.get_running_loop()
+    return loop.idle_s if isinstance(loop, NodeEventLoop) else loop.time()
 
 
 async def next_slice() -> None:

@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import aclosing, closing
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn, TypeAlias, TypeVar
 
 import grpc
 from google.protobuf.message import DecodeError, Message
@@ -21,8 +21,10 @@ from ...ring.access import Permissions
 from ..gateway.mutations import MutationRequest
 from ..gateway.watches import Watches
 from ..runtime.clock import Clock
+from ..runtime.event_loop import idle_s
 from ..runtime.supervisor import Supervisor
 from .access_control import CHANGE_METHODS, AccessControl
+from .admission import Admission, Lane
 from .fair_share import FairShare, overloaded
 from .request_limits import REQUEST_LIMITS
 from .unread_answers import CALL_BYTES, SMALL_ANSWER_BYTES_MAX, UnreadAnswers
@@ -35,6 +37,10 @@ RESPONSE_MARGIN_RATIO = 0.1
 SMALL_REQUEST_BYTES_MAX = 16 * KIB
 """A larger request is parsed only for a known user: parsing can't be sliced, and takes up to 30 times its size."""
 
+OPERATOR_SERVICES = ("ringhold.v1.Cluster/", "ringhold.v1.Auth/")
+"""Their requests may use a part of the reserve even if their caller has used up the limit."""
+
+UnaryCall: TypeAlias = Callable[[bytes, "grpc.aio.ServicerContext[bytes, bytes]"], Awaitable[bytes]]
 RequestMessage = TypeVar("RequestMessage", bound=Message)
 
 
@@ -67,6 +73,7 @@ class GrpcCalls:
         """If `access` is None, every request is allowed."""
         self.counters = CallCounters(UnreadAnswers(limits.unread_answer_bytes_max))
         self._share = FairShare(limits.requests_in_flight_max)
+        self.admission = Admission(bytes_max=limits.request_bytes_in_flight_max, clock=clock, idle_s=idle_s)
         self._access = access
         self._check_ready = check_ready
         self._cluster_id = cluster_id
@@ -163,10 +170,11 @@ class GrpcCalls:
         method: str,
         request_type: type[RequestMessage],
         handler: Callable[..., Awaitable[Message]],
-    ) -> Callable[[bytes, "grpc.aio.ServicerContext[bytes, bytes]"], Awaitable[bytes]]:
+    ) -> UnaryCall:
         counters, access = self.counters, self._access
         is_restricted, is_change = access is not None and method in access.restricted, method in CHANGE_METHODS
         unread, share, counted_from = counters.unread_answers, self._share, self._share.counted_from
+        headroom = share.operator_headroom if method.startswith(OPERATOR_SERVICES) else 0
 
         async def call(encoded: bytes, context: "grpc.aio.ServicerContext[bytes, bytes]") -> bytes:
             counters.in_flight += 1
@@ -177,7 +185,7 @@ class GrpcCalls:
                 permissions = None if access is None else access.authorize(method, request, context)
                 if counters.in_flight > counted_from:
                     caller = caller_of(permissions, context)
-                    share.admit(caller, counters.in_flight)
+                    share.admit(caller, counters.in_flight - headroom)
                     counted = caller
                 if unread.bytes:
                     unread.check(lambda: caller_of(permissions, context))
@@ -208,7 +216,37 @@ class GrpcCalls:
                 if counted:
                     share.remove(counted)
 
+        lane = self.admission.lane_of(method)
+        return call if lane is None else self._in_lane(method, lane, call)
+
+    def _in_lane(self, method: str, lane: Lane, serve: UnaryCall) -> UnaryCall:
+        """Serve each request when it has its turn. Until then it is not parsed, so that a refusal is cheap (P13)."""
+        now = self._clock.now
+
+        async def call(encoded: bytes, context: "grpc.aio.ServicerContext[bytes, bytes]") -> bytes:
+            if not lane.try_start(size := len(encoded)):
+                await self._wait_for_turn(method, lane, size, context)
+            started_at = now()
+            try:
+                return await serve(encoded, context)
+            finally:
+                lane.finish(size, started_at)
+
         return call
+
+    async def _wait_for_turn(self, method: str, lane: Lane, size: int, context: Any) -> None:
+        self.counters.in_flight += 1
+        try:
+            caller = self.identify(method, context)
+            self._share.admit(caller, self.counters.in_flight)
+            try:
+                await lane.wait(size, caller, self._deadline(context) - self._clock.now())
+            finally:
+                self._share.remove(caller)
+        except Exception as error:
+            await self._abort(context, method, error)
+        finally:
+            self.counters.in_flight -= 1
 
     def identify(self, method: str, context: Any) -> str:
         """The caller of a request that has not been read yet. Raises RingholdError if it is refused in any case."""
@@ -284,9 +322,14 @@ class GrpcCalls:
         return request
 
     def _deadline(self, context: "grpc.aio.ServicerContext[Any, Any]") -> float:
-        """The time by which the response must be ready. It is before the client's deadline, so that errors arrive."""
+        """The time by which the response must be ready. It is before the client's deadline, so that errors arrive.
+
+        Raises TimedOut if the deadline has passed already, for example in the queue of gRPC.
+        """
         remaining_s = context.time_remaining()
         requested_s = self._limits.deadline_default_s if remaining_s is None else remaining_s
+        if requested_s <= 0:
+            raise error_for("TIMED_OUT", "the deadline passed before the node could begin; nothing was applied")
         allowed_s = min(requested_s, self._limits.deadline_max_s)
         return self._clock.now() + allowed_s - min(RESPONSE_MARGIN_S, RESPONSE_MARGIN_RATIO * allowed_s)
 

@@ -19,6 +19,7 @@ class FairShare:
     def __init__(self, requests_max: int) -> None:
         self._requests_max = requests_max
         self.hard_max = requests_max + int(requests_max * RESERVE_RATIO)
+        self.operator_headroom = (self.hard_max - requests_max) // 2
         self.counted_from = int(requests_max * COUNTED_FROM_RATIO)
         self._by_caller: dict[str, int] = {}
 

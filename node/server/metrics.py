@@ -13,8 +13,10 @@ from prometheus_client.registry import Collector
 from ..node import RunningNode
 from ..peers.refused_callers import RefusedCallers
 from ..runtime.clock import Clock
+from ..runtime.event_loop import idle_s
 from ..storage.engine import Engine
 from ..storage.replica_records import DAMAGED, GONE, INSTALLING
+from .admission import Admission
 from .calls import CallCounters
 from .deprecated import with_old_metrics
 
@@ -30,6 +32,7 @@ class NodeCollector(Collector):
         node: RunningNode,
         engine: Engine,
         calls: CallCounters,
+        admission: Admission,
         refused_callers: RefusedCallers,
         rate_limited: Mapping[tuple[str, str], int],
         clock: Clock,
@@ -39,10 +42,11 @@ class NodeCollector(Collector):
         self._engine = engine
         self._calls = calls
         self._rate_limited = rate_limited
+        self._admission = admission
         self._refused_callers = refused_callers
 
     def collect(self) -> Iterable[Metric]:
-        return with_old_metrics(chain(self._requests(), self._groups(), self._gossip(), self._storage()))
+        return with_old_metrics(chain(self._requests(), self._load(), self._groups(), self._gossip(), self._storage()))
 
     def _requests(self) -> Iterable[Metric]:
         finished = CounterMetricFamily(
@@ -69,6 +73,28 @@ class NodeCollector(Collector):
         yield gauge("ringhold_unread_answer_bytes", unread, self._calls.unread_answers.bytes)
         pending = self._node.peering.requests.pending_requests
         yield gauge("ringhold_peer_requests_pending", "Requests to other nodes that have no reply yet.", pending)
+
+    def _load(self) -> Iterable[Metric]:
+        by_lane = ["lane"]
+        waiting = GaugeMetricFamily("ringhold_admission_waiting", "Requests that wait for their turn.", labels=by_lane)
+        limit = GaugeMetricFamily("ringhold_admission_limit", "Cost of the requests that may run.", labels=by_lane)
+        waited = CounterMetricFamily("ringhold_admission_waited_seconds", "Time that requests waited.", labels=by_lane)
+        refused = CounterMetricFamily(
+            "ringhold_admission_refused", "Requests refused because of load.", labels=["lane", "cause"]
+        )
+        for name, lane in self._admission.lanes.items():
+            waiting.add_metric([name], len(lane.waiting))
+            limit.add_metric([name], lane.concurrency.limit)
+            waited.add_metric([name], lane.waited_s)
+            for cause, count in lane.refused.items():
+                refused.add_metric([name, cause], count)
+        commands = self._node.groups.admission
+        refused.add_metric(["commands", "leader"], commands.refused)
+        refused.add_metric(["queries", "leader"], self._node.local_queries.refused)
+        yield from (waiting, limit, waited, refused)
+        yield gauge("ringhold_admission_bytes", "Size of the requests that run or wait.", self._admission.bytes.used)
+        yield counter("ringhold_commands_dropped", "Commands whose callers left before the append.", commands.dropped)
+        yield counter("ringhold_loop_idle_seconds", "Time for which the event loop had nothing to do.", idle_s())
 
     def _groups(self) -> Iterable[Metric]:
         described, groups = self._node.describe(), self._node.groups

@@ -1,5 +1,6 @@
 """An HTTP request as the context of gRPC calls, so that the handlers of server/calls.py serve it like any other."""
 
+import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, NoReturn, TypeAlias, TypeVar, cast
 
@@ -35,11 +36,13 @@ class RestCall:
         self.is_counted = False
         """Whether the metrics have the error of this request."""
         self.timeout_s = limits.deadline_default_s
+        self._called_at = 0.0
         self._done_callbacks: list[Callable[[Any], object]] = []
 
     async def run(self, request: Message, response_type: type[Response]) -> Response:
         """Call the method of the route. It counts the request from now on. Raises RingholdError."""
         self.release()
+        self._called_at = asyncio.get_running_loop().time()
         return response_type.FromString(await self.handler(request.SerializeToString(), self))
 
     async def run_stream(self, request: Message, write: Callable[[bytes], Awaitable[None]]) -> None:
@@ -63,7 +66,7 @@ class RestCall:
         return self.metadata
 
     def time_remaining(self) -> float:
-        return self.timeout_s
+        return self.timeout_s - (asyncio.get_running_loop().time() - self._called_at)
 
     def peer(self) -> str:
         """In gRPC's notation, so that both protocols count as one caller."""

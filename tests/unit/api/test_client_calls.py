@@ -598,7 +598,10 @@ def test_a_client_needs_endpoints() -> None:
 
 
 def test_only_first_attempts_at_the_leader_can_coalesce() -> None:
-    """Retries and calls through another node may be slow, and would delay the others in a shared call."""
+    """Retries and calls through another node may be slow, and would delay the others in a shared call.
+
+    Not so after OVERLOADED: alone, the refused operations would cost the node several times as much.
+    """
     core = core_with_topology()
     key = key_led_by("a:1")
     for call in (core.get(key, None), core.set(key, "v"), core.delete(key, None, None, None)):
@@ -606,6 +609,8 @@ def test_only_first_attempts_at_the_leader_can_coalesce() -> None:
         assert isinstance(first, SendRequest)
         assert first.may_coalesce
         again = next_send(call, call.handle(AttemptFailed(error("OVERLOADED")), 0.0), 0.0)
+        assert again.may_coalesce
+        again = next_send(call, call.handle(AttemptFailed(error("DEDUPE_FULL")), 0.0), 0.0)
         assert not again.may_coalesce
     rerouted = core.get(key, None)
     rerouted.start(5.0)

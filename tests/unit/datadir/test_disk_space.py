@@ -35,6 +35,8 @@ from ringhold.node.datadir.disk_space import (
 from ringhold.node.node import RunningNode
 from ringhold.node.peers.refused_callers import RefusedCallers
 from ringhold.node.runtime.clock import LoopClock
+from ringhold.node.runtime.event_loop import idle_s
+from ringhold.node.server.admission import Admission
 from ringhold.node.server.calls import CallCounters
 from ringhold.node.server.metrics import NodeCollector, registry
 from ringhold.node.server.unread_answers import UnreadAnswers
@@ -153,6 +155,7 @@ def metrics_of(machine: Machine) -> str:
                 engine=machine.engine,
                 rate_limited={},
                 calls=CallCounters(UnreadAnswers(1)),
+                admission=Admission(bytes_max=1, clock=machine.node._clock, idle_s=idle_s),
                 refused_callers=RefusedCallers(warn=ignore_log, clock=machine.node._clock),
                 clock=machine.node._clock,
             )

@@ -1,0 +1,65 @@
+"""Limits what a client adds to an overload by retrying (P13). No I/O. See docs/protocols/overload.md.
+
+Only retries after OVERLOADED count, so the loss of a node uses up nothing. A burst, or a fixed number of callers, is
+waited out: their retries are paced by the answers. A load that keeps growing can't be, so its refusals are final.
+"""
+
+from math import inf
+
+RETRIES_PER_ANSWER = 2.0
+RETRIES_PER_S_MIN = 50.0
+RETRIES_SAVED_MAX = 512.0
+"""A token bucket. More than one retry for each answer lets the rate grow again when the overload is over."""
+
+INTERVAL_S = 0.5
+EXCESS_RATIO = 1.5
+EXCESS_INTERVALS_MAX = 4
+"""The budget is exhausted while, in this many intervals in a row, `EXCESS_RATIO` times as many calls were refused for
+the first time as were answered. A caller that waits for its call before it makes the next has no such excess."""
+LASTING_EXCESS_RATIO = 0.5
+"""The lower ratio that keeps it exhausted, because refused calls are no longer answered later."""
+
+
+class RetryBudget:
+    """Shared by all calls of a client. `answers` is to be increased for each response."""
+
+    def __init__(self) -> None:
+        self.answers = 0
+        self._tokens = RETRIES_SAVED_MAX
+        self._filled_at = -inf
+        self._answers_when_filled = 0
+        self._interval_ends_at = -inf
+        self._answers_before_interval = 0
+        self._refused_calls = 0
+        self._excess_intervals = 0
+
+    def record_refused_call(self, now: float) -> None:
+        """A call was refused for the first time."""
+        self._end_interval(now)
+        self._refused_calls += 1
+
+    def is_exhausted(self, now: float) -> bool:
+        """Whether calls that were refused should fail."""
+        self._end_interval(now)
+        return self._excess_intervals >= EXCESS_INTERVALS_MAX
+
+    def take_retry(self, now: float) -> bool:
+        """Whether a call that was refused may be sent again now. If not, it asks again after a pause."""
+        earned = RETRIES_PER_ANSWER * (self.answers - self._answers_when_filled)
+        earned += RETRIES_PER_S_MIN * (now - self._filled_at)
+        self._tokens = min(RETRIES_SAVED_MAX, self._tokens + earned)
+        self._filled_at, self._answers_when_filled = now, self.answers
+        if self._tokens < 1:
+            return False
+        self._tokens -= 1
+        return True
+
+    def _end_interval(self, now: float) -> None:
+        if now < self._interval_ends_at:
+            return
+        ratio = EXCESS_RATIO if self._excess_intervals < EXCESS_INTERVALS_MAX else LASTING_EXCESS_RATIO
+        has_excess = self._refused_calls > ratio * (self.answers - self._answers_before_interval)
+        has_gap = now >= self._interval_ends_at + INTERVAL_S
+        self._excess_intervals = self._excess_intervals + 1 if has_excess and not has_gap else 0
+        self._interval_ends_at = now + INTERVAL_S
+        self._answers_before_interval, self._refused_calls = self.answers, 0

@@ -1,0 +1,208 @@
+"""`python -m benchmarks.overload`: what three nodes on one core do with 3 and 10 times their capacity (P13).
+
+The load is an open loop: requests start on a schedule, whatever became of earlier ones. The cluster has a user, so that
+a lapse of the lease on access rules would show as an error. docs/benchmarks.md has the method and the figures.
+"""
+
+import argparse
+import asyncio
+import gc
+import os
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import count
+from math import inf
+from pathlib import Path
+from typing import NamedTuple
+
+from ringhold.api.client import AsyncClient, Client
+
+from .overload_callers import BATCH_SETS, CALLERS, KEYS, OK, OVERLOADED, WORKLOADS, Send, batch_of, plain_grpc
+from .servers import Cluster
+
+CAPACITY_CALLERS = 48
+CAPACITY_S = 3.0
+SETTLE_S = 3.0
+"""The beginning of the load, which nodes and clients treat as a burst. It counts only for errors and leaderships."""
+
+PROBE_INTERVAL_S = 0.05
+NORMAL_FACTOR, NORMAL_S_MIN = 3, 0.05
+"""A request has normal latency if it takes at most this multiple of the median at rest, or at most this time."""
+NORMAL_IN_A_ROW = 10
+RECOVERY_GIVE_UP_S = 30.0
+
+GOODPUT_MIN = 0.8
+REFUSAL_S_MAX = 0.1
+RECOVERY_S_MAX = 2.0
+
+
+class Sample(NamedTuple):
+    started_at: float
+    ended_at: float
+    reason: str
+
+    @property
+    def seconds(self) -> float:
+        return self.ended_at - self.started_at
+
+
+@dataclass(frozen=True, slots=True)
+class Baseline:
+    """A workload without overload: successful requests per second in a closed loop, and the highest normal latency."""
+
+    workload: str
+    capacity: float
+    normal_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class OverloadRun:
+    """`offered` and `goodput` are multiples of the capacity. `errors` are all but OVERLOADED."""
+
+    offered: float
+    goodput: float
+    refusals_s: Sequence[float]
+    errors: Counter[str]
+    recovery_s: float
+    elections: int
+
+    @property
+    def is_on_target(self) -> bool:
+        is_quick = quantile(self.refusals_s, 0.99) <= REFUSAL_S_MAX and self.recovery_s <= RECOVERY_S_MAX
+        return is_quick and self.goodput >= GOODPUT_MIN and not self.errors and not self.elections
+
+    def __str__(self) -> str:
+        p50, p99 = (1000 * quantile(self.refusals_s, share) for share in (0.5, 0.99))
+        return (
+            f"{self.offered:4.1f} x offered: goodput {self.goodput:4.0%}, refused in {p50:3.0f} ms (p99 {p99:4.0f}), "
+            f"{self.elections} leaderships lost, normal after {self.recovery_s:.1f} s, "
+            f"other errors: {dict(self.errors) or 0}{'' if self.is_on_target else '  MISSED'}"
+        )
+
+
+def quantile(values: Sequence[float], share: float) -> float:
+    return sorted(values)[int(share * (len(values) - 1))] if values else 0.0
+
+
+class Load:
+    """Sends the requests of one workload through one caller."""
+
+    def __init__(self, send: Send, workload: str, numbers: Iterator[int]) -> None:
+        self._send = send
+        self._workload = workload
+        self._numbers = numbers
+
+    async def one(self) -> Sample:
+        started_at = time.monotonic()
+        reason = await self._send(self._workload, next(self._numbers))
+        return Sample(started_at, time.monotonic(), reason)
+
+    async def baseline(self) -> Baseline:
+        at_rest = [(await self.one()).seconds for _ in range(NORMAL_IN_A_ROW)]
+        samples, begin = [], time.monotonic() + CAPACITY_S / 3
+
+        async def repeat() -> None:
+            while time.monotonic() < begin + CAPACITY_S:
+                samples.append(await self.one())
+
+        await asyncio.gather(*(repeat() for _ in range(CAPACITY_CALLERS)))
+        normal_s = max(NORMAL_S_MIN, NORMAL_FACTOR * quantile(at_rest, 0.5))
+        return Baseline(self._workload, successes_per_s(samples, begin, begin + CAPACITY_S), normal_s)
+
+    async def start_at_rate(self, rate: float, begin: float, end: float) -> list[asyncio.Task[Sample]]:
+        """If this process can't keep up, it offers less: a backlog in it would count as latency of the nodes."""
+        started, due_at = [], begin
+        while (now := time.monotonic()) < end:
+            due_at = max(due_at, now - 0.005)
+            while due_at <= now:
+                started.append(asyncio.create_task(self.one()))
+                due_at += 1 / rate
+            await asyncio.sleep(due_at - now)
+        return started
+
+    async def recovery_s(self, normal_s: float) -> float:
+        """The time from now until the first of `NORMAL_IN_A_ROW` requests that succeed with normal latency."""
+        begin, normal = time.monotonic(), []
+        while len(normal) < NORMAL_IN_A_ROW:
+            sample = await self.one()
+            normal = [*normal, sample] if sample.reason == OK and sample.seconds <= normal_s else []
+            if sample.ended_at - begin > RECOVERY_GIVE_UP_S:
+                return inf
+            await asyncio.sleep(PROBE_INTERVAL_S)
+        return normal[0].started_at - begin
+
+
+def successes_per_s(samples: Sequence[Sample], begin: float, end: float) -> float:
+    return sum(each.reason == OK and begin <= each.ended_at < end for each in samples) / (end - begin)
+
+
+async def sum_of_terms(admin: AsyncClient) -> int:
+    """Each election raises it."""
+    return sum(partition.term for partition in (await admin.topology()).partitions)
+
+
+async def overload(load: Load, baseline: Baseline, factor: float, seconds: float, admin: AsyncClient) -> OverloadRun:
+    terms, begin = await sum_of_terms(admin), time.monotonic()
+    settled, end = begin + SETTLE_S, begin + SETTLE_S + seconds
+    started = await load.start_at_rate(factor * baseline.capacity, begin, end)
+    recovery_s = await load.recovery_s(baseline.normal_s)
+    samples = await asyncio.gather(*started)
+    steady = [each for each in samples if each.started_at >= settled]
+    return OverloadRun(
+        offered=len(steady) / seconds / baseline.capacity,
+        goodput=successes_per_s(samples, settled, end) / baseline.capacity,
+        refusals_s=[each.seconds for each in steady if each.reason == OVERLOADED],
+        errors=Counter(each.reason for each in samples if each.reason not in (OK, OVERLOADED)),
+        recovery_s=recovery_s,
+        elections=await sum_of_terms(admin) - terms,
+    )
+
+
+async def measure(addresses: Sequence[str], token: str, options: argparse.Namespace) -> bool:
+    """Print a line for each run. Returns whether all have met the targets."""
+    runs, numbers = [], count()
+    async with AsyncClient(addresses, token=token, timeout=60) as admin:
+        for workload in options.workloads:
+            async with plain_grpc(addresses, token) as send:
+                baseline = await Load(send, workload, numbers).baseline()
+            print(f"{workload}: capacity {baseline.capacity:.0f}/s", flush=True)
+            for caller in options.callers:
+                for factor in options.factors:
+                    async with CALLERS[caller](addresses, token) as send:
+                        load = Load(send, workload, numbers)
+                        await load.one()
+                        runs.append(await overload(load, baseline, factor, options.seconds, admin))
+                    print(f"  {caller:8} {runs[-1]}", flush=True)
+                    gc.collect()
+    return all(run.is_on_target for run in runs)
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Returns 1 if a target was missed. The nodes get the first core, this process the others."""
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.overload", description=__doc__)
+    parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=WORKLOADS)
+    parser.add_argument("--callers", nargs="+", choices=CALLERS, default=list(CALLERS))
+    parser.add_argument("--factors", nargs="+", type=float, default=[3, 10], help="multiples of the capacity")
+    parser.add_argument("--seconds", type=float, default=5.0, help="the measured part of each load")
+    parser.add_argument("--engine", choices=("sqlite", "rocksdb"), default="sqlite")
+    parser.add_argument("--source", type=Path, help="a clone whose code the nodes run")
+    options = parser.parse_args(arguments)
+    first, *others = sorted(os.sched_getaffinity(0))
+    os.sched_setaffinity(0, [first])
+    with tempfile.TemporaryDirectory() as folder, Cluster(Path(folder), options.engine, options.source) as cluster:
+        os.sched_setaffinity(0, others or [first])
+        cluster.wait_until_ready()
+        with Client(cluster.addresses, timeout=60) as client:
+            for number in range(KEYS // BATCH_SETS):
+                client.batch(batch_of(number))
+            token = client.create_user("root", roles=["admin"])
+        gc.disable()  # a collection would count as latency
+        return 0 if asyncio.run(measure(cluster.addresses, token, options)) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,141 @@
+"""The requests of benchmarks/overload.py, and the three callers that send them: plain gRPC and both clients."""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import cache
+from typing import TypeAlias
+
+import grpc
+
+from ringhold.api.channels import open_async_channel
+from ringhold.api.client import AsyncClient, Client, Set
+from ringhold.api.errors import RingholdError
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.status import from_rpc_error
+
+OK = "OK"
+OVERLOADED = "OVERLOADED"
+TIMEOUT_S = 10.0
+
+KEYS = 1_000
+VARIANTS = 3
+"""Has no common divisor with KEYS, so that each write of a key replaces all of its index entries."""
+VALUE = b"v" * 2_000
+INDEX_ENTRIES = 32
+BATCH_SETS = 10
+PAGE_ITEMS = 200
+WORKLOADS = ("writes", "batches", "queries")
+
+CONNECTIONS_PER_NODE = 4
+"""A connection has at most 256 calls. More would wait in the caller, and the node would not see the load."""
+THREADS_MAX = 2_000
+
+Send: TypeAlias = Callable[[str, int], Awaitable[str]]
+"""Sends the request of a workload that has this number. Returns OK, or the reason of its first error."""
+
+
+@cache
+def indexes_of(variant: int) -> dict[str, bytes]:
+    return {f"i{entry}": b"%d" % variant for entry in range(INDEX_ENTRIES)}
+
+
+def set_of(number: int) -> Set:
+    return Set(b"key:%d" % (number % KEYS), VALUE, indexes_of(number % VARIANTS))
+
+
+def batch_of(number: int) -> list[Set]:
+    return [set_of(number * BATCH_SETS + at) for at in range(BATCH_SETS)]
+
+
+def set_request(operation: Set) -> kv_pb2.SetRequest:
+    entries = [kv_pb2.IndexEntry(name=name, value=value) for name, value in operation.indexes.items()]
+    return kv_pb2.SetRequest(key=operation.key, value=operation.value, indexes=entries)
+
+
+@cache
+def encoded_requests(workload: str) -> tuple[str, list[bytes]]:
+    """The method of a workload and all of its requests."""
+    if workload == "writes":
+        return "Set", [set_request(set_of(number)).SerializeToString() for number in range(KEYS * VARIANTS)]
+    if workload == "batches":
+        batches = map(batch_of, range(KEYS * VARIANTS // BATCH_SETS))
+        operations = ([{"set": set_request(each)} for each in batch] for batch in batches)
+        return "Batch", [kv_pb2.BatchRequest(operations=each).SerializeToString() for each in operations]
+    query = kv_pb2.GetByIndexRequest(index="i0", prefix=b"", limit=PAGE_ITEMS)
+    return "GetByIndex", [query.SerializeToString()]
+
+
+def first_reason(results: Iterable[object]) -> str:
+    return next((each.reason for each in results if isinstance(each, RingholdError)), OK)
+
+
+@asynccontextmanager
+async def plain_grpc(addresses: Sequence[str], token: str) -> AsyncIterator[Send]:
+    """Stubs without retries, which take the nodes in turn."""
+    options, metadata = [("grpc.use_local_subchannel_pool", 1)], [("authorization", f"Bearer {token}")]
+    async with AsyncExitStack() as stack:
+        channels = [
+            await stack.enter_async_context(open_async_channel(address, options))
+            for address in [*addresses] * CONNECTIONS_PER_NODE
+        ]
+        await asyncio.gather(*(channel.channel_ready() for channel in channels))
+        methods = [encoded_requests(workload)[0] for workload in WORKLOADS]
+        stubs = {name: [channel.unary_unary(f"/ringhold.v1.KV/{name}") for channel in channels] for name in methods}
+
+        async def send(workload: str, number: int) -> str:
+            method, requests = encoded_requests(workload)
+            stub = stubs[method][number % len(channels)]
+            try:
+                answer = await stub(requests[number % len(requests)], timeout=TIMEOUT_S, metadata=metadata)
+            except grpc.RpcError as error:
+                return from_rpc_error(error).reason
+            results = kv_pb2.BatchResponse.FromString(answer).results if method == "Batch" else ()
+            return next((each.error.reason for each in results if each.HasField("error")), OK)
+
+        yield send
+
+
+@asynccontextmanager
+async def async_client(addresses: Sequence[str], token: str) -> AsyncIterator[Send]:
+    async with AsyncClient(addresses, token=token, timeout=TIMEOUT_S) as client:
+
+        async def send(workload: str, number: int) -> str:
+            try:
+                if workload == "batches":
+                    return first_reason(await client.batch(batch_of(number)))
+                if workload == "writes":
+                    operation = set_of(number)
+                    await client.set(operation.key, operation.value, operation.indexes)
+                else:
+                    await anext(client.find("i0", prefix=b"", with_records=False, page_size=PAGE_ITEMS))
+            except RingholdError as error:
+                return error.reason
+            return OK
+
+        yield send
+
+
+@asynccontextmanager
+async def blocking_client(addresses: Sequence[str], token: str) -> AsyncIterator[Send]:
+    """One client, and a thread for each call in flight."""
+    with Client(addresses, token=token, timeout=TIMEOUT_S) as client, ThreadPoolExecutor(THREADS_MAX) as threads:
+
+        def send(workload: str, number: int) -> str:
+            try:
+                if workload == "batches":
+                    return first_reason(client.batch(batch_of(number)))
+                if workload == "writes":
+                    operation = set_of(number)
+                    client.set(operation.key, operation.value, operation.indexes)
+                else:
+                    next(client.find("i0", prefix=b"", with_records=False, page_size=PAGE_ITEMS))
+            except RingholdError as error:
+                return error.reason
+            return OK
+
+        yield lambda workload, number: asyncio.wrap_future(threads.submit(send, workload, number))
+
+
+CALLERS = {"grpc": plain_grpc, "async": async_client, "blocking": blocking_client}

@@ -1,0 +1,86 @@
+"""How much work of one kind a node runs at a time: as much as it completes without a queue for its own processor.
+
+Latency alone can't tell overload from a slow disk, a distant leader or a failover, which need *more* concurrency. So it
+is weighted with the share of the time for which the event loop was busy. No I/O. See docs/protocols/overload.md.
+"""
+
+from math import inf
+
+INTERVAL_S = 0.1
+"""The time between two adjustments."""
+
+DELAY_TARGET_S = 0.3
+"""The weighted latency that the limit aims at. Higher: more requests share each write cycle, but iterations of the
+event loop take longer, and with them refusals and heartbeats."""
+
+GAIN = INTERVAL_S / DELAY_TARGET_S
+"""An adjustment shows only after a request's latency, so each makes only this part of the correction."""
+
+SHRINK_MAX = 0.7
+GROWTH_MAX = 4.0
+"""The bounds of the factor of one adjustment."""
+
+SMOOTHING = 0.3
+"""The weight of the last interval in the delay that decides whether the node is saturated."""
+
+SATURATED_DELAY_S = DELAY_TARGET_S / 4
+
+RATE_DECAY = 0.9
+RATE_KNOWN_AFTER_S = 0.15
+"""The rate of a saturated node covers about the last ten intervals, and at least this time."""
+
+
+class ConcurrencyLimit:
+    """`limit` is the cost of the running requests from which on further ones wait."""
+
+    def __init__(self, lowest: int, initial: int) -> None:
+        self.initial = initial
+        self.limit = float(initial)
+        self._lowest = lowest
+        self._cost = 0
+        self._cost_seconds = 0.0
+        """The cost of the requests that have finished in this interval, and the sum of cost times latency."""
+        self._latency_s = 0.0
+        self._stalled_s = 0.0
+        self._smoothed_delay_s = 0.0
+        self._is_saturated = False
+        self._saturated_cost = 0.0
+        self._saturated_s = 0.0
+
+    def record(self, cost: int, latency_s: float) -> None:
+        """A request has finished."""
+        self._cost += cost
+        self._cost_seconds += cost * latency_s
+
+    def drain_s(self, cost: int) -> float:
+        """How long this much work takes. 0 unless the node is saturated, because until then the limit grows."""
+        if self._saturated_s < RATE_KNOWN_AFTER_S or not self._saturated_cost:
+            return 0.0
+        return cost * self._saturated_s / self._saturated_cost
+
+    def end_interval(self, seconds: float, idle_s: float, *, was_full: bool) -> None:
+        """Adjust the limit. `idle_s`: the event loop had nothing to do. `was_full`: a request could not start at once.
+
+        If no request has finished, their latency is at least the time since the last one did. That stops the growth on
+        a busy node, but proves no overload: all of them may wait for an election.
+        """
+        cost, cost_seconds = self._cost, self._cost_seconds
+        self._cost, self._cost_seconds = 0, 0.0
+        self._stalled_s = 0.0 if cost else self._stalled_s + seconds
+        busy_share = max(0.0, 1 - idle_s / seconds) if seconds else 0.0
+        self._latency_s = cost_seconds / cost if cost else max(self._latency_s, self._stalled_s)
+        delay_s = busy_share * self._latency_s
+        factor = (DELAY_TARGET_S / delay_s) ** GAIN if delay_s else inf
+        if factor > 1 and was_full:
+            self.limit *= min(GROWTH_MAX, factor)
+        elif factor < 1 and cost:
+            self.limit = max(self._lowest, self.limit * max(SHRINK_MAX, factor))
+
+        if cost or delay_s < self._smoothed_delay_s:
+            self._smoothed_delay_s += SMOOTHING * (min(delay_s, 2 * DELAY_TARGET_S) - self._smoothed_delay_s)
+        was_saturated, self._is_saturated = self._is_saturated, was_full and self._smoothed_delay_s > SATURATED_DELAY_S
+        if was_saturated and self._is_saturated:
+            self._saturated_cost = RATE_DECAY * self._saturated_cost + cost
+            self._saturated_s = RATE_DECAY * self._saturated_s + seconds
+        else:
+            self._saturated_cost = self._saturated_s = 0.0

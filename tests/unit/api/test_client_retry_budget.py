@@ -1,0 +1,62 @@
+"""A client waits out bursts and failovers, and adds little to a lasting overload (P13). All times are virtual."""
+
+import asyncio
+from functools import partial
+
+import pytest
+from support.busy_node import BusyNode, Ended, goodput, now, open_loop, reasons, timed
+from support.client_core import core_with_topology
+from support.virtual_time import pass_time, virtual_time
+
+
+@pytest.mark.parametrize("factor", [3, 10])
+@virtual_time
+async def test_a_lasting_overload_is_reported_at_once(factor: int) -> None:
+    """After the first seconds the client makes one attempt at each call."""
+    node = BusyNode(capacity=40)
+    load = asyncio.ensure_future(open_loop(partial(node.set_through, core_with_topology(), 2_500), factor * 40, 9))
+    await pass_time(6)
+    attempts = node.attempts
+    await pass_time(3)
+    assert node.attempts - attempts <= 1.01 * 3 * factor * 40
+    calls = await load
+    steady = [each for each in calls if each.started_at > 6]
+    assert reasons(steady) == {"OK", "OVERLOADED"}
+    assert {each.seconds for each in steady if each.reason != "OK"} == {0}
+    assert goodput(calls, 6, 9) >= 0.95 * 40
+    assert now() < 9 + 2
+
+
+@pytest.mark.parametrize(("callers", "capacity"), [(64, 30), (512, 200)])
+@virtual_time
+async def test_a_fixed_number_of_callers_is_served(callers: int, capacity: int) -> None:
+    """Also on a machine that needs seconds for one request of each."""
+    node, core = BusyNode(capacity), core_with_topology()
+    calls: list[Ended] = []
+
+    async def repeat() -> None:
+        while now() < 12:
+            calls.append(await timed(partial(node.set_through, core)))
+
+    await asyncio.gather(*(repeat() for _ in range(callers)))
+    assert reasons(calls) == {"OK"}
+
+
+@virtual_time
+async def test_a_burst_is_served() -> None:
+    """It is four seconds of work, and most of its calls are refused at first."""
+    node, core = BusyNode(capacity=500), core_with_topology()
+    assert reasons(await asyncio.gather(*(timed(partial(node.set_through, core)) for _ in range(2_000)))) == {"OK"}
+    assert node.lane.refused["deadline"] > 1_000
+
+
+@virtual_time
+async def test_a_failover_fails_no_call() -> None:
+    """Calls keep arriving while none is answered, which looks like an overload but for the reason of the errors."""
+    node = BusyNode(capacity=1_000)
+    load = asyncio.ensure_future(open_loop(partial(node.set_through, core_with_topology()), 300, 6))
+    await pass_time(1)
+    node.has_leader.clear()
+    await pass_time(3)
+    node.has_leader.set()
+    assert reasons(await load) == {"OK"}

@@ -1,0 +1,114 @@
+"""Under overload a node refuses early and keeps serving at its capacity (P13). All times are virtual."""
+
+import asyncio
+from functools import partial
+
+import pytest
+from support.busy_node import BusyNode, goodput, now, open_loop, reasons, timed
+from support.virtual_time import end_tasks, pass_time, run_ready_tasks, virtual_time
+
+from ringhold.api.errors import Overloaded
+from ringhold.api.limits import KIB, MIB
+
+
+@pytest.mark.parametrize("factor", [3, 10])
+@pytest.mark.parametrize(
+    ("lane", "size", "capacity"), [("writes", 2_500, 100), ("batches", 25_000, 10), ("queries", 20, 50)]
+)
+@virtual_time
+async def test_overload_is_refused_at_once(lane: str, size: int, capacity: int, factor: int) -> None:
+    """The node completes what it can, refuses the rest without delay, and is idle two seconds after the load."""
+    node = BusyNode(capacity, lane)
+    requests = await open_loop(partial(node.serve, size), factor * capacity, 7)
+    assert reasons(requests) == {"OK", "OVERLOADED"}
+    assert goodput(requests, 1, 7) >= 0.95 * capacity
+    assert {each.seconds for each in requests if each.reason != "OK" and each.started_at > 1} == {0}
+    assert now() < 7 + 2
+    assert node.admission.bytes.used == node.lane.running_cost == 0
+
+
+@pytest.mark.parametrize(("lane", "capacity"), [("writes", 600), ("queries", 200)])
+@virtual_time
+async def test_an_election_is_no_overload(lane: str, capacity: int) -> None:
+    """All requests wait for a leader while other work keeps the node half busy, and none is refused."""
+    node = BusyNode(capacity, lane)
+    others = asyncio.ensure_future(open_loop(partial(node.compute, 0.005), 80, 5))
+    load = asyncio.ensure_future(open_loop(node.serve, 0.4 * capacity, 5))
+    await pass_time(1)
+    node.has_leader.clear()
+    await pass_time(1.5)
+    node.has_leader.set()
+    assert reasons(await load) == {"OK"}
+    await others
+
+
+@virtual_time
+async def test_slow_commits_get_more_concurrency() -> None:
+    """Behind a slow disk or link the node is idle, so its limit grows until no request waits."""
+    node = BusyNode(capacity=5_000, commit_s=0.4)
+    requests = await open_loop(partial(node.serve, 2_500), 300, 4)
+    assert reasons(requests) == {"OK"}
+    assert max(each.seconds for each in requests if each.started_at > 2) < 0.41
+
+
+@virtual_time
+async def test_a_modest_caller_does_not_wait_behind_a_greedy_one() -> None:
+    """Callers take turns, so it waits only for requests that run."""
+    node = BusyNode(capacity=100)
+    greedy, modest = await asyncio.gather(
+        open_loop(partial(node.serve, 2_500, "greedy"), 1_000, 5),
+        open_loop(partial(node.serve, 2_500, "modest"), 20, 5),
+    )
+    assert reasons(greedy) == {"OK", "OVERLOADED"}
+    assert reasons(modest) == {"OK"}
+    assert max(each.seconds for each in modest if each.started_at > 1) < 0.6
+
+
+@virtual_time
+async def test_large_requests_are_limited_by_their_bytes() -> None:
+    """They leave room for small ones, and a refusal says when to retry."""
+    node = BusyNode(capacity=1_000, bytes_max=8 * MIB)
+    node.has_leader.clear()
+    large = []
+    for _ in range(20):
+        large.append(asyncio.ensure_future(timed(partial(node.serve, MIB))))
+        await pass_time(0.1)
+    assert 4 * MIB <= node.admission.bytes.used <= 6 * MIB
+    with pytest.raises(Overloaded, match="bytes of requests") as refusal:
+        await node.serve(MIB)
+    assert refusal.value.details == {"retry_after_ms": "50"}
+    small = asyncio.ensure_future(node.serve(KIB))
+    await run_ready_tasks()
+    node.has_leader.set()
+    await small
+    assert reasons(await asyncio.gather(*large)) == {"OK", "OVERLOADED"}
+    assert node.admission.bytes.used == 0
+
+
+@virtual_time
+async def test_a_request_does_not_start_after_half_of_its_timeout() -> None:
+    """It is refused while its caller still listens, so that it knows that nothing was applied."""
+    node = BusyNode(capacity=0.2)
+    running = asyncio.ensure_future(node.serve(MIB))
+    await run_ready_tasks()
+    late = await timed(partial(node.serve, timeout_s=2))
+    assert late.reason == "OVERLOADED"
+    assert 1 <= late.seconds < 1.2
+    await running
+
+
+@pytest.mark.parametrize("has_turn", [False, True])
+@virtual_time
+async def test_a_request_whose_caller_has_gone_leaves_nothing(has_turn: bool) -> None:
+    """Also if its turn comes at the same moment."""
+    node = BusyNode(capacity=100)
+    assert node.lane.try_start(MIB)
+    waiting = asyncio.ensure_future(node.lane.wait(KIB, "a", 10))
+    await run_ready_tasks()
+    if has_turn:
+        node.lane.finish(MIB, now())
+    waiting.cancel()
+    if not has_turn:
+        node.lane.finish(MIB, now())
+    await end_tasks([waiting])
+    assert (node.lane.running_cost, node.admission.bytes.used, node.lane.waiting) == (0, 0, {})
