@@ -188,6 +188,9 @@ class CallContext:
     def time_remaining(self) -> None:
         """None: the call has no deadline."""
 
+    def done(self) -> bool:
+        return False
+
     def add_done_callback(self, callback: Callable[[object], object]) -> None:
         """The client reads an answer at once."""
         callback(self)

@@ -69,6 +69,7 @@ class CallerQueue:
     """The requests of one caller that wait in a lane. `next_turn` is the place of its next one."""
 
     next_turn: int
+    requests: int = 0
     cost: int = 0
     size: int = 0
 
@@ -120,21 +121,19 @@ class Lane:
         self._bytes.used += size
         return True
 
+    def check_arrival(self, caller: str, timeout_s: float) -> None:
+        """Raises Overloaded for a request that has not arrived, if one like the caller's others would be refused."""
+        if (queue := self._callers.get(caller)) is not None:
+            self._check_wait(queue.size // queue.requests, queue, timeout_s)
+
     async def wait(self, size: int, caller: str, timeout_s: float) -> None:
         """Return when the request runs. Raises Overloaded, and almost always at once."""
         self._was_full = True
-        queue = self._callers.get(caller) or CallerQueue(self._turn)
-        cost, now = 1 + size // BYTES_PER_COST, self._clock.now()
-        if self._bytes.used + queue.size >= (self._large_bytes_max if size > SMALL_BYTES_MAX else self._bytes.limit):
-            raise self._refusal("bytes", f"{self._bytes.used} bytes of requests are in flight", RETRY_AFTER_S_MIN)
-        others = len(self._callers) - (caller in self._callers)
-        wait_s = self.concurrency.drain_s(min(self._waiting_cost, queue.cost + others * (queue.cost + cost)))
-        may_always_wait = size <= TINY_BYTES_MAX and self.name == "writes" and len(self.waiting) < TINY_WRITES_WAITING
-        if wait_s > min(WAIT_S_MAX, WAIT_S_PER_ROOT * sqrt(max(0.0, timeout_s))) and not may_always_wait:
-            raise self._refusal("wait", f"{self.name} wait for {wait_s:.1f} s", wait_s)
+        queue, now = self._callers.get(caller) or CallerQueue(self._turn), self._clock.now()
+        self._check_wait(size, queue, timeout_s)
         future = asyncio.get_running_loop().create_future()
         request = WaitingRequest(caller, size, now + WAITED_SHARE_MAX * timeout_s, future)
-        self._add(request, queue, cost)
+        self._add(request, queue)
         try:
             await future
         except asyncio.CancelledError:
@@ -154,12 +153,24 @@ class Lane:
             self.concurrency.record(cost, self._clock.now() - started_at)
             self._start_next()
 
-    def _add(self, request: WaitingRequest, queue: CallerQueue, cost: int) -> None:
-        turn = max(self._turn, queue.next_turn)
+    def _check_wait(self, size: int, queue: CallerQueue, timeout_s: float) -> None:
+        """Raises Overloaded if a request may not wait. While its caller's others do, each caller gets as many turns."""
+        if self._bytes.used + queue.size >= (self._large_bytes_max if size > SMALL_BYTES_MAX else self._bytes.limit):
+            raise self._refusal("bytes", f"{self._bytes.used} bytes of requests are in flight", RETRY_AFTER_S_MIN)
+        if size <= TINY_BYTES_MAX and self.name == "writes" and len(self.waiting) < TINY_WRITES_WAITING:
+            return
+        others, cost = len(self._callers) - bool(queue.requests), 1 + size // BYTES_PER_COST
+        wait_s = self.concurrency.drain_s(min(self._waiting_cost, queue.cost + others * (queue.cost + cost)))
+        if wait_s > min(WAIT_S_MAX, WAIT_S_PER_ROOT * sqrt(max(0.0, timeout_s))):
+            raise self._refusal("wait", f"{self.name} wait for {wait_s:.1f} s", wait_s)
+
+    def _add(self, request: WaitingRequest, queue: CallerQueue) -> None:
+        turn, cost = max(self._turn, queue.next_turn), 1 + request.size // BYTES_PER_COST
         heapq.heappush(self._turns, (turn, next(self._arrivals), request))
         self._callers[request.caller] = queue
         self.waiting[request] = None
         queue.next_turn = turn + cost
+        queue.requests += 1
         queue.cost += cost
         queue.size += request.size
         self._waiting_cost += cost
@@ -172,11 +183,12 @@ class Lane:
     def _remove(self, request: WaitingRequest) -> None:
         queue, cost = self._callers[request.caller], 1 + request.size // BYTES_PER_COST
         del self.waiting[request]
+        queue.requests -= 1
         queue.cost -= cost
         queue.size -= request.size
         self._waiting_cost -= cost
         self._bytes.used -= request.size
-        if not queue.cost:
+        if not queue.requests:
             del self._callers[request.caller]
 
     def _start_next(self) -> None:

@@ -224,10 +224,12 @@ class GrpcCalls:
         now = self._clock.now
 
         async def call(encoded: bytes, context: "grpc.aio.ServicerContext[bytes, bytes]") -> bytes:
-            if not lane.try_start(size := len(encoded)):
+            if has_waited := not lane.try_start(size := len(encoded)):
                 await self._wait_for_turn(method, lane, size, context)
             started_at = now()
             try:
+                if has_waited and context.done():  # gRPC cancels the handler of a client that has gone, REST does not
+                    await self._abort(context, method, error_for("TIMED_OUT", "the client has gone"))
                 return await serve(encoded, context)
             finally:
                 lane.finish(size, started_at)

@@ -13,6 +13,9 @@ DELAY_TARGET_S = 0.3
 """The weighted latency that the limit aims at. Higher: more requests share each write cycle, but iterations of the
 event loop take longer, and with them refusals and heartbeats."""
 
+LATENCY_S_MAX = 1.0
+"""A longer latency counts as this. Else the requests for a partition without a quorum would throttle all others."""
+
 GAIN = INTERVAL_S / DELAY_TARGET_S
 """An adjustment shows only after a request's latency, so each makes only this part of the correction."""
 
@@ -50,7 +53,7 @@ class ConcurrencyLimit:
     def record(self, cost: int, latency_s: float) -> None:
         """A request has finished."""
         self._cost += cost
-        self._cost_seconds += cost * latency_s
+        self._cost_seconds += cost * min(latency_s, LATENCY_S_MAX)
 
     def drain_s(self, cost: int) -> float:
         """How long this much work takes. 0 unless the node is saturated, because until then the limit grows."""
@@ -66,7 +69,7 @@ class ConcurrencyLimit:
         """
         cost, cost_seconds = self._cost, self._cost_seconds
         self._cost, self._cost_seconds = 0, 0.0
-        self._stalled_s = 0.0 if cost else self._stalled_s + seconds
+        self._stalled_s = 0.0 if cost else min(self._stalled_s + seconds, LATENCY_S_MAX)
         busy_share = max(0.0, 1 - idle_s / seconds) if seconds else 0.0
         self._latency_s = cost_seconds / cost if cost else max(self._latency_s, self._stalled_s)
         delay_s = busy_share * self._latency_s

@@ -43,6 +43,23 @@ async def test_an_election_is_no_overload(lane: str, capacity: int) -> None:
 
 
 @virtual_time
+async def test_a_partition_without_a_leader_does_not_throttle_the_others() -> None:
+    """A quarter of the requests wait until their deadlines, and the node is half busy with the rest."""
+    node = BusyNode(capacity=150)
+
+    async def wait_in_vain() -> None:
+        if not node.lane.try_start(2_500):
+            await node.lane.wait(2_500, "a", 10)
+        started_at = now()
+        await pass_time(10)
+        node.lane.finish(2_500, started_at)
+
+    healthy, _ = await asyncio.gather(open_loop(partial(node.serve, 2_500), 75, 20), open_loop(wait_in_vain, 25, 20))
+    assert reasons(healthy) == {"OK"}
+    assert max(each.seconds for each in healthy if each.started_at > 10) < 0.3
+
+
+@virtual_time
 async def test_slow_commits_get_more_concurrency() -> None:
     """Behind a slow disk or link the node is idle, so its limit grows until no request waits."""
     node = BusyNode(capacity=5_000, commit_s=0.4)

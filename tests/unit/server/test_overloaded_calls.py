@@ -1,0 +1,105 @@
+"""gRPC and REST pass the lanes of the admission, and operators get through when everything else is refused (P13)."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+
+import grpc
+import pytest
+from support.call_server import CLUSTER_ID, always_ready
+from support.polling import poll_until
+from support.rest import rest_node
+
+from ringhold.api.limits import KIB, Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.status import from_rpc_error
+from ringhold.node.process import make_grpc_server
+from ringhold.node.runtime.clock import BootClock
+from ringhold.node.runtime.supervisor import Supervisor
+from ringhold.node.server.admission import Lane
+from ringhold.node.server.calls import GrpcCalls
+from ringhold.node.server.services import CLUSTER, KV
+
+TIMEOUT_S = 60
+
+
+async def until(condition: Callable[[], object]) -> None:
+    async def holds() -> bool:
+        return bool(condition())
+
+    await poll_until(holds)
+
+
+def stop_lane(lane: Lane, monkeypatch: pytest.MonkeyPatch) -> None:
+    """All requests wait, until the limit is raised."""
+    lane.concurrency.limit = 0.0
+    monkeypatch.setattr(lane.concurrency, "end_interval", lambda *_, **__: None)
+
+
+@asynccontextmanager
+async def grpc_node(limits: Limits, served: list[bytes]) -> AsyncIterator[tuple[GrpcCalls, grpc.aio.Channel]]:
+    """Set and Status note the keys of their requests."""
+
+    async def answer(request: kv_pb2.SetRequest, deadline: float) -> kv_pb2.SetResponse:
+        served.append(request.key)
+        return kv_pb2.SetResponse()
+
+    calls = GrpcCalls(
+        check_ready=always_ready,
+        cluster_id=lambda: CLUSTER_ID,
+        limits=limits,
+        clock=BootClock(),
+        supervisor=Supervisor(lambda name, error: pytest.fail(f"{name}: {error!r}")),
+        access=None,
+    )
+    server = make_grpc_server(limits, "completion-queue")
+    method = (kv_pb2.SetRequest, answer)
+    server.add_generic_rpc_handlers((calls.service(KV, {"Set": method}), calls.service(CLUSTER, {"Status": method})))
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
+        yield calls, channel
+    await server.stop(0)
+
+
+def start_call(channel: grpc.aio.Channel, method: str, key: bytes) -> grpc.aio.UnaryUnaryCall:
+    return channel.unary_unary(f"/{method}")(kv_pb2.SetRequest(key=key).SerializeToString(), timeout=TIMEOUT_S)
+
+
+async def test_status_is_served_while_writes_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Even for the caller that has used up the limit. A write whose client has gone meanwhile never runs."""
+    served: list[bytes] = []
+    async with grpc_node(Limits(requests_in_flight_max=16), served) as (calls, channel):
+        lane = calls.admission.lanes["writes"]
+        stop_lane(lane, monkeypatch)
+        gone, *waiting = (start_call(channel, f"{KV}/Set", b"%d" % number) for number in range(16))
+        await until(lambda: len(lane.waiting) == 16)
+        with pytest.raises(grpc.aio.AioRpcError) as refusal:
+            await start_call(channel, f"{KV}/Set", b"refused")
+        assert from_rpc_error(refusal.value).reason == "OVERLOADED"
+        await start_call(channel, f"{CLUSTER}/Status", b"status")
+        gone.cancel()
+        await until(lambda: len(lane.waiting) == 15)
+        lane.concurrency.limit = 1.0
+        await asyncio.gather(*waiting)
+        assert sorted(served) == sorted([b"status", *(b"%d" % number for number in range(1, 16))])
+        await until(lambda: calls.counters.in_flight == calls.admission.bytes.used == 0)
+
+
+async def test_rest_waits_and_is_refused_like_grpc(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A refusal says when to retry, Gets do not wait, and a write whose client has gone never runs."""
+    async with rest_node(limits=Limits(request_bytes_in_flight_max=64 * KIB)) as node:
+        lane = node.calls.admission.lanes["writes"]
+        stop_lane(lane, monkeypatch)
+        async with node.connect() as client:
+            client.send("PUT /v1/kv/gone", bytes(32 * KIB), ["Ringhold-Timeout: 60s"])
+            await until(lambda: lane.waiting)
+            refused = await node.ask("PUT /v1/kv/refused", bytes(32 * KIB))
+            assert (refused.problem, refused.headers["Retry-After"]) == ((429, "OVERLOADED"), "1")
+            client.writer.transport.abort()
+            await asyncio.sleep(0)  # closes the socket, so that the node learns of it before the next request
+        assert (await node.ask("GET /v1/kv/gone")).status == 404
+        lane.concurrency.limit = 1.0
+        await until(lambda: node.is_idle and not node.calls.admission.bytes.used)
+        assert (await node.ask("GET /v1/kv/gone")).status == 404
+        assert node.calls.counters.finished[f"{KV}/Set", "TIMED_OUT"] == 1
