@@ -1,6 +1,7 @@
 """Lost, copied and restored disks: real nodes detect each, and their error messages name the next step."""
 
 import shutil
+import signal
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -45,22 +46,27 @@ def test_an_older_copy_stops(two: Sequence[NodeProcess], tmp_path: Path) -> None
     copy.start()
     assert copy.wait() == 1
     by_gossip = f"another process with this node's identity is running at {node.http}"
-    by_a_stream = "The data directory is an old state of the disk"  # if a hello arrives before the first gossip
+    by_a_stream = "an old state of the disk"  # if a report of its position arrives first
     assert by_gossip in copy.output or by_a_stream in copy.output
     assert node.is_running
     assert node.is_ready()
 
 
-def test_the_original_stops_when_a_newer_copy_starts(two: Sequence[NodeProcess], tmp_path: Path) -> None:
-    """The copy has the next generation, as after a restart, so the original stops."""
-    node = two[1]
+def test_a_copy_that_lacks_nothing_replaces_its_original(two: Sequence[NodeProcess], tmp_path: Path) -> None:
+    """It can't be told from a restart at another address. The original, which was paused meanwhile, stops."""
+    other, node = two
+    store_something(node)
+    node.signal(signal.SIGSTOP)
     copy = copy_of(node, tmp_path / "copied")
     try:
         copy.start()
+        with Client([other.grpc], timeout=60) as client:
+            client.set("needs both nodes", "v")
+        node.signal(signal.SIGCONT)
         assert node.wait() == 1
     finally:
         copy.kill()
-    assert f"another process with this node's identity is running at {copy.http}" in node.output
+    assert "delete nothing" in node.output.lower()
 
 
 def test_restarted_copies_of_a_stopped_cluster_stop_no_original(two: Sequence[NodeProcess], tmp_path: Path) -> None:
