@@ -19,8 +19,9 @@ from .rocksdb_options import MIB, RocksdbConfig
 from .rocksdb_room import CompactionRoom, number_of
 
 GARBAGE_SHARE_MIN = 0.1
-IDLE_BYTES_MAX = MIB
-"""The engine is idle if less than this is written within `idle_s`. A node without clients still writes a little."""
+IDLE_BYTES_MAX = 4 * MIB
+"""The engine is idle if less than this is written within `idle_s`. Without clients, each replica with a TTL still
+writes its log time: up to 20 kB in that time."""
 
 ROW_OVERHEAD_BYTES = 16
 TOMBSTONE_BYTES = 32

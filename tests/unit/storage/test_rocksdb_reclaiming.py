@@ -116,7 +116,7 @@ async def test_a_busy_engine_is_left_alone(tmp_path, monkeypatch):
     with closing(filled(tmp_path, replace(CONFIG, idle_s=30))) as engine:
         engine.write(REMOVALS["deletes"])
         steps = []
-        for written_bytes in [MIB // 2] * 9 + [100] * 4:
+        for written_bytes in [2 * MIB] * 9 + [100] * 4:
             now += 10
             engine.write(WriteBatch({b"other": bytes(written_bytes)}))
             steps.append(await engine.maintain())
