@@ -4,7 +4,7 @@ An error is sent as a google.rpc.Status with exactly one ErrorInfo, so that clie
 An operation of a batch has the same fields in an OperationError. See docs/protocols/errors.md.
 """
 
-from typing import Protocol, cast
+from typing import Any, NamedTuple, Protocol, cast
 
 import grpc
 from google.protobuf.message import DecodeError
@@ -28,6 +28,22 @@ REFUSED_STREAM = "RST_STREAM with error code 7"
 """HTTP/2's REFUSED_STREAM: the server did not process the call, because too many were open (RFC 9113, section 8.7)."""
 
 
+MESSAGE_BYTES_MAX = 600
+DETAILS_BYTES_MAX = 3_000
+DETAIL_OVERHEAD_BYTES = 8
+"""gRPC clients accept 8 KiB of trailers by default, and lose the code and the reason of a larger status. The message is
+there with up to three characters for each byte, and again in base64, with the details: 6,600 bytes at most."""
+
+
+class ErrorStatus(NamedTuple):
+    """A grpc.Status. REST has no trailers, and sends the whole `error`."""
+
+    code: grpc.StatusCode
+    details: str
+    trailing_metadata: Any
+    error: RingholdError
+
+
 class FailedCall(Protocol):
     """The common part of the errors of grpc and grpc.aio."""
 
@@ -43,8 +59,33 @@ def to_status(error: RingholdError) -> Status:
 
 
 def to_grpc_status(error: RingholdError) -> grpc.Status:
-    """Converts an error to the type that `context.abort_with_status` takes."""
-    return rpc_status.to_status(to_status(error))
+    """Converts an error to the type that `context.abort_with_status` takes. Shortens what is too long for trailers."""
+    status = rpc_status.to_status(to_status(shortened(error)))
+    return cast("grpc.Status", ErrorStatus(status.code, status.details, status.trailing_metadata, error))
+
+
+def shortened(error: RingholdError) -> RingholdError:
+    """The error within MESSAGE_BYTES_MAX and DETAILS_BYTES_MAX. The detail `truncated` names the details that were cut.
+
+    Short details have precedence. A list keeps its first items. Any other value is left out, because a part of a key
+    would be another key.
+    """
+    message, details, truncated, room = error.message, {}, [], DETAILS_BYTES_MAX
+    if len(encoded := message.encode(errors="replace")) > MESSAGE_BYTES_MAX:
+        half = MESSAGE_BYTES_MAX // 2  # the end often says what to do
+        message = f"{encoded[:half].decode(errors='ignore')}...{encoded[-half:].decode(errors='ignore')}"
+    for name, value in sorted(error.details.items(), key=lambda detail: len(detail[1])):
+        room -= len(name) + DETAIL_OVERHEAD_BYTES
+        kept = value
+        if len(value.encode()) > room:
+            kept = value.encode()[: max(0, room)].rpartition(b",")[0].decode()
+            truncated.append(name)
+        if kept or not value:
+            details[name] = kept
+        room -= len(kept.encode())
+    if truncated:
+        details["truncated"] = ",".join(truncated)
+    return type(error)(error.reason, message, details) if truncated or message != error.message else error
 
 
 def from_status(status: Status) -> RingholdError | None:

@@ -2,15 +2,13 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import Any, NoReturn, TypeAlias, TypeVar, cast
+from typing import Any, NoReturn, TypeAlias, TypeVar
 
-import grpc
 from aiohttp import web
 from google.protobuf.message import Message
-from google.rpc.status_pb2 import Status
 
 from ....api.limits import Limits
-from ....api.status import from_status
+from ....api.status import ErrorStatus
 from ...tls.credentials import uris_in
 
 Response = TypeVar("Response", bound=Message)
@@ -88,10 +86,8 @@ class RestCall:
     async def send_initial_metadata(self, _metadata: object) -> None:
         """The headers wait for the first response, so that an early error has its own HTTP status."""
 
-    async def abort_with_status(self, status: grpc.Status) -> NoReturn:
+    async def abort_with_status(self, status: object) -> NoReturn:
         """Raises the error in the status."""
-        (details,) = dict(cast("Sequence[tuple[str, bytes]]", status.trailing_metadata)).values()
-        error = from_status(Status.FromString(details))
-        assert error is not None, "the handlers abort calls only with errors of api/errors.py"
+        assert isinstance(status, ErrorStatus), "the handlers abort calls only with errors of api/errors.py"
         self.is_counted = True
-        raise error
+        raise status.error

@@ -229,3 +229,29 @@ def test_malformed_details_count_as_unknown(malformed: str) -> None:
     assert (in_doubt.request_id, in_doubt.anchor) == (b"", 0)
     missing = KeyNotFound("KEY_NOT_FOUND", "m", {"key": f"{malformed}x", "stale": "true", "behind_ms": malformed})
     assert (missing.key, missing.behind_ms) == (b"", None)
+
+
+LARGE_ERRORS = {
+    "key": error_for("IN_DOUBT", "unknown", {"request_id": "ab" * 64, "anchor": "7", "key": "ff" * 4096}),
+    "missing": error_for("INCOMPLETE", "ü" * 9000, {"missing": ",".join(map(str, range(4096)))}),
+    "name,value": error_for("DUPLICATE_INDEX_ENTRY", "\n%" * 5000, {"name": "𝄞" * 1000, "value": "x" * 9000}),
+}
+
+
+@pytest.mark.parametrize("truncated", LARGE_ERRORS)
+def test_a_large_error_reaches_a_client_with_default_limits(cluster: FakeCluster, truncated: str) -> None:
+    """It keeps its reason and its short details. A list keeps whole items, and no other value is cut."""
+    error = LARGE_ERRORS[truncated]
+    cluster.faults.append(Fault("Get", error=error))
+    with (
+        grpc.insecure_channel(cluster.endpoints[0], [("grpc.absolute_max_metadata_size", 7_200)]) as channel,
+        pytest.raises(grpc.RpcError) as caught,
+    ):
+        channel.unary_unary("/ringhold.v1.KV/Get")(GetRequest(key=b"k").SerializeToString(), timeout=60)
+    found = from_rpc_error(caught.value)
+    assert (found.reason, found.details.pop("truncated")) == (error.reason, truncated)
+    assert found.message[:7] == error.message[:7]
+    missing = found.details.pop("missing", "0").split(",")
+    assert missing == [str(number) for number in range(len(missing))]
+    assert len(missing) > 700 or truncated != "missing"
+    assert found.details == {name: value for name, value in error.details.items() if name not in truncated.split(",")}
