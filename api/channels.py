@@ -53,6 +53,7 @@ def reconnection(*, connect_timeout_s: float, pause_s_max: float) -> Options:
     """
     return (
         ("grpc.min_reconnect_backoff_ms", int(connect_timeout_s * 1000)),
+        ("grpc.dns_min_time_between_resolutions_ms", 1000),  # by default a name keeps its old address for 30 s
         ("grpc.initial_reconnect_backoff_ms", 100),
         ("grpc.max_reconnect_backoff_ms", int(pause_s_max * 1000)),
     )

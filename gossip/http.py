@@ -239,7 +239,10 @@ class HttpGossipTransport:
         if self._session is None:  # created at the first use, because it needs a running event loop
             self._session = ClientSession(
                 connector=TCPConnector(
-                    limit=CONNECTIONS_MAX, limit_per_host=CONNECTIONS_PER_PEER_MAX, keepalive_timeout=CLIENT_KEEPALIVE_S
+                    limit=CONNECTIONS_MAX,
+                    limit_per_host=CONNECTIONS_PER_PEER_MAX,
+                    keepalive_timeout=CLIENT_KEEPALIVE_S,
+                    ttl_dns_cache=1,  # by default a name keeps its old address for 10 s
                 ),
                 cookie_jar=DummyCookieJar(),
                 auto_decompress=False,

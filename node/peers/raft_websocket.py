@@ -126,7 +126,8 @@ class RaftWebSocket:
 
 def make_client_session() -> ClientSession:
     """The client for `connect`. Needs a running event loop. The caller must close it."""
-    return ClientSession(connector=TCPConnector(limit=0), cookie_jar=DummyCookieJar(), timeout=ClientTimeout())
+    connector = TCPConnector(limit=0, use_dns_cache=False)  # a peer that is connected again may have a new address
+    return ClientSession(connector=connector, cookie_jar=DummyCookieJar(), timeout=ClientTimeout())
 
 
 @asynccontextmanager

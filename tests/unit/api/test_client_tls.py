@@ -7,8 +7,9 @@ from pathlib import Path
 import grpc
 import pytest
 from support.node_certificates import certificates, tls_of
+from support.relay import relay_to
 
-from ringhold import Client, InvalidRequest, Tls, Unavailable
+from ringhold import AsyncClient, Client, InvalidRequest, Tls, Unavailable, Unsupported
 from ringhold.api.client.tls import ClientTls
 
 
@@ -80,3 +81,12 @@ def test_the_authorities_of_the_system(ports: tuple[int, int]) -> None:
         pytest.raises(Unavailable, match="no CA of this machine has signed"),
     ):
         client.get("k")
+
+
+@pytest.mark.long
+async def test_a_client_connects_at_round_trips_of_800_ms(folder: Path, ports: tuple[int, int]) -> None:
+    """The server has no methods, so its answer is UNIMPLEMENTED."""
+    tls = Tls(folder / "ca.crt", folder / "alice.crt", folder / "alice.key")
+    async with relay_to(ports[0], 0.8) as relay, AsyncClient(f"127.0.0.1:{relay.port}", tls=tls, timeout=60) as client:
+        with pytest.raises(Unsupported):
+            await client.topology()
