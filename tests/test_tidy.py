@@ -123,6 +123,9 @@ reports an exception of its handler to the client and the log, as grpc.aio does.
 REQUEST_BORDERS = ("node/server/calls.py", "node/peers/exchange.py")
 """These pass every unexpected exception of a request to the supervisor, and answer the request."""
 
+CALLBACKS = ("api/client/tokens.py",)
+"""These call a function of the program, and make its exception the cause of the error of a call."""
+
 TASK_OWNERS = (*SUPERVISORS, "node/cli/", "node/peers/network_transport.py", "api/client/async_connections.py")
 """These create tasks, and wait for all of them."""
 
@@ -157,7 +160,9 @@ OLD_WORDS = [
 """Words that were replaced: docs/glossary.md has those that are used."""
 
 IN_PRODUCT = [
-    Ban(r"\bexcept (Exception|BaseException)\b|\bexcept:", "typed errors", (*SUPERVISORS, *REQUEST_BORDERS)),
+    Ban(
+        r"\bexcept (Exception|BaseException)\b|\bexcept:", "typed errors", (*SUPERVISORS, *REQUEST_BORDERS, *CALLBACKS)
+    ),
     Ban(r"contextlib\.suppress\(Exception|\bsuppress\(Exception", "typed errors; nothing is swallowed"),
     Ban(r"(?<![\w.])print\(", "a log event, or the console of node/cli", ("node/cli/",)),
     Ban(

@@ -69,7 +69,7 @@ def check_token(token: str | None) -> str | None:
     if token is None:
         return None
     if not isinstance(token, str):
-        raise wrong_type("token", "a str", token)
+        raise wrong_type("token", "a str, or a plain function that returns one", token)
     if not token or not token.isascii() or not token.isprintable() or " " in token:
         raise InvalidRequest("ARGUMENT_INVALID", "the token is empty, or has characters that no token has")
     return token

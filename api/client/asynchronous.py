@@ -62,6 +62,7 @@ from .results import (
 )
 from .retry_groups import OperationResult
 from .tls import ClientTls, Tls
+from .tokens import TokenSupply
 from .value_codecs import CODECS, Codec, CodecName, Decoded
 
 Result = TypeVar("Result")
@@ -81,7 +82,7 @@ class AsyncClient:
     bools, dates, datetimes or UUIDs. Results are always bytes; `Match.decoded_index_value` is the value itself.
 
     `tls` turns on TLS: a `Tls` names the files, True means the CAs of the system. `token` is needed if the cluster has
-    users.
+    users. It may be a function, which is called again after a minute and when a node refuses its token.
     """
 
     def __init__(
@@ -89,17 +90,18 @@ class AsyncClient:
         endpoints: Sequence[str] | str | None = None,
         *,
         tls: Tls | bool = False,
-        token: str | None = None,
+        token: str | Callable[[], str] | None = None,
         timeout: Duration = 10.0,
         config: ClientConfig | None = None,
     ) -> None:
         if endpoints is None:
             settings = environment_settings()
-            endpoints, tls, token = settings.endpoints, tls or settings.tls or False, token or settings.read_token()
+            endpoints, tls, token = settings.endpoints, tls or settings.tls or False, token or settings.token_source()
+        token, tokens = (None, TokenSupply(token)) if callable(token) else (token, None)
         self._core = ClientCore(
             endpoints=endpoints, token=token, timeout=timeout, config=config, rng=random.SystemRandom()
         )
-        self._connections = AsyncConnections(self._core.config, ClientTls.load(tls))
+        self._connections = AsyncConnections(config=self._core.config, tls=ClientTls.load(tls), tokens=tokens)
 
     def __repr__(self) -> str:
         return f"<AsyncClient of {', '.join(self._core.endpoints)}: {self._connections}>"
@@ -113,7 +115,7 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        """Closes all connections. Later calls raise ValueError. Does nothing in a forked process."""
+        """Closes all connections. Later calls raise ValueError. A forked process closes only its own."""
         await self._connections.close()
 
     @overload

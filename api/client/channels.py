@@ -1,5 +1,6 @@
 """The gRPC methods, channel options and clock that both clients use."""
 
+import os
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -49,6 +50,7 @@ def channel_options(config: ClientConfig) -> Sequence[tuple[str, Any]]:
         ("grpc.absolute_max_metadata_size", config.metadata_bytes_max),
         *keepalive(config.keepalive_s, config.keepalive_timeout_s),
         *reconnection(connect_timeout_s=config.connect_timeout_s, pause_s_max=RECONNECT_S_MAX),
+        ("ringhold.process", os.getpid()),  # channels with equal options share connections, which a fork must not
         ("grpc.enable_retries", 0),  # the client retries itself: only it knows whether a mutation may be applied
     )
 

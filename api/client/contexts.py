@@ -5,13 +5,14 @@ The command line uses the same file. See docs/client.md.
 
 import os
 import tomllib
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any
 
 from ..errors import InvalidRequest
 from ..files import read_plain_utf8
+from .access import check_token
 from .tls import Tls
 
 DEFAULT_ENDPOINT = "127.0.0.1:50051"
@@ -46,6 +47,14 @@ class ConnectionSettings:
         if self.token is not None or self.token_file is None:
             return self.token
         return read_text(Path(self.token_file), TOKEN_FILE_BYTES_MAX).strip()
+
+    def token_source(self) -> str | Callable[[], str] | None:
+        """What a client takes: the token, or a function that reads its file again. Raises InvalidRequest."""
+        token = check_token(self.read_token())
+        if self.token is not None or self.token_file is None or not os.path.isfile(self.token_file):
+            return token  # a pipe can be read only once
+        path = Path(self.token_file).absolute()
+        return lambda: read_text(path, TOKEN_FILE_BYTES_MAX).strip()
 
 
 FILES = tuple(each.name for each in fields(ConnectionSettings) if each.name.endswith("_file"))

@@ -166,15 +166,16 @@ class Routing:
         serving = {at: node.grpc_address for at, node in enumerate(topology.nodes) if _is_serving(node)}
         is_newer = topology.epoch > self._epoch
         is_current = is_newer or all(partition.term >= state.term for state, partition in partitions)
+        # The dictionaries are copied before a loop, because a call in a signal handler may change them.
         if is_current:
             self._addresses = tuple(dict.fromkeys((*self._endpoints, *serving.values())))
-            self._backoffs = {at: backoff for at, backoff in self._backoffs.items() if at in self._addresses}
+            self._backoffs = {at: backoff for at, backoff in self._backoffs.copy().items() if at in self._addresses}
             self._unresponsive = {node.grpc_address for node in topology.nodes if node.liveness in UNRESPONSIVE}
         # A log time shows that `source` has just reached the leader.
         reached = {serving.get(partition.leader) for partition in topology.partitions if partition.log_time_ms}
         self._without_quorum_until = {
             address: until
-            for address, until in self._without_quorum_until.items()
+            for address, until in self._without_quorum_until.copy().items()
             if now < until and (address == source or address not in reached)
         }
         self._epoch = topology.epoch

@@ -31,6 +31,7 @@ class WatchState:
     `request` has its selection. Its own last token is `own_token`, and `token` may be a later one of the whole stream.
     Both are after the `unread` changes. `watch_id` is 0 while it is not on the stream. Without an answer on the present
     stream it has `unanswered_since`, and perhaps the `failure` that is the reason. `error` has ended it.
+    `among` has it while it is on a stream, which may be that of another event loop or of the parent process.
     """
 
     request: WatchRequest
@@ -40,6 +41,7 @@ class WatchState:
     unread: deque[Change] = field(default_factory=deque)
     unread_bytes: int = 0
     watch_id: int = 0
+    among: "dict[int, WatchState] | None" = None
     unanswered_since: float | None = None
     failure: RingholdError | None = None
     error: Exception | None = None
@@ -50,7 +52,7 @@ class WatchMultiplexer:
     """The watches that are on the stream, or will be when it is open."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()  # a signal handler may interrupt its holder
         self._watches: dict[int, WatchState] = {}
         self._ids = count(1)
         self._send: Callable[[WatchRequest], None] | None = None
@@ -70,8 +72,10 @@ class WatchMultiplexer:
             if watch.error is not None:
                 error, watch.error = watch.error, None
                 raise error
-            if not watch.watch_id:
-                watch.watch_id, watch.unanswered_since = next(self._ids), now
+            if not watch.watch_id or watch.among is not self._watches:
+                if watch.among is not None:
+                    watch.among.pop(watch.watch_id, None)
+                watch.watch_id, watch.among, watch.unanswered_since = next(self._ids), self._watches, now
                 self._watches[watch.watch_id] = watch
                 self._request(watch)
             if watch.unanswered_since is None:

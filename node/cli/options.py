@@ -154,7 +154,7 @@ class ClientOptions:
         """A client whose endpoints are not checked. Raises InvalidRequest."""
         settings = self.connection()
         tls = settings.tls or False
-        return kind(addresses_of(settings), tls=tls, token=settings.read_token(), timeout=self.timeout_s)
+        return kind(addresses_of(settings), tls=tls, token=settings.token_source(), timeout=self.timeout_s)
 
     def in_shell(self, typed: Mapping[str, Any]) -> "ClientOptions":
         """These options of a shell, with those that were typed for one of its commands. Raises CommandFailed."""
