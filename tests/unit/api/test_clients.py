@@ -378,10 +378,12 @@ async def test_refused_mutations_are_retried_until_the_deadline(client: Any, clu
     refusal = error_for("NO_QUORUM", "one of three is alive", {"needed": "2", "alive": "1"})
     cluster.faults.append(Fault("Set", times=3, error=refusal))
     assert await client.set("k", "1") == 1
-    cluster.faults.append(Fault("Set", times=1_000, error=refusal))
+    # With short pauses, the last attempt could begin too late for its answer, and the outcome would be unknown.
+    details = {**refusal.details, "retry_after_ms": "1100"}
+    cluster.faults.append(Fault("Set", times=1_000, error=error_for("NO_QUORUM", refusal.message, details)))
     with pytest.raises(Unavailable) as caught:
-        await client.set("k", "2", timeout=0.5)
-    assert caught.value.details == {"needed": "2", "alive": "1"}
+        await client.set("k", "2", timeout=2)
+    assert caught.value.details == details
 
 
 async def test_the_client_waits_while_a_node_is_overloaded(client: Any, cluster: FakeCluster) -> None:
