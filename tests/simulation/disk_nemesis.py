@@ -234,7 +234,7 @@ class DiskNemesis:
             return
         is_for_good = (
             machine.bootstrap_expect > 0 and not self.lost_machines and self._rng.random() < PERMANENT_LOSS_CHANCE
-        )
+        ) and machine.is_formed  # before that, the others would wait for this founder forever
         self._mark_damaged(machine)
         self._record("lost disk" if is_for_good else "wiped engine", machine.name)
         if machine.is_up:
