@@ -180,6 +180,10 @@ sim-bugs: installed ## Plant each known bug; print the first seed of the simulat
 sim-crashes: installed ## Crash each machine at every step of a join and a decommission, in the simulator.
 	cd tests && ../$(CHECKS)/python -m simulation crashes
 
+.PHONY: sim-links
+sim-links: installed ## Break each carrier of one node in the simulator; print the slowest calls.
+	cd tests && ../$(CHECKS)/python -m simulation links
+
 .PHONY: power
 power: installed ## Cut the power on recordings of both engines: CUTS times on each (make power CUTS=20000).
 	cd tests && ../$(CHECKS)/python -m power --cuts $(CUTS)

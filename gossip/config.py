@@ -1,6 +1,6 @@
 """The configuration of gossip. See docs/protocols/gossip.md for how the values work together."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 KIB = 1024
 
@@ -130,6 +130,16 @@ class GossipConfig:
         for rule, holds in rules.items():
             if not holds:
                 raise ValueError(f"gossip: {rule}")
+
+    def with_timeout_factor(self, factor: float) -> "GossipConfig":
+        """For distant members: everything that waits for an answer takes `factor` times as long."""
+        return replace(
+            self,
+            probe_interval_s=self.probe_interval_s * factor,
+            probe_timeout_s=self.probe_timeout_s * factor,
+            push_pull_timeout_s=self.push_pull_timeout_s * factor,
+            leave_timeout_s=self.leave_timeout_s * factor,
+        )
 
 
 UPDATES_MAX = 100

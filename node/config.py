@@ -25,6 +25,10 @@ from .storage.cache import CACHE_BYTES_MAX
 
 PARTITIONS_DEFAULT = 32
 REPLICATION_FACTOR_DEFAULT = 3
+ROUND_TRIP_MS_DEFAULT = 150
+ROUND_TRIP_MS_MAX = 500
+"""A lease lasts for 0.9 s whatever the setting. Its renewal takes a round trip and two intervals of heartbeats."""
+
 GIB = 1024 * MIB
 TIB = 1024 * GIB
 
@@ -148,6 +152,13 @@ class NodeConfig(BaseModel):
     """HTTP addresses of some nodes of the cluster. If omitted, starts a single-node cluster.
 
     They may include the node's own address. With them, the node [forms or joins a cluster](#form-or-join-a-cluster)."""
+    round_trip_ms_max: Annotated[int, Field(ge=ROUND_TRIP_MS_DEFAULT, le=ROUND_TRIP_MS_MAX), Help(ADDRESSES, "MS")] = (
+        ROUND_TRIP_MS_DEFAULT
+    )
+    """Longest round trip between two nodes.
+
+    The timeouts between nodes grow in proportion, and so does the time of a
+    [failover](operations.md#distant-nodes)."""
 
     name: Annotated[NodeName, Help(PLACEMENT, "NAME", "a random name that is kept")] = ""
     """Name of the node, unique in the cluster.
@@ -274,6 +285,11 @@ class NodeConfig(BaseModel):
     def http_address(self) -> str:
         """The address at which others reach this node's HTTP server."""
         return self.advertise_http or self.http
+
+    @property
+    def timeout_factor(self) -> float:
+        """By how much the timeouts between nodes are longer than by default."""
+        return self.round_trip_ms_max / ROUND_TRIP_MS_DEFAULT
 
     @property
     def needs_users(self) -> bool:

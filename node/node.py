@@ -53,6 +53,7 @@ from .membership.topology_follower import TopologyFollower
 from .peers.dial_log import DialLog
 from .peers.exchange import Exchange, request_failed
 from .peers.incarnations import NONCE_BITS, Incarnations, OldDiskReported, nonce_with_checksum
+from .peers.links import LinkChanged, Links
 from .peers.raft_exchange import RaftExchange
 from .peers.sessions import PeerSessions
 from .peers.transport import PeerAddress, Transport
@@ -89,7 +90,13 @@ LEADERSHIP_TRANSFER_S_MAX = 1.5
 """How long a stopping node tries to transfer its leaderships."""
 
 NodeEvent: TypeAlias = (
-    GossipEvent | GroupsEvent | TopologyReplaced | DiskSpaceChanged | OldDiskReported | PeerRequestReceived
+    GossipEvent
+    | GroupsEvent
+    | TopologyReplaced
+    | DiskSpaceChanged
+    | OldDiskReported
+    | PeerRequestReceived
+    | LinkChanged
 )
 """What a part of the node publishes because it concerns other parts. `RunningNode` handles all of them."""
 
@@ -226,7 +233,10 @@ class RunningNode:
         self.transport = parts.make_transport(
             lambda: self.topology_store.cluster_id, incarnations, self.supervisor, dial_log
         )
-        self._raft_exchange = RaftExchange(heartbeat_transport=self.transport, supervisor=self.supervisor)
+        self._links = Links(clock=parts.clock, publish=self._handle_event, timeout_factor=self.settings.timeout_factor)
+        self._raft_exchange = RaftExchange(
+            heartbeat_transport=self.transport, links=self._links, supervisor=self.supervisor
+        )
 
     def _compose_replication(self, parts: NodeParts) -> None:
         """The Raft groups of this node."""
@@ -240,6 +250,7 @@ class RunningNode:
             config=GroupsConfig(
                 pending_bytes_max=self.settings.limits.request_bytes_in_flight_max,
                 replica=ReplicaConfig(uses_leases=self.settings.reads == "lease"),
+                timeout_factor=self.settings.timeout_factor,
             ),
         )
         self._leadership_log = LeadershipLog(log=parts.log, clock=parts.clock, supervisor=self.supervisor)
@@ -293,10 +304,12 @@ class RunningNode:
         )
         self.peering = PeerSessions(
             transport=self.transport,
-            requests=Exchange(server=service, supervisor=self.supervisor),
+            requests=Exchange(server=service, links=self._links, supervisor=self.supervisor),
             raft=self._raft_exchange,
+            links=self._links,
         )
-        retry_policy = RetryPolicy(config=RetryConfig(), clock=clock, rng=rng)
+        retries = RetryConfig(attempt_s_max=RetryConfig().attempt_s_max * self.settings.timeout_factor)
+        retry_policy = RetryPolicy(config=retries, clock=clock, rng=rng)
         self.leader_cache = LeaderCache()
         self.router = Router(
             node_id=node_id,
@@ -416,6 +429,7 @@ class RunningNode:
                 router=self.router,
                 leader_cache=self.leader_cache,
                 clock=parts.clock,
+                timeout_factor=self.settings.timeout_factor,
             ),
             placement_collector=self._placement_collector,
             clock=parts.clock,
@@ -460,7 +474,7 @@ class RunningNode:
         try:
             await self._stop_snapshots()
             with suppress(TimeoutError):
-                async with asyncio.timeout(LEADERSHIP_TRANSFER_S_MAX):
+                async with asyncio.timeout(LEADERSHIP_TRANSFER_S_MAX * self.settings.timeout_factor):
                     await self.groups.transfer_leaderships()
             await self.groups.drain()
         finally:
@@ -537,6 +551,7 @@ class RunningNode:
                 "raft_ticks": self.groups.run_ticks(),
                 "replica_deletion": self.groups.replica_set.run_deletion(),
                 "heartbeats": self.groups.run_heartbeats(),
+                "links": self.peering.watch_links(),
                 "reported_positions": self._reported_positions.run(self._clock),
                 "node_admission": self.node_admission.run(),
                 "topology_contact": self.topology_contact.run(),
@@ -568,7 +583,7 @@ class RunningNode:
 
     async def _wait_for_leaders(self) -> None:
         """Return when each group of this node has a leader and its rules are current, or after `LEADER_WAIT_S_MAX`."""
-        give_up_at = self._clock.now() + LEADER_WAIT_S_MAX
+        give_up_at = self._clock.now() + LEADER_WAIT_S_MAX * self.settings.timeout_factor
         while (
             leaderless := [group for group in self.groups.group_ids if not self._has_leader(group)]
         ) or not self.topology_contact.are_rules_current():
@@ -608,6 +623,8 @@ class RunningNode:
                 self._handle_old_disk(decode_report(report))
             case LeaderChanged(group, leader, term):
                 self._handle_leader_change(group, leader, term)
+            case LinkChanged():
+                self._handle_link_change(event)
             case SnapshotOffered(group, leader):
                 self.snapshot_installer.handle_offer(group, leader)
             case ReplicaStatusChanged(name, figures):
@@ -657,6 +674,12 @@ class RunningNode:
         self._leadership_log.record(group, is_leader=leader == self.settings.node.id)
         if group == SYSTEM_GROUP:
             self._wake_rebalancing()
+
+    def _handle_link_change(self, change: LinkChanged) -> None:
+        self.groups.set_link_state(change.peer_id, change.state)
+        if change.hold_down_s and self.is_ready:  # not the links of nodes that are starting or stopping
+            peer = self.topology_store.node_name(change.peer_id)
+            self._log("link_changed", peer=peer, state=change.state.name, hold_down_s=change.hold_down_s)
 
     def _handle_disk_space_change(self, is_short: bool) -> None:
         reserve = self.disk_space.reserve

@@ -297,7 +297,10 @@ def make_node(
             rng=rng,
             dials=dial_log,
             authenticator=Authenticator(
-                cluster_secrets=checks.secrets, report_refusal=checks.refused_callers.record, tls=checks.tls
+                cluster_secrets=checks.secrets,
+                report_refusal=checks.refused_callers.record,
+                tls=checks.tls,
+                timeout_factor=settings.timeout_factor,
             ),
         )
 
@@ -366,7 +369,8 @@ def node_settings(config: NodeConfig, identity: Identity) -> NodeSettings:
         disk_reserve_bytes=config.disk_reserve_bytes,
         snapshot_bytes_per_s_max=config.snapshot_bytes_per_s_max,
         limits=config.limits,
-        gossip=local() if loopback else lan(),
+        gossip=(local() if loopback else lan()).with_timeout_factor(config.timeout_factor),
+        timeout_factor=config.timeout_factor,
         scrub_bytes_per_s=config.scrub_bytes_per_s,
     )
 

@@ -47,16 +47,19 @@ class DescriptionCollector:
         router: Router,
         leader_cache: LeaderCache,
         clock: Clock,
+        timeout_factor: float = 1.0,
     ) -> None:
         self._node_id = node_id
+        self._timeout_factor = timeout_factor
         self._describe = describe
         self._router = router
         self._leader_cache = leader_cache
         self._clock = clock
 
-    async def collect(self, topology: Topology, timeout_s: float) -> dict[str, DescribeReply]:
+    async def collect(self, topology: Topology, wait_s: float, deadline: float) -> dict[str, DescribeReply]:
         """The description of each node that answers in time, by node id. Also updates the leader cache from them."""
-        described = await asyncio.gather(*(self._describe_node(node, max(0.001, timeout_s)) for node in topology.nodes))
+        timeout_s = max(0.001, min(wait_s * self._timeout_factor, deadline - self._clock.now()))
+        described = await asyncio.gather(*(self._describe_node(node, timeout_s) for node in topology.nodes))
         answers = {
             node.id: answer for node, answer in zip(topology.nodes, described, strict=True) if answer is not None
         }
@@ -102,7 +105,7 @@ class ClusterStatusCollector:
     async def topology(self, deadline: float) -> cluster_pb2.TopologyResponse:
         """The nodes and partitions, with the leaders and log times that the nodes report."""
         topology = self._store.topology
-        described = await self._descriptions.collect(topology, min(LEADER_REFRESH_S_MAX, deadline - self._clock.now()))
+        described = await self._descriptions.collect(topology, LEADER_REFRESH_S_MAX, deadline)
         # Only log times from this call: clients use them as anchors, and an expired anchor leaves an outcome unknown.
         log_times = {led.group: led.log_time_ms for answer in described.values() for led in answer.led_groups}
         position = {node.id: at for at, node in enumerate(topology.nodes)}
@@ -174,13 +177,11 @@ class ClusterStatusCollector:
         self, topology: Topology, voters: Mapping[int, Sequence[str]], deadline: float
     ) -> ClusterReport:
         """The descriptions of all nodes. If a group has no leader, asks again: its leadership may be moving."""
-        descriptions = await self._descriptions.collect(topology, min(DESCRIBE_S_MAX, deadline - self._clock.now()))
+        descriptions = await self._descriptions.collect(topology, DESCRIBE_S_MAX, deadline)
         led = groups_with_leader(descriptions)
         if len(led) < len(topology.groups) and deadline - self._clock.now() > 2 * ELECTION_GRACE_S:
             await self._clock.sleep(ELECTION_GRACE_S)
-            descriptions |= await self._descriptions.collect(
-                topology, min(LEADER_REFRESH_S_MAX, deadline - self._clock.now())
-            )
+            descriptions |= await self._descriptions.collect(topology, LEADER_REFRESH_S_MAX, deadline)
             led |= groups_with_leader(descriptions)
         return ClusterReport(topology, descriptions, led, self._members_by_id(), voters)
 

@@ -110,6 +110,11 @@ class ChangeFeed:
         """Whether a group is followed, and its leader answers."""
         return group in self.tails and self._clock.now() - self.tails[group].answered_at <= UNANSWERED_S_MAX
 
+    def is_cut_off(self, watchers: Iterable[Watcher]) -> bool:
+        """Whether this node is isolated, and one of the watchers needs another node."""
+        router = self._router
+        return router.is_isolated and any(router.is_hopeless(group) for each in watchers for group in each.groups)
+
     async def follow(self, groups: Sequence[int]) -> dict[int, int]:
         """Follow those of the groups whose leaders answer, and return their revisions.
 
@@ -202,10 +207,18 @@ class ChangeFeed:
                     idle.append(group)
             if not self.tails:
                 return
+            if self._router.is_isolated:
+                self._wake_cut_off_watchers()
             for node, groups in self._by_leader(idle).items():
                 self._supervisor.spawn_request("changes of a leader", self._extend(node, groups), lambda: None)
             await self._has_idle_tail.wait()
             await self._clock.sleep(ROUND_INTERVAL_S)
+
+    def _wake_cut_off_watchers(self) -> None:
+        """Their streams end now, not at the next report of progress, so that their clients go to another node."""
+        for watcher in self._index:
+            if self.is_cut_off([watcher]):
+                watcher.enqueue(watcher)
 
     async def _extend(self, node: str, groups: list[int]) -> None:
         """Wait for the next changes of groups, and fetch more at once while the node has more.

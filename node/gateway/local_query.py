@@ -147,7 +147,7 @@ class LocalQueries:
         """Return the groups for which a majority has confirmed this leader. Views opened afterwards are up to date."""
         confirmed: list[int] = []
         with suppress(TimeoutError):
-            async with asyncio.timeout(CONFIRM_S_MAX):
+            async with asyncio.timeout(CONFIRM_S_MAX * self._groups.timeout_factor):
                 await asyncio.gather(*(self._confirm_leader(group, confirmed) for group in unconfirmed))
         return frozenset(confirmed)
 

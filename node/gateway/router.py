@@ -114,7 +114,7 @@ class Router:
                 leader = self._pick_target(group, attempts)
                 return await self._read_once(leader, group, keys, bytes_max, attempts.timeout_s())
             except (NotLeader, RequestNotSent, RequestLost, Unavailable) as error:
-                await attempts.handle_failure(error, is_hopeless=self._is_hopeless(group))
+                await attempts.handle_failure(error, is_hopeless=self.is_hopeless(group))
 
     async def call_leader(
         self,
@@ -133,7 +133,7 @@ class Router:
             try:
                 return await (local() if leader == self._node_id else remote(leader, attempts.remaining_s))
             except (NotLeader, RequestNotSent, RequestLost, Unavailable) as error:
-                await attempts.handle_failure(error, is_hopeless=self._is_hopeless(group))
+                await attempts.handle_failure(error, is_hopeless=self.is_hopeless(group))
 
     async def read_stale(self, group: int, keys: Sequence[bytes], deadline: float, bytes_max: int = 0) -> ReadAnswer:
         """Read rows from the replica on this node, or from the first other replica that answers.
@@ -273,7 +273,7 @@ class Router:
             ):
                 raise failure
             case _:  # a retry may succeed, or provide the outcome of an earlier attempt
-                await attempts.handle_failure(failure, is_hopeless=self._is_hopeless(proposal.group))
+                await attempts.handle_failure(failure, is_hopeless=self.is_hopeless(proposal.group))
 
     async def _retry_or_error(self, proposal: Proposal, failure: AttemptError) -> Applied | RingholdError:
         try:
@@ -281,7 +281,7 @@ class Router:
         except RingholdError as error:
             return error
 
-    def _is_hopeless(self, group: int) -> bool:
+    def is_hopeless(self, group: int) -> bool:
         """Whether no further attempt can succeed from here, because this node is isolated and not the leader.
 
         An isolated leader steps down within a second, unless it is the sole voter and needs no other node.

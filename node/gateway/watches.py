@@ -25,6 +25,7 @@ from ..runtime.event_loop import next_slice
 from ..statemachine.history import StoredChange
 from .change_feed import UNANSWERED_S_MAX, ChangeFeed, GroupChanges
 from .index_query import fill_record, incomplete_error
+from .retries import isolated_error
 from .watchers import Selection, Watcher, selection_of
 
 PROGRESS_INTERVAL_S = 0.9
@@ -150,10 +151,12 @@ class WatchStream:
 
         With `hide`, the responses to watches of index entries don't show that a hidden record has had the entry.
 
-        Raises Incomplete if a watched partition has no leader, Unavailable if the node is stopping, and as `refuse`.
+        Raises Incomplete if a partition has no leader, Unavailable if the node stops or is isolated, and as `refuse`.
         """
         while not self._watches.is_closed:
             response = None
+            if self._feed.is_cut_off(self.watchers.values()):
+                raise isolated_error("continue at another one from the last token")
             if self._clock.now() >= self._report_at:
                 response = self._report_progress(hide)
             elif self._turn:

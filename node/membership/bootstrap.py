@@ -62,6 +62,7 @@ class Bootstrap:
         self._store = topology_store
         self._members = members
         self._transport = transport
+        self._timeout_s = REQUEST_TIMEOUT_S * settings.timeout_factor
         self._clock = clock
         self._rng = rng
         self._log = log
@@ -176,7 +177,7 @@ class Bootstrap:
         """The topology that the node at `address` has; None if it has none or does not answer."""
         try:
             answer = await self._transport.request(
-                address, TOPOLOGY_ROUTE, body, REQUEST_TIMEOUT_S, answer_bytes_max=TOPOLOGY_BYTES_MAX
+                address, TOPOLOGY_ROUTE, body, self._timeout_s, answer_bytes_max=TOPOLOGY_BYTES_MAX
             )
             return Topology.from_json(answer)
         except (GossipRequestFailed, InvalidTopology):
@@ -226,7 +227,7 @@ class Bootstrap:
         if address == own.node.http_address:
             return own
         try:
-            body = await self._transport.request(address, FORMATION_ROUTE, b"", REQUEST_TIMEOUT_S)
+            body = await self._transport.request(address, FORMATION_ROUTE, b"", self._timeout_s)
             return decode(body, FormationState)
         except OtherCluster as error:
             if address not in self._foreign_addresses:

@@ -30,6 +30,7 @@ class NodeSettings:
     limits: Limits
     gossip: GossipConfig
     scrub_bytes_per_s: int = 0
+    timeout_factor: float = 1.0
     feature_level_max: int = FEATURE_LEVEL
     """Lower only in the simulator, where it stands for an earlier release."""
 

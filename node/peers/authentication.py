@@ -48,12 +48,19 @@ class Authenticator:
     """
 
     def __init__(
-        self, *, cluster_secrets: ClusterSecrets, report_refusal: Callable[[str, str], None], tls: NodeTls | None = None
+        self,
+        *,
+        cluster_secrets: ClusterSecrets,
+        report_refusal: Callable[[str, str], None],
+        tls: NodeTls | None = None,
+        timeout_factor: float = 1.0,
     ) -> None:
         self._secrets = cluster_secrets
         self._report_refusal = report_refusal
         self.tls = tls
         """With TLS, the nodes also recognise each other by their certificates."""
+        self.timeout_factor = timeout_factor
+        """How much longer than by default a stream may take to open. With TLS and hellos it needs five round trips."""
 
     def check_certificate(self, stream: AcceptedStream, name: str) -> None:
         """Raises NotAuthenticated if nodes show their certificates, and this one is not for the node with the name."""

@@ -11,6 +11,7 @@ from typing import Protocol, TypeVar
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Failure, Frame, Reply, Request
 from ..runtime.supervisor import Supervisor
+from .links import Carrier, FrameNumbers, Links
 from .send_queues import FrameBudget, SendQueue, SendQueues
 from .transport import Session
 
@@ -61,8 +62,9 @@ class PendingRequest:
 class RequestQueue(SendQueue[Frame]):
     """The unsent requests and replies of one session, and its pending requests."""
 
-    def __init__(self, session: Session[Frame], config: ExchangeConfig) -> None:
+    def __init__(self, *, session: Session[Frame], numbers: FrameNumbers, config: ExchangeConfig) -> None:
         super().__init__(session)
+        self.numbers = numbers
         self._config = config
         self.pending: dict[int, PendingRequest] = {}
         self.requests: list[Request] = []
@@ -82,14 +84,18 @@ class RequestQueue(SendQueue[Frame]):
         requests = remove_first(self.requests, budget.fit(request.ByteSize() for request in self.requests))
         for request in requests:
             self.pending[request.id].is_sent = True
-        return Frame(replies=replies, requests=requests)
+        self.numbers.sent += 1
+        return Frame(replies=replies, requests=requests, number=self.numbers.sent)
 
 
 class Exchange:
     """Sends requests to peers, and passes theirs to `server`."""
 
-    def __init__(self, *, server: RequestServer, supervisor: Supervisor, config: ExchangeConfig | None = None) -> None:
+    def __init__(
+        self, *, server: RequestServer, links: Links, supervisor: Supervisor, config: ExchangeConfig | None = None
+    ) -> None:
         self._server = server
+        self._links = links
         self._supervisor = supervisor
         self._config = config or ExchangeConfig()
         self._last_id = 0
@@ -127,21 +133,33 @@ class Exchange:
         return pending.reply
 
     def session_began(self, session: Session[Frame]) -> None:
-        self.queues.add(RequestQueue(session, self._config))
+        numbers = self._links.session_began(session.peer_id, Carrier.REQUESTS)
+        self.queues.add(RequestQueue(session=session, numbers=numbers, config=self._config))
 
     def session_ended(self, session: Session[Frame]) -> None:
         queue = self.queues.of_session(session)
         if queue is None:
             return
         self.queues.remove(queue)
+        queue.numbers.is_open = False
+        self._fail_all(queue, "the session ended")
+
+    def give_up_requests(self, peer_id: str) -> None:
+        """End the pending requests to a peer whose link is down, so that they are retried without their timeouts."""
+        queue = self.queues.get_open(peer_id)
+        if queue is not None:
+            self._fail_all(queue, "the link is down")
+
+    def _fail_all(self, queue: RequestQueue, reason: str) -> None:
+        queue.requests.clear()
         for request_id, pending in list(queue.pending.items()):
-            error = RequestLost("the session ended") if pending.is_sent else RequestNotSent("the session ended")
-            self._fail(queue, request_id, error)
+            self._fail(queue, request_id, RequestLost(reason) if pending.is_sent else RequestNotSent(reason))
 
     def frame_received(self, session: Session[Frame], frame: Frame) -> None:
         queue = self.queues.of_session(session)
         if queue is None:
             return
+        queue.numbers.received = frame.number
         for reply in frame.replies:
             pending = queue.pending.pop(reply.id, None)
             if pending is not None:

@@ -95,6 +95,7 @@ class NetworkTransport:
         self._dials = dials
         self._authenticator = authenticator
         self._tls = authenticator.tls
+        self._hello_timeout_s = HELLO_TIMEOUT_S * authenticator.timeout_factor
         self._started_handlers: PeerHandlers | None = None
         self._client: ClientSession | None = None
         self._snapshots = SnapshotSenders(supervisor)
@@ -201,7 +202,7 @@ class NetworkTransport:
         if opening is None:
             return
         try:
-            async with asyncio.timeout(HELLO_TIMEOUT_S):
+            async with asyncio.timeout(self._hello_timeout_s):
                 encoded = await accepted.read()
             request = SnapshotRequest.FromString(encoded if isinstance(encoded, bytes) else b"")
         except (*STREAM_ERRORS, DecodeError, TimeoutError) as error:
@@ -227,7 +228,7 @@ class NetworkTransport:
         """Receive the hello of a peer and answer it. None if the stream has ended."""
         opening = None
         try:
-            async with asyncio.timeout(HELLO_TIMEOUT_S):
+            async with asyncio.timeout(self._hello_timeout_s):
                 opening = await self._authenticator.receive_opening(accepted, kind)
             if opening is not None:
                 self._check_hello(opening.hello, expected_id=None)
@@ -240,7 +241,7 @@ class NetworkTransport:
         except STREAM_ERRORS:
             return None
         except TimeoutError:
-            await accepted.abort(grpc.StatusCode.DEADLINE_EXCEEDED, f"no hello within {HELLO_TIMEOUT_S} s")
+            await accepted.abort(grpc.StatusCode.DEADLINE_EXCEEDED, f"no hello within {self._hello_timeout_s:.1f} s")
         except NotAuthenticated as error:
             await accepted.abort(grpc.StatusCode.UNAUTHENTICATED, str(error))
         except HelloRefused as error:
@@ -254,7 +255,7 @@ class NetworkTransport:
 
     async def _dial(self, peer_id: str, address: PeerAddress) -> None:
         """Keep all three streams to a peer open until cancelled."""
-        tls, name = self._tls, address.name
+        tls, name, factor = self._tls, address.name, self._authenticator.timeout_factor
         channel = PeerChannel(address.grpc, lambda: tls.grpc_to_node(name) if tls else None)
         requests = partial(
             self._open_stream, partial(channel.stream, PeerMethod.EXCHANGE), Frame, peer_id, self._run_requests
@@ -264,7 +265,7 @@ class NetworkTransport:
         )
         raft = partial(
             self._open_stream,
-            lambda: connect(self._http_client, address.http, tls.http_to_node(name) if tls else None),
+            lambda: connect(self._http_client, address.http, tls.http_to_node(name) if tls else None, factor),
             RaftFrame,
             peer_id,
             self._run_raft,
@@ -316,7 +317,7 @@ class NetworkTransport:
 
         Raises TimeoutError, NotAuthenticated, HelloRefused, and NoHello or one of STREAM_ERRORS if the stream ends.
         """
-        async with asyncio.timeout(HELLO_TIMEOUT_S):
+        async with asyncio.timeout(self._hello_timeout_s):
             hello = await self._authenticator.open_stream(call, kind, self._hello(peer_id))
         self._check_hello(hello, expected_id=peer_id)
         self._accept_incarnation(hello)  # TLS has checked the certificate of the node that was dialled

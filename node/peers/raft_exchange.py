@@ -13,6 +13,7 @@ import msgspec
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftFrame, RaftMessage
 from ..runtime.supervisor import Supervisor
+from .links import Carrier, FrameNumbers, Links
 from .send_queues import FrameBudget, SendQueue, SendQueues
 from .transport import Session
 
@@ -90,8 +91,9 @@ class RaftQueue(SendQueue[RaftFrame]):
     They are sent without waiting for more, because a write cycle posts the messages of all groups at once.
     """
 
-    def __init__(self, session: Session[RaftFrame], config: RaftExchangeConfig) -> None:
+    def __init__(self, *, session: Session[RaftFrame], numbers: FrameNumbers, config: RaftExchangeConfig) -> None:
         super().__init__(session)
+        self.numbers = numbers
         self._config = config
         self._messages: deque[QueuedMessage] = deque()
         self.unsent_bytes = 0
@@ -108,8 +110,11 @@ class RaftQueue(SendQueue[RaftFrame]):
         budget = FrameBudget(self._config.frame_messages_max, self._config.frame_bytes_max)
         taken = [self._messages.popleft() for _ in range(budget.fit(queued.size for queued in self._messages))]
         self.unsent_bytes -= sum(queued.size for queued in taken)
+        self.numbers.sent += 1
         return RaftFrame(
-            messages=[queued.message for queued in taken], last_received_heartbeat=taken[0].last_received_heartbeat
+            messages=[queued.message for queued in taken],
+            last_received_heartbeat=taken[0].last_received_heartbeat,
+            number=self.numbers.sent,
         )
 
 
@@ -120,10 +125,12 @@ class RaftExchange:
         self,
         *,
         heartbeat_transport: HeartbeatTransport,
+        links: Links,
         supervisor: Supervisor,
         config: RaftExchangeConfig | None = None,
     ) -> None:
         self._heartbeat_transport = heartbeat_transport
+        self._links = links
         self._started_receiver: RaftReceiver | None = None
         self._riders: Sequence[HeartbeatRider] = ()
         self._config = config or RaftExchangeConfig()
@@ -166,23 +173,29 @@ class RaftExchange:
         """As `Transport.send_heartbeat`."""
         for rider in self._riders:
             rider.complete_heartbeat(heartbeat)
+        self._links.complete_heartbeat(peer_id, heartbeat)
         self._heartbeat_transport.send_heartbeat(peer_id, heartbeat)
 
     def session_began(self, session: Session[RaftFrame]) -> None:
-        self.queues.add(RaftQueue(session, self._config))
+        numbers = self._links.session_began(session.peer_id, Carrier.RAFT)
+        self.queues.add(RaftQueue(session=session, numbers=numbers, config=self._config))
         self._receiver.session_began(session.peer_id)
 
     def session_ended(self, session: Session[RaftFrame]) -> None:
         queue = self.queues.of_session(session)
         if queue is not None:
             self.queues.remove(queue)
+            queue.numbers.is_open = False
             self._receiver.session_ended(session.peer_id)
 
     def frame_received(self, session: Session[RaftFrame], frame: RaftFrame) -> None:
-        if self.queues.of_session(session) is not None:
+        queue = self.queues.of_session(session)
+        if queue is not None:
+            queue.numbers.received = frame.number
             self._receiver.receive(session.peer_id, frame.messages, frame.last_received_heartbeat)
 
     def receive_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
         for rider in self._riders:
             rider.receive_heartbeat(heartbeat)
+        self._links.receive_heartbeat(peer_id, heartbeat)
         self._receiver.receive_heartbeat(peer_id, heartbeat)

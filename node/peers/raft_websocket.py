@@ -131,11 +131,14 @@ def make_client_session() -> ClientSession:
 
 
 @asynccontextmanager
-async def connect(client: ClientSession, address: str, tls: HttpTls | None = None) -> AsyncIterator[RaftWebSocket]:
+async def connect(
+    client: ClientSession, address: str, tls: HttpTls | None = None, timeout_factor: float = 1.0
+) -> AsyncIterator[RaftWebSocket]:
     """A WebSocket to the node at this HTTP address, closed when the block ends. Raises WebSocketFailed."""
     scheme, options = ("https", tls.options) if tls else ("http", {})
+    timeout_s = CONNECT_S_MAX * timeout_factor
     try:
-        async with asyncio.timeout(CONNECT_S_MAX):
+        async with asyncio.timeout(timeout_s):
             socket = await client.ws_connect(
                 f"{scheme}://{address}{RAFT_PATH}",
                 heartbeat=PING_S,
@@ -144,7 +147,7 @@ async def connect(client: ClientSession, address: str, tls: HttpTls | None = Non
                 **options,
             )
     except (ClientError, TimeoutError) as error:
-        raise WebSocketFailed(str(error) or f"no answer within {CONNECT_S_MAX} s") from error
+        raise WebSocketFailed(str(error) or f"no answer within {timeout_s:.1f} s") from error
     async with socket:
         yield RaftWebSocket(socket, address)
 

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from .exchange import Exchange
+from .links import Links
 from .raft_exchange import HeartbeatRider, RaftExchange, RaftReceiver
 from .transport import PeerAddress, PeerHandlers, SnapshotServer, Transport
 
@@ -15,10 +16,11 @@ FLUSH_S_MAX = 1.0
 class PeerSessions:
     """Starts and stops the transport together with both exchanges."""
 
-    def __init__(self, *, transport: Transport, requests: Exchange, raft: RaftExchange) -> None:
+    def __init__(self, *, transport: Transport, requests: Exchange, raft: RaftExchange, links: Links) -> None:
         self.transport = transport
         self.requests = requests
         self.raft = raft
+        self._links = links
 
     def start(self, *, groups: RaftReceiver, snapshots: SnapshotServer, riders: Sequence[HeartbeatRider] = ()) -> None:
         """Pass the Raft messages of peers to `groups`, and their requests for snapshots to `snapshots`."""
@@ -27,7 +29,12 @@ class PeerSessions:
 
     def set_peers(self, addresses: Mapping[str, PeerAddress]) -> None:
         """Connect to exactly these nodes, given by their ids."""
+        self._links.set_peers(addresses)
         self.transport.set_peers(addresses)
+
+    async def watch_links(self) -> None:
+        """Check the links until cancelled."""
+        await self._links.run(on_down=self.requests.give_up_requests)
 
     def is_connected(self, peer_id: str) -> bool:
         """Whether both a request session and a Raft session with the peer are open."""

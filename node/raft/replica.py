@@ -8,7 +8,7 @@ write cycle of the caller calls `write`, stores the `Writes`, syncs, and calls `
 sync are in the `Ready` of `persisted`, so they can't be sent earlier.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field
 from math import inf
 from typing import Any, Generic, TypeVar
@@ -52,7 +52,7 @@ from .states import (
     StalenessBound,
     Writes,
 )
-from .support import SUPPORT_S, Support
+from .support import Support
 from .validation import TERM_JUMP_MAX, InvalidMessage, check_numbers, decode_entries
 
 RANK_DELAY_S = 0.1
@@ -61,6 +61,9 @@ RANK_DELAY_S = 0.1
 ELECTION_JITTER_S = 0.1
 ELECTION_TIMEOUT_S = 0.4
 """A candidate that has not won after once to twice this time campaigns again (section 3.4)."""
+
+UNSTEADY_DELAY_S = 1.0
+"""A replica without steady links to a majority campaigns this much later, so that one with better links wins."""
 
 TRANSFER_TIMEOUT_S = 0.5
 """If the target of a transfer is not the leader by then, the leader accepts commands again, or steps down."""
@@ -140,6 +143,7 @@ class Replica(Generic[Pending]):
         self.replica_id = recovered.replica_id
         self.config = config or ReplicaConfig()
         self.support = support
+        self._retry_s = RETRY_S * support.timeout_factor
         self.log = recovered.log
         self.configurations = ConfigurationLog(recovered.configurations)
         # A crash may keep a snapshot and lose the later term that came with it. Nothing was sent in that term.
@@ -276,7 +280,7 @@ class Replica(Generic[Pending]):
         assert state is not None, "only a leader can transfer its leadership"
         assert target in self.configuration.voting_nodes
         assert target != self.node_id, "a leader transfers its leadership to itself"
-        state.transfer = LeadershipTransfer(target, now + TRANSFER_TIMEOUT_S)
+        state.transfer = LeadershipTransfer(target, now + TRANSFER_TIMEOUT_S * self.support.timeout_factor)
         self._replicate(state, now)
         self._advance_transfer(state, now)
         return self._take_ready()
@@ -438,7 +442,7 @@ class Replica(Generic[Pending]):
             return None
         if self._campaign_at is None:
             self._reset_election_timer(now)
-        elif self.support.patience.has_expired(self._campaign_at, now):
+        elif self.support.patience.has_expired(self._campaign_at + self._campaign_delay_s(), now):
             self._campaign(now)
         return self._take_ready()
 
@@ -464,7 +468,7 @@ class Replica(Generic[Pending]):
     def probe_member(self, node: str, now: float) -> Ready[Pending] | None:
         """Probes a member that may lack entries, unless it was contacted just before. Only a leader does this."""
         progress = self._progress_of(node)
-        if progress is None or now - progress.sent_at < RETRY_S or self._lacks_entries_for(progress):
+        if progress is None or now - progress.sent_at < self._retry_s or self._lacks_entries_for(progress):
             return None
         progress.restart_probe()
         self._replicate_to(node, progress, now)
@@ -606,7 +610,7 @@ class Replica(Generic[Pending]):
         if self.leader is None:
             return -inf
         supported_until = self.support.support_for_until(self.leader, self._leader_epoch)
-        return max(self._last_leader_message_at + SUPPORT_S, supported_until)
+        return max(self._last_leader_message_at + self.support.support_s, supported_until)
 
     def _follow(self, leader: str, now: float) -> None:
         """Follows the leader of this term (section 3.2), and supports it in the present epoch of this node."""
@@ -665,10 +669,20 @@ class Replica(Generic[Pending]):
     def _reset_election_timer(self, now: float) -> None:
         """Starts the timer. It is shorter for replicas that should lead."""
         rank = self.configuration.leader_rank(self.node_id)
-        self._campaign_at = now + rank * RANK_DELAY_S + self._rng.uniform(0, ELECTION_JITTER_S)
+        factor = self.support.timeout_factor
+        self._campaign_at = now + rank * RANK_DELAY_S * factor + self._rng.uniform(0, ELECTION_JITTER_S) * factor
+
+    def _campaign_delay_s(self) -> float:
+        """A delay, not a ban: a replica with bad links may be the only one that can win."""
+        is_steady = self._has_quorum_without(self.support.unsteady_links)
+        return 0.0 if is_steady else UNSTEADY_DELAY_S * self.support.timeout_factor
+
+    def _has_quorum_without(self, nodes: Container[str]) -> bool:
+        configuration = self.configuration
+        return sum(voter not in nodes for voter in configuration.voting_nodes) >= configuration.quorum
 
     def _election_timeout_s(self) -> float:
-        return ELECTION_TIMEOUT_S * self._rng.uniform(1, 2)
+        return ELECTION_TIMEOUT_S * self.support.timeout_factor * self._rng.uniform(1, 2)
 
     def _campaign(self, now: float) -> None:
         """Asks for pre-votes (section 9.6), if this replica may become the leader now.
@@ -714,7 +728,7 @@ class Replica(Generic[Pending]):
         """Whether this replica must not vote for the candidate, because there is a leader or may be one."""
         state = self.leader_state
         if state is not None:  # a majority may still follow this leader
-            return self.has_lease(now) or now < state.quorum_active_at + SUPPORT_S
+            return self.has_lease(now) or now < state.quorum_active_at + self.support.support_s
         if now < self._may_vote_from:
             return True
         return self.leader != candidate and self.supports_leader(now)
@@ -906,7 +920,7 @@ class Replica(Generic[Pending]):
     def _tick_leader(self, state: LeaderState[Pending], now: float) -> None:
         if now < state.lease_cached_until or self._quorum_supported_until(state) > now:
             state.quorum_active_at = now
-        elif self.support.patience.has_expired(state.quorum_active_at + SUPPORT_S, now):
+        elif self._has_lost_quorum(state, now):
             self._become_follower(self.term, None, now)  # check-quorum (section 6.2)
             return
         if state.transfer is not None and now >= state.transfer.deadline:
@@ -915,7 +929,7 @@ class Replica(Generic[Pending]):
                 return
             state.transfer = None
         self._advance_reads(state, now)
-        if state.reads.is_in_flight and now - state.reads.sent_at >= RETRY_S:
+        if state.reads.is_in_flight and now - state.reads.sent_at >= self._retry_s:
             state.reads.sent_at = now
             self._send_round(state)
         self._advance_replicated_index(state)
@@ -933,6 +947,11 @@ class Replica(Generic[Pending]):
             self._tick_member(state, node, progress, now)
         self._advance_membership(state, now)
 
+    def _has_lost_quorum(self, state: LeaderState[Pending], now: float) -> bool:
+        """Whether a leader without the support of a majority should stop waiting for it."""
+        wait_s = self.support.support_s if self._has_quorum_without(self.support.broken_links) else 0.0
+        return self.support.patience.has_expired(state.quorum_active_at + wait_s, now)
+
     def _become_quiet(self, state: LeaderState[Pending], now: float) -> None:
         """Skips the next ticks if all members have the whole log, know what is committed, and support this leader.
 
@@ -942,7 +961,7 @@ class Replica(Generic[Pending]):
         last_index, replicated_index = self.log.last_index, min(self.replicated_index, self.log.first_index)
         if self.commit_index < last_index or state.reads or state.transfer is not None or not self.is_healthy:
             return
-        until = now + SUPPORT_S
+        until = now + self.support.support_s
         for node, progress in state.progress.items():
             is_current = progress.match == progress.sent_commit == last_index
             if not is_current or progress.sent_replicated_index < replicated_index or progress.needs_snapshot:
@@ -1020,7 +1039,7 @@ class Replica(Generic[Pending]):
         member, state, log = self.configuration.members.get(node), self.leader_state, self.log
         if progress.is_lost or member is None or state is None:
             return
-        interval_s = RETRY_S if self._supported_until(state, node) <= now else SNAPSHOT_OFFER_INTERVAL_S
+        interval_s = self._retry_s if self._supported_until(state, node) <= now else SNAPSHOT_OFFER_INTERVAL_S
         if now - progress.snapshot_offered_at >= interval_s:
             progress.snapshot_offered_at = progress.sent_at = now
             position = {"index": log.first_index, "log_term": log.term(log.first_index) or 0}
@@ -1076,11 +1095,11 @@ class Replica(Generic[Pending]):
         if self._lacks_entries_for(progress):
             self._offer_snapshot(node, progress, now)
         elif progress.is_probing:
-            if not progress.is_paused or idle_s >= PROBE_RETRY_S:
+            if not progress.is_paused or idle_s >= PROBE_RETRY_S * self.support.timeout_factor:
                 progress.is_paused = False
                 self._replicate_to(node, progress, now)
         elif self._supported_until(state, node) <= now and self.support.is_alive(node, now):
-            if idle_s >= RETRY_S:
+            if idle_s >= self._retry_s:
                 self._replicate_to(node, progress, now)
         elif (
             progress.sent_commit < min(self.commit_index, progress.next - 1)

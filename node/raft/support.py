@@ -12,9 +12,13 @@ An *epoch* is a period of uninterrupted support. F withdraws its epoch and begin
 expired, and when the session for Raft messages with L begins or ends. Each heartbeat and each response in a group names
 the epoch. L counts a response only while F's newest heartbeat names the same epoch, because F may have voted for
 another candidate between two epochs. Support that F gave in a withdrawn epoch remains valid until it expires.
+
+F renews no support over a broken link, as if the heartbeats were lost. And F may support L for longer than `SUPPORT_S`,
+by its `timeout_factor`. L never relies on that, so leases are safe whatever the factors of the nodes are or were.
 """
 
 from dataclasses import dataclass, field
+from enum import Enum
 from math import inf
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
@@ -35,6 +39,18 @@ RESTART_HOLD_S = (1 + DRIFT_MAX) * SUPPORT_S
 
 SENT_HEARTBEATS_MAX = 64
 EPOCH_BITS = 32
+
+
+class LinkState(Enum):
+    """What passes between this node and a peer, in both directions (node/peers/links.py)."""
+
+    STEADY = "steady"
+    HELD_DOWN = "held down"
+    """Everything passes, but the link has failed recently."""
+    WITHOUT_RAFT = "without raft"
+    """Heartbeats and requests pass, Raft messages do not."""
+    DOWN = "down"
+    """Heartbeats or requests do not pass."""
 
 
 @dataclass(slots=True)
@@ -70,8 +86,16 @@ class SupportFrom:
 class Support:
     """The support that a node gives to its peers and gets from them. All times are of this node's clock."""
 
-    def __init__(self, generation: int) -> None:
+    def __init__(self, generation: int, timeout_factor: float = 1.0) -> None:
+        assert timeout_factor >= 1, "leaders rely on support for SUPPORT_S"
         self._generation = generation
+        self.timeout_factor = timeout_factor
+        """By how much the timeouts of Raft are longer on this node, because its peers are far away."""
+        self.support_s = SUPPORT_S * timeout_factor
+        self.broken_links: set[str] = set()
+        """The peers whose links are DOWN or WITHOUT_RAFT."""
+        self.unsteady_links: set[str] = set()
+        """The peers whose links are broken or HELD_DOWN."""
         self._support_for: dict[str, SupportFor] = {}
         self._support_from: dict[str, SupportFrom] = {}
         self._heartbeats_sent_at: dict[str, dict[int, float]] = {}
@@ -109,15 +133,21 @@ class Support:
             given.withdrawn.clear()
             given.until = -inf
             given.generation, given.last_received = heartbeat.generation, 0
+        self._record_support_from(peer, heartbeat)
+        if peer in self.broken_links:  # the peer's leaders could not work with this node, and must be replaced
+            return is_restarted
         if now >= given.until:
             given.withdraw(now)
-        given.until = now + SUPPORT_S
+        given.until = now + self.support_s
         if heartbeat.number > given.last_received:
             given.last_received = given.last_received_in_session = heartbeat.number
             update_membership(self._refusing_leadership, peer, is_in=heartbeat.refuses_leadership)
             update_membership(self.full_disks, peer, is_in=heartbeat.disk_full)
-        self._record_support_from(peer, heartbeat)
         return is_restarted
+
+    def set_link_state(self, peer: str, state: LinkState) -> None:
+        update_membership(self.broken_links, peer, is_in=state in (LinkState.DOWN, LinkState.WITHOUT_RAFT))
+        update_membership(self.unsteady_links, peer, is_in=state is not LinkState.STEADY)
 
     def withdraw(self, peer: str, now: float) -> None:
         """Begins a new epoch for the peer, because the session with it began or ended."""
@@ -140,7 +170,7 @@ class Support:
         return received.until if received is not None and received.epoch == epoch else -inf
 
     def is_alive(self, peer: str, now: float) -> bool:
-        """Whether this node has received a heartbeat of the peer within `SUPPORT_S`."""
+        """Whether this node supports the peer: it has received a heartbeat recently, over a link that worked."""
         return now < self._support_for_peer(peer).until
 
     def is_connected(self, peer: str, now: float) -> bool:

@@ -20,7 +20,7 @@ from ..raft.log import Entry
 from ..raft.messages import APPEND
 from ..raft.replica import Replica
 from ..raft.states import RecoveredReplica, ReplicaConfig
-from ..raft.support import DRIFT_MAX, HEARTBEAT_INTERVAL_S, RESTART_HOLD_S, Support
+from ..raft.support import DRIFT_MAX, HEARTBEAT_INTERVAL_S, RESTART_HOLD_S, LinkState, Support
 from ..raft.validation import InvalidMessage, decode_entries
 from ..runtime.clock import Clock
 from ..runtime.log_limit import LogRateLimit
@@ -86,6 +86,7 @@ class GroupsConfig:
     * `pending_commands_max`, `pending_bytes_max`: commands without an outcome. More are refused as overload.
     * `answer_bytes_max`: rows that one batch may read from one group. Larger answers are refused.
     * `replica`: the settings of each replica.
+    * `timeout_factor`: by how much the timeouts are longer, because the peers are far away.
     """
 
     pending_commands_max: int = 16_384
@@ -93,6 +94,7 @@ class GroupsConfig:
     answer_bytes_max: int = 3 * MIB
     replica: ReplicaConfig = field(default_factory=ReplicaConfig)
     applier: ApplierConfig = field(default_factory=ApplierConfig)
+    timeout_factor: float = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +127,7 @@ class Groups:
         self._rng = rng
         self._config = config or GroupsConfig()
         self._may_vote_from = clock.now() + RESTART_HOLD_S
-        self._support = Support(process.generation)
+        self._support = Support(process.generation, self._config.timeout_factor)
         self._replicas: dict[int, Replica[PendingCommand]] = {}
         self._applier = Applier(engine, self._config.applier)
         self.command_latency = CommandLatency(clock.now())
@@ -166,6 +168,7 @@ class Groups:
             propose=self.propose,
         )
         self._peers: Sequence[str] = ()
+        self._link_states: dict[str, LinkState] = {}
         self._cluster_groups = range(2**32)
         self._rounds_without_peers = 0
         self._sync_stuck_until = -inf
@@ -177,6 +180,10 @@ class Groups:
     def set_peers(self, peers: Iterable[str]) -> None:
         """Set the nodes to exchange heartbeats with."""
         self._peers = tuple(peers)
+
+    def set_link_state(self, peer_id: str, state: LinkState) -> None:
+        self._link_states[peer_id] = state
+        self._support.set_link_state(peer_id, state)
 
     def set_cluster_groups(self, groups: range) -> None:
         """Set the groups that the cluster has. Messages of other groups are invalid."""
@@ -221,6 +228,10 @@ class Groups:
         )
 
     # State, reads and proposals
+
+    @property
+    def timeout_factor(self) -> float:
+        return self._config.timeout_factor
 
     @property
     def group_ids(self) -> Sequence[int]:
@@ -523,22 +534,30 @@ class Groups:
                 self._write_loop.carry_out(replica, replica.probe_member(peer_id, now))
 
     def is_peer_alive(self, peer_id: str) -> bool:
-        """Whether the peer and this node have received heartbeats of each other within the last second."""
+        """Whether heartbeats and requests pass between the peer and this node, in both directions."""
+        if peer_id in self._support.broken_links:
+            return self._link_states[peer_id] is LinkState.WITHOUT_RAFT
         return self._support.is_connected(peer_id, self._clock.now())
+
+    def _hears(self, peer_id: str, now: float) -> bool:
+        """As `is_peer_alive`, but a late acknowledgement of this node's heartbeats does not count against the peer."""
+        if peer_id in self._support.broken_links:
+            return self.is_peer_alive(peer_id)
+        return self._support.is_alive(peer_id, now)
 
     @property
     def is_isolated(self) -> bool:
         """Whether this node has no connection to any other node, so that no request that needs one can succeed.
 
         Every node sends a heartbeat to every other one each `HEARTBEAT_INTERVAL_S`, on the connection that also carries
-        the replies to requests. If none arrives from any node for `SUPPORT_S`, no reply does either. Without others
-        there is no majority, so a leader on this node can't commit a command or confirm a read. Only reads under a
-        lease that is still valid, stale reads, and groups whose sole voter is this node need no other node.
+        the replies to requests. If none arrives for `SUPPORT_S`, or if all links are DOWN, no reply does either.
+        Without others there is no majority, so a leader on this node can't commit a command or confirm a read. Only
+        reads under a lease that is still valid, stale reads, and groups whose sole voter is this node need no other.
 
         After a pause of this process, heartbeats wait in its sockets. So several rounds must find none, and the event
         loop receives what has arrived between two rounds.
         """
-        return self._rounds_without_peers >= ISOLATED_ROUNDS
+        return self._rounds_without_peers >= ISOLATED_ROUNDS * self.timeout_factor
 
     def last_received_heartbeat(self, peer_id: str) -> int:
         """The number of the newest heartbeat that was received from the peer in this session; 0 if none."""
@@ -581,7 +600,7 @@ class Groups:
         """Send a heartbeat to each peer in regular intervals, until cancelled."""
         while True:
             now = self._clock.now()
-            has_peers = not self._peers or any(self._support.is_alive(peer, now) for peer in self._peers)
+            has_peers = not self._peers or any(self._hears(peer, now) for peer in self._peers)
             self._rounds_without_peers = 0 if has_peers else self._rounds_without_peers + 1
             refuses = self._transfers.refuses_leadership
             for peer in self._peers:

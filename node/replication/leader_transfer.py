@@ -1,8 +1,8 @@
 """Decides when this node transfers leaderships, and to which node.
 
-A leadership returns to the preferred leader of the group when that is able to lead. A node refuses leadership while it
-is stopping, or while its disk is full or stuck: it transfers its leaderships away, and its heartbeats tell the other
-nodes not to transfer any to it. See docs/protocols/consensus.md.
+A leadership returns to the preferred leader of the group when that is able to lead, and its link is steady. A node
+refuses leadership while it is stopping, or while its disk is full or stuck: it transfers its leaderships away, and its
+heartbeats tell the other nodes not to transfer any to it. See docs/protocols/consensus.md.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -107,9 +107,9 @@ class LeaderTransfers:
         raise disk_full_error(reason, is_temporary=is_temporary)
 
     def _accepts_leadership(self, node: str, now: float) -> bool:
-        return (
-            node != self._node_id and self._support.is_alive(node, now) and not self._support.refuses_leadership(node)
-        )
+        support = self._support
+        is_connected = support.is_alive(node, now) and node not in support.broken_links
+        return node != self._node_id and is_connected and not support.refuses_leadership(node)
 
     def _due_target(self, replica: Replica[Any], now: float) -> str | None:
         """The node to which a leader should transfer its leadership now, if any."""
@@ -123,12 +123,13 @@ class LeaderTransfers:
             if self._not_before.get(replica.group, 0.0) > now + LEADERSHIP_S_MIN:
                 return None
             return self._best_target(replica, now)
-        is_due = self._not_before.get(replica.group, 0.0) <= now
+        is_due = self._not_before.get(replica.group, 0.0) <= now and preferred not in self._support.unsteady_links
         return preferred if is_due and self._is_transfer_target(replica, preferred, now) else None
 
     def _best_target(self, replica: Replica[Any], now: float) -> str | None:
-        """The target with the longest log. If several are equal, the preferred leader."""
+        """The target with the longest log, if possible with a steady link. If several are equal, the preferred one."""
         targets = [node for node in replica.configuration.voting_nodes if self._is_transfer_target(replica, node, now)]
+        targets = [node for node in targets if node not in self._support.unsteady_links] or targets
         preferred = self.preferred_leaders.get(replica.group)
         return max(targets, key=lambda node: (replica.match_index(node), node == preferred), default=None)
 

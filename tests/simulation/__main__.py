@@ -1,7 +1,8 @@
 """Runs seeds and prints a report: `python -m simulation --seeds 300 --first 0`, from the folder tests/.
 
 `python -m simulation bugs [NAME...]` plants known bugs and prints the first seed that detects each. `python -m
-simulation crashes` crashes a machine at every step of a join and a decommission.
+simulation crashes` crashes a machine at every step of a join and a decommission. `python -m simulation links` prints
+the slowest calls under each fault of one node's links.
 """
 
 import argparse
@@ -9,6 +10,7 @@ import sys
 import time
 
 from .bug_search import BUG_SEEDS_MAX, search_bugs
+from .link_faults import HEADER, LINK_FAULTS, run_link_fault, table_row
 from .move_crashes import crashes, run_crash, variants, violations_of
 from .planted_bugs import ALL_BUGS
 from .planted_bugs import BUGS as PLANTED
@@ -16,10 +18,12 @@ from .probes import FAULTS, RARE_PATHS
 from .report import SEEDS_TO_MEET_ALL, Report
 from .workers import WorkerPool, processes_for
 
+LINK_SEEDS = 10
+
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="simulation", description=__doc__)
-    parser.add_argument("what", nargs="?", choices=["seeds", "bugs", "crashes"], default="seeds")
+    parser.add_argument("what", nargs="?", choices=["seeds", "bugs", "crashes", "links"], default="seeds")
     parser.add_argument("names", nargs="*", metavar="bug", help="planted bugs (default: all that are usually detected)")
     parser.add_argument("--seeds", type=int, help=f"how many (default: {SEEDS_TO_MEET_ALL}; bugs: {BUG_SEEDS_MAX})")
     parser.add_argument("--first", type=int, default=0, help="the first seed (default: %(default)s)")
@@ -78,7 +82,23 @@ def run_crashes(arguments: argparse.Namespace) -> int:
     return 1 if failed else 0
 
 
-RUNS = {"seeds": run_seeds, "bugs": run_bugs, "crashes": run_crashes}
+def run_links(arguments: argparse.Namespace) -> int:
+    """Print the slowest call of each kind under each fault. Returns 1 if one fails or is too slow."""
+    seeds = range(arguments.first, arguments.first + (arguments.seeds or LINK_SEEDS))
+    failed = 0
+    print(HEADER)
+    with WorkerPool(arguments.processes or processes_for(len(seeds))) as pool:
+        for fault in LINK_FAULTS:
+            runs = list(pool.map(run_link_fault, [(fault, seed) for seed in seeds]))
+            print(table_row(fault, runs), flush=True)
+            for run in runs:
+                failed += bool(run.violations)
+                print(*(f"  seed {run.seed}: {each}\n" for each in run.violations[:3]), sep="", end="")
+    print(f"{len(LINK_FAULTS)} faults, {len(seeds)} seeds each: {failed} runs failed")
+    return 1 if failed else 0
+
+
+RUNS = {"seeds": run_seeds, "bugs": run_bugs, "crashes": run_crashes, "links": run_links}
 
 
 if __name__ == "__main__":

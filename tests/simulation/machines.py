@@ -111,6 +111,8 @@ class Machine:
     sync_s: tuple[float, float] = SYNC_S
     stuck_sync_s: float = 0.0
     """How long the next sync takes; 0 means as long as usual."""
+    timeout_factor: float = 1.0
+    """That of the next process."""
     generation: int = 0
     process: Process | None = None
     node: RunningNode | None = None
@@ -332,7 +334,8 @@ class Machine:
             snapshot_bytes_per_s_max=SNAPSHOT_BYTES_PER_S_MAX,
             scrub_bytes_per_s=SCRUB_BYTES_PER_S,
             limits=self.environment.limits,
-            gossip=local(),
+            gossip=local().with_timeout_factor(self.timeout_factor),
+            timeout_factor=self.timeout_factor,
             feature_level_max=self.environment.releases.choose(self),
         )
 

@@ -1,6 +1,7 @@
 """Scripts that change the members of the cluster at a bad time."""
 
 import asyncio
+from math import inf
 
 from ringhold.api.errors import Unavailable
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
@@ -76,6 +77,8 @@ async def change_is_sent_to_a_deposed_leader(cluster: ScriptedCluster) -> None:
 async def topology_changes_during_a_round(cluster: ScriptedCluster) -> None:
     """The rebalancer waits for a node that gets no requests, so its steps are outdated when it sends them."""
     leader, _, deaf = cluster.leader_first(SYSTEM_GROUP)
+    for machine in cluster.machines:
+        machine.node._links._stalled_checks_max = inf  # else the link counts as down, which ends the wait
     cluster.block_to(deaf, Channel.REQUESTS)
     cordons = [ClusterOperation(cordon=deaf.name), ClusterOperation(uncordon=deaf.name)] * 3
     running = []

@@ -24,6 +24,7 @@ from ringhold.node.gateway.router import Router, propose_locally
 from ringhold.node.gateway.watchers import Watcher
 from ringhold.node.gateway.watches import WatchStream
 from ringhold.node.local.topology_store import TopologyStore
+from ringhold.node.peers import links
 from ringhold.node.peers.incarnations import Incarnations
 from ringhold.node.raft import log
 from ringhold.node.raft.configuration import Configuration
@@ -130,6 +131,7 @@ INDEX_QUERY_MERGE_PAGE = used_by(index_query, merge_page)
 KEYSPACE_BOUNDS_AFTER = used_by(keyspace, keyspace.bounds_after)
 LEADER_CACHE_UPDATE_TOPOLOGY = method(LeaderCache.update_topology)
 LEADER_TRANSFERS_START_DUE_TRANSFERS = method(LeaderTransfers.start_due_transfers)
+LINKS_HOLD_DOWN_S_MAX = constant(links, "HOLD_DOWN_S_MAX")
 LOCAL_QUERIES_QUERY = method(LocalQueries.query)
 LOG_BETWEEN = method(Log._between)
 LOG_COMPACT = method(Log.compact)

@@ -45,6 +45,9 @@ CHUNK_ROWS_MAX = 8
 SCRUB_PAUSE_S = 8.0
 """Before the first background scrub and between two of them."""
 
+HOLD_DOWN_S_MAX = 4.0
+"""Far below the product's limit, so that leaderships return between the faults of a run."""
+
 AT_REST = (NodeState.NORMAL, NodeState.REMOVED)
 NODES = 3
 CLIENTS = 6
@@ -436,6 +439,7 @@ def run_scenario(scenario: Scenario, seed: int, *, stops_at_violation: bool = Fa
         patched(seams.SCRUBBER_PASS_INTERVAL_S, lambda _: SCRUB_PAUSE_S),
         patched(seams.CHUNKS_CHUNK_BYTES_MAX, lambda _: CHUNK_BYTES_MAX),
         patched(seams.CHUNKS_CHUNK_ROWS_MAX, lambda _: CHUNK_ROWS_MAX),
+        patched(seams.LINKS_HOLD_DOWN_S_MAX, lambda _: HOLD_DOWN_S_MAX),
         checking_invariants() as checker,
         counting_paths() as paths,
     ):

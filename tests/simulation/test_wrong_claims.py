@@ -6,13 +6,14 @@ from dataclasses import replace
 from functools import partial
 
 import pytest
+from simulation.loop import holds_within
 from simulation.machines import PARTITIONS
 from simulation.simulator import Simulator, run_scenario
 from simulation.workload import WorkloadSettings
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage, Reply
 from ringhold.gossip.core.member import MemberUpdate
-from ringhold.node.node import RunningNode
+from ringhold.node.node import LEADER_WAIT_S_MAX, RunningNode
 from ringhold.node.raft.messages import SNAPSHOT_OFFER
 from ringhold.node.raft.validation import InvalidMessage
 
@@ -47,7 +48,7 @@ async def run_with_claim(claim: Callable[[RunningNode, str], None], simulator: S
     claim(faulty.node, healthy.node_id)
     for machine in (healthy, faulty):
         await simulator.run_workload(settings, 4.0)
-        assert healthy.is_ready
+        assert await holds_within(LEADER_WAIT_S_MAX, lambda: healthy.is_ready)
         machine.crash(1.0, silently=False)
         machine.boot()
     await simulator.wait_until_healthy()

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Generic
 
+from support.events import ignore
 from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
@@ -22,6 +23,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     SnapshotRequest,
 )
 from ringhold.node.peers.exchange import Exchange, ExchangeConfig, Respond
+from ringhold.node.peers.links import Links
 from ringhold.node.peers.raft_exchange import RaftExchange, RaftExchangeConfig
 from ringhold.node.peers.sessions import PeerSessions
 from ringhold.node.peers.transport import (
@@ -34,6 +36,7 @@ from ringhold.node.peers.transport import (
     SnapshotRefused,
     Unreachable,
 )
+from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor
 
 
@@ -214,10 +217,10 @@ async def running_peers(
     request_errors: list[str] = []
     supervisor = Supervisor(lambda _, error: failures.append(error), lambda name, _: request_errors.append(name))
     transport, server, consensus = RecordingTransport(), ManualServer(), RecordingRaftHandler()
-    raft = RaftExchange(heartbeat_transport=transport, supervisor=supervisor, config=raft_config)
-    peering = PeerSessions(
-        transport=transport, requests=Exchange(server=server, supervisor=supervisor, config=config), raft=raft
-    )
+    links = Links(clock=LoopClock(), publish=ignore)
+    raft = RaftExchange(heartbeat_transport=transport, links=links, supervisor=supervisor, config=raft_config)
+    requests = Exchange(server=server, links=links, supervisor=supervisor, config=config)
+    peering = PeerSessions(transport=transport, requests=requests, raft=raft, links=links)
     peering.start(groups=consensus, snapshots=NoSnapshots())
     yield Peers(peering, transport, server, consensus, failures, request_errors)
     await peering.stop()

@@ -20,9 +20,11 @@ from ringhold.node.peers.authentication import CHALLENGE_BYTES, OPENING
 from ringhold.node.peers.dial_log import DialLog
 from ringhold.node.peers.exchange import Exchange
 from ringhold.node.peers.incarnations import Incarnations, ProcessIncarnation
+from ringhold.node.peers.links import Links
 from ringhold.node.peers.network_transport import NetworkTransport
 from ringhold.node.peers.raft_exchange import RaftExchange
 from ringhold.node.peers.transport import PeerAddress, PeerHandlers
+from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.sequenced import FixedProgress
@@ -101,9 +103,12 @@ async def check(data: bytes) -> None:
             dials=DialLog(warn=ignore_log, name_of=str, is_ready=lambda: False),
             authenticator=authenticator(),
         )
-        raft = RaftExchange(heartbeat_transport=transport, supervisor=supervisor)
+        links = Links(clock=LoopClock(), publish=lambda change: node.groups.set_link_state(PEER, change.state))
+        links.set_peers([PEER])
+        raft = RaftExchange(heartbeat_transport=transport, links=links, supervisor=supervisor)
         raft.start(node.groups)
-        transport.start(PeerHandlers(Exchange(server=node.service, supervisor=supervisor), raft, SwitchableSnapshots()))
+        requests = Exchange(server=node.service, links=links, supervisor=supervisor)
+        transport.start(PeerHandlers(requests, raft, SwitchableSnapshots()))
         transport.set_peers({PEER: PeerAddress("127.0.0.1:1", "127.0.0.1:1", PEER)})
         match choices.byte() % 3:
             case 0:

@@ -9,6 +9,7 @@ from ringhold.node.raft.support import (
     SENT_HEARTBEATS_MAX,
     SUPPORT_FROM_S,
     SUPPORT_S,
+    LinkState,
     Support,
 )
 
@@ -199,3 +200,26 @@ def test_a_peer_is_alive_while_it_is_supported() -> None:
     follower.receive_heartbeat("L", Support(1).make_heartbeat("F", 1.0), 1.0)
     assert follower.is_alive("L", 1.99)
     assert not follower.is_alive("L", 2.01)
+
+
+def test_no_support_is_renewed_over_a_broken_link() -> None:
+    """The heartbeat is not acknowledged either, so the leader does not rely on it."""
+    leader, follower = Support(1), Support(1)
+    follower.receive_heartbeat("L", leader.make_heartbeat("F", 10.0), 10.0)
+    follower.set_link_state("L", LinkState.WITHOUT_RAFT)
+    follower.receive_heartbeat("L", leader.make_heartbeat("F", 10.5), 10.5)
+    leader.receive_heartbeat("F", follower.make_heartbeat("L", 10.6), 10.6)
+    epoch = follower.epoch_for("L")
+    assert follower.support_for_until("L", epoch) == pytest.approx(10.0 + SUPPORT_S)
+    assert leader.support_from_until("F", epoch) == pytest.approx(10.0 + SUPPORT_FROM_S)
+
+
+@pytest.mark.parametrize(("of_leader", "of_follower"), [(3.0, 1.0), (1.0, 3.0), (3.0, 3.0)])
+def test_a_timeout_factor_lengthens_support_but_no_lease(of_leader: float, of_follower: float) -> None:
+    """The follower may have a lower factor, or restart with one."""
+    leader, follower = Support(1, of_leader), Support(1, of_follower)
+    follower.receive_heartbeat("L", leader.make_heartbeat("F", 10.0), 10.0)
+    leader.receive_heartbeat("F", follower.make_heartbeat("L", 10.1), 10.1)
+    epoch = follower.epoch_for("L")
+    assert follower.support_for_until("L", epoch) == pytest.approx(10.0 + of_follower * SUPPORT_S)
+    assert leader.support_from_until("F", epoch) == pytest.approx(10.0 + SUPPORT_FROM_S)

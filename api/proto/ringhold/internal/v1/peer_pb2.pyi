@@ -37,23 +37,27 @@ RAFT_KIND_SNAPSHOT_OFFER: RaftKind
 RAFT_KIND_GONE: RaftKind
 
 class Frame(_message.Message):
-    __slots__ = ("requests", "replies")
+    __slots__ = ("requests", "replies", "number")
     REQUESTS_FIELD_NUMBER: _ClassVar[int]
     REPLIES_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
     requests: _containers.RepeatedCompositeFieldContainer[Request]
     replies: _containers.RepeatedCompositeFieldContainer[Reply]
-    def __init__(self, requests: _Optional[_Iterable[_Union[Request, _Mapping]]] = ..., replies: _Optional[_Iterable[_Union[Reply, _Mapping]]] = ...) -> None: ...
+    number: int
+    def __init__(self, requests: _Optional[_Iterable[_Union[Request, _Mapping]]] = ..., replies: _Optional[_Iterable[_Union[Reply, _Mapping]]] = ..., number: _Optional[int] = ...) -> None: ...
 
 class RaftFrame(_message.Message):
-    __slots__ = ("messages", "last_received_heartbeat")
+    __slots__ = ("messages", "last_received_heartbeat", "number")
     MESSAGES_FIELD_NUMBER: _ClassVar[int]
     LAST_RECEIVED_HEARTBEAT_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
     messages: _containers.RepeatedCompositeFieldContainer[RaftMessage]
     last_received_heartbeat: int
-    def __init__(self, messages: _Optional[_Iterable[_Union[RaftMessage, _Mapping]]] = ..., last_received_heartbeat: _Optional[int] = ...) -> None: ...
+    number: int
+    def __init__(self, messages: _Optional[_Iterable[_Union[RaftMessage, _Mapping]]] = ..., last_received_heartbeat: _Optional[int] = ..., number: _Optional[int] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
-    __slots__ = ("generation", "number", "last_received", "last_received_generation", "support_epoch", "digest", "digest_differs", "refuses_leadership", "engine_id", "synced_batch", "disk_full", "position_checksum", "epoch_with_users")
+    __slots__ = ("generation", "number", "last_received", "last_received_generation", "support_epoch", "digest", "digest_differs", "refuses_leadership", "engine_id", "synced_batch", "disk_full", "position_checksum", "epoch_with_users", "last_frame", "last_raft_frame", "misses_requests", "misses_raft")
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     LAST_RECEIVED_FIELD_NUMBER: _ClassVar[int]
@@ -67,6 +71,10 @@ class Heartbeat(_message.Message):
     DISK_FULL_FIELD_NUMBER: _ClassVar[int]
     POSITION_CHECKSUM_FIELD_NUMBER: _ClassVar[int]
     EPOCH_WITH_USERS_FIELD_NUMBER: _ClassVar[int]
+    LAST_FRAME_FIELD_NUMBER: _ClassVar[int]
+    LAST_RAFT_FRAME_FIELD_NUMBER: _ClassVar[int]
+    MISSES_REQUESTS_FIELD_NUMBER: _ClassVar[int]
+    MISSES_RAFT_FIELD_NUMBER: _ClassVar[int]
     generation: int
     number: int
     last_received: int
@@ -80,7 +88,11 @@ class Heartbeat(_message.Message):
     disk_full: bool
     position_checksum: bytes
     epoch_with_users: int
-    def __init__(self, generation: _Optional[int] = ..., number: _Optional[int] = ..., last_received: _Optional[int] = ..., last_received_generation: _Optional[int] = ..., support_epoch: _Optional[int] = ..., digest: _Optional[int] = ..., digest_differs: bool = ..., refuses_leadership: bool = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., disk_full: bool = ..., position_checksum: _Optional[bytes] = ..., epoch_with_users: _Optional[int] = ...) -> None: ...
+    last_frame: int
+    last_raft_frame: int
+    misses_requests: bool
+    misses_raft: bool
+    def __init__(self, generation: _Optional[int] = ..., number: _Optional[int] = ..., last_received: _Optional[int] = ..., last_received_generation: _Optional[int] = ..., support_epoch: _Optional[int] = ..., digest: _Optional[int] = ..., digest_differs: bool = ..., refuses_leadership: bool = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., disk_full: bool = ..., position_checksum: _Optional[bytes] = ..., epoch_with_users: _Optional[int] = ..., last_frame: _Optional[int] = ..., last_raft_frame: _Optional[int] = ..., misses_requests: bool = ..., misses_raft: bool = ...) -> None: ...
 
 class RaftMessage(_message.Message):
     __slots__ = ("kind", "group", "term", "source_replica", "target_replica", "index", "log_term", "commit", "entries", "rejected", "hint", "support_epoch", "round", "transfer", "replicated_index", "without_lease", "commit_only", "needs_snapshot", "loss_generation", "last_index")
