@@ -1,7 +1,8 @@
 """Runs a real cluster through faults of networks and disks: `python -m chaos`, from the folder tests/, as root.
 
-Clients with two endpoints each read, write and query all the time. Prints a table with the effect of each fault on
-them. Returns 1 if a result contradicts the others, if a write is lost, or if a node has stopped.
+Clients with two endpoints each read, write, query, scan and watch all the time. Prints a table with the effect of each
+fault on them. Returns 1 if a result contradicts the others, if a write is lost, if a node has stopped, or if a fault of
+the network makes an operation fail.
 """
 
 import argparse
@@ -18,15 +19,16 @@ from pathlib import Path
 from simulation.history import Completion, History
 from support.history_checks import check_final_state, log_tails
 from support.load import Load, running_load
-from support.nodes import NodeProcess, running_nodes
+from support.nodes import NodeProcess, running_nodes, wait_until
 
-from ringhold import Tls
+from ringhold import Client, Tls
 from ringhold.node.tls.creation import CertificateAuthority, create_authority
 
 from . import porcupine
 from .disk import faulty_disk
-from .faults import FAULTS, GRPC_PORT, HTTP_PORT, Cluster, Machine
+from .faults import FAULTS, GRPC_PORT, HTTP_PORT, LINK_FAULTS, Cluster, Machine
 from .network import Host, Network, enter_namespaces
+from .readers import Readers, running_readers
 
 RECOVERY_TIMEOUT_S = 90.0
 OPERATIONS_BETWEEN = 10
@@ -43,13 +45,17 @@ class Effect:
     """The failed operations by reason."""
     gap_s: float
     slowest_s: float
+    watch_delay_s: float
 
     def __str__(self) -> str:
         failed = ", ".join(f"{count} {reason}" for reason, count in self.failures.most_common()) or "0"
-        return f"| {self.fault} | {self.successful} | {failed} | {self.gap_s:.1f} | {self.slowest_s:.1f} |"
+        times = " | ".join(f"{seconds:.1f}" for seconds in (self.gap_s, self.slowest_s, self.watch_delay_s))
+        return f"| {self.fault} | {self.successful} | {failed} | {times} |"
 
 
-HEADER = "| fault | successful | failed | longest gap (s) | slowest success (s) |\n|---|---|---|---|---|"
+HEADER = (
+    "| fault | successful | failed | longest gap (s) | slowest success (s) | latest change (s) |\n" + "|---" * 6 + "|"
+)
 
 
 def successes(history: History) -> Iterator[tuple[float, float]]:
@@ -59,15 +65,17 @@ def successes(history: History) -> Iterator[tuple[float, float]]:
     yield from ((page.invoked, page.returned) for page in history.pages)
 
 
-def effect_of(fault: str, load: Load, begin: float, end: float) -> Effect:
-    served = [(invoked, returned) for invoked, returned in successes(load.history) if begin <= returned <= end]
+def effect_of(fault: str, load: Load, readers: Readers, begin: float, end: float) -> Effect:
+    served = [each for each in (*successes(load.history), *readers.scans) if begin <= each[1] <= end]
+    failures = [*load.failures, *readers.failures]
     moments = sorted([begin, *(returned for _, returned in served), end])
     return Effect(
         fault,
         len(served),
-        Counter(str(failure.error.reason) for failure in load.failures if begin <= failure.at <= end),
+        Counter(str(failure.error.reason) for failure in failures if begin <= failure.at <= end),
         max(later - earlier for earlier, later in pairwise(moments)),
         max((returned - invoked for invoked, returned in served), default=0.0),
+        readers.watch_delay_s(load.history, begin, end),
     )
 
 
@@ -102,17 +110,28 @@ def create_certificates(folder: Path, hosts: Sequence[Host]) -> Path:
     return folder
 
 
-def run_fault(name: str, cluster: Cluster, load: Load, seconds: float) -> Effect:
+def wait_for_preferred_leaders(endpoint: str, tls: Tls | bool) -> None:
+    with Client([endpoint], tls=tls) as client:
+        wait_until(
+            lambda: all(each.leader == each.replicas[0] for each in client.topology().partitions),
+            "all partitions have their preferred leaders",
+        )
+
+
+def run_fault(name: str, cluster: Cluster, load: Load, readers: Readers, seconds: float) -> Effect:
+    """Raises AssertionError if an operation fails under a fault of the network."""
     begin = time.monotonic()
     with FAULTS[name](cluster):
         time.sleep(seconds)
     for machine in cluster.machines:
         machine.node.wait_until_ready()
     load.wait_for(OPERATIONS_BETWEEN, RECOVERY_TIMEOUT_S)
-    return effect_of(name, load, begin, time.monotonic())
+    effect = effect_of(name, load, readers, begin, time.monotonic())
+    assert not (effect.failures and name in LINK_FAULTS), effect
+    return effect
 
 
-def run_strangers(cluster: Cluster, load: Load, seconds: float) -> Effect:
+def run_strangers(cluster: Cluster, load: Load, readers: Readers, seconds: float) -> Effect:
     """Let strangers attack all ports. Raises AssertionError if an operation fails."""
     addresses = [address for machine in cluster.machines for address in (machine.node.grpc, machine.node.http)]
     command = [sys.executable, "-m", "chaos.strangers", "--seconds", str(seconds), *addresses]
@@ -121,7 +140,7 @@ def run_strangers(cluster: Cluster, load: Load, seconds: float) -> Effect:
     begin = time.monotonic()
     subprocess.run([*cluster.network.add_host("strangers").command_prefix, *command], check=True)
     load.wait_for(OPERATIONS_BETWEEN, RECOVERY_TIMEOUT_S)
-    effect = effect_of("strangers", load, begin, time.monotonic())
+    effect = effect_of("strangers", load, readers, begin, time.monotonic())
     failures = [str(failure) for failure in load.failures if failure.at >= begin]
     assert not failures, "\n".join(["strangers caused failures:", *failures])
     return effect
@@ -140,18 +159,23 @@ def run(folder: Path, arguments: argparse.Namespace) -> None:
     """Run all faults, one after the other. Raises AssertionError."""
     cluster = cluster_of(folder, arguments.nodes, ["--engine", arguments.engine], with_tls=arguments.tls)
     nodes = [machine.node for machine in cluster.machines]
-    history = History()
+    history, endpoints = History(), [node.grpc for node in nodes]
     tls = Tls(folder / "certificates" / "ca.crt") if arguments.tls else False
     with faulty_disk(cluster.first.node), running_nodes(nodes):
         try:
-            with running_load([node.grpc for node in nodes], history, arguments.seed, tls) as load:
+            with (
+                running_load(endpoints, history, arguments.seed, tls) as load,
+                running_readers(endpoints, tls) as readers,
+            ):
                 load.wait_for(OPERATIONS_BETWEEN, RECOVERY_TIMEOUT_S)
                 print(HEADER, flush=True)
                 for name in arguments.faults:
-                    print(run_fault(name, cluster, load, arguments.seconds), flush=True)
+                    if arguments.settle:
+                        wait_for_preferred_leaders(nodes[1].grpc, tls)
+                    print(run_fault(name, cluster, load, readers, arguments.seconds), flush=True)
                 if arguments.strangers:
-                    print(run_strangers(cluster, load, arguments.strangers), flush=True)
-            for failure in load.failures:
+                    print(run_strangers(cluster, load, readers, arguments.strangers), flush=True)
+            for failure in (*load.failures, *readers.failures):
                 print(failure, file=sys.stderr)
             restart(nodes)
             check_final_state(nodes, history)
@@ -173,6 +197,7 @@ def main() -> int:
     parser.add_argument(
         "--strangers", type=float, default=0.0, metavar="SECONDS", help="then let strangers attack all ports"
     )
+    parser.add_argument("--settle", action="store_true", help="before each fault, wait until leaderships have returned")
     parser.add_argument("--tls", action="store_true", help="encrypt all connections")
     parser.add_argument("--nodes", type=int, default=3, help="(default: %(default)s)")
     parser.add_argument("--engine", choices=["rocksdb", "sqlite"], default="sqlite", help="(default: %(default)s)")

@@ -5,15 +5,15 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from signal import SIGCONT, SIGSTOP
 from typing import TypeAlias
 
 from support.nodes import NodeProcess, wait_until
 
 from .disk import FAILING_SYNC, SLOW_SYNC, filled, sync_fault
-from .network import Host, Network
+from .network import Host, Network, routing_rules, rules_for_port
 
-FLAP_S = 0.7
 GRPC_PORT = 50051
 HTTP_PORT = 50052
 
@@ -71,15 +71,41 @@ def bridge(cluster: Cluster) -> AbstractContextManager[None]:
     return cluster.network.cut(cluster.hosts[:half], cluster.hosts[-half:])
 
 
+def port_rules(cluster: Cluster, port: int, *action: str) -> list[tuple[str, ...]]:
+    return [rule for other in cluster.hosts[1:] for rule in rules_for_port(cluster.first.host, other, port, *action)]
+
+
+def raft_socket_rules(cluster: Cluster, *action: str) -> list[tuple[str, ...]]:
+    """Gossip uses the same port as the WebSockets, but sends far fewer packets."""
+    host = cluster.first.host
+    ports = [(other, host.busiest_connection(other, HTTP_PORT)) for other in cluster.hosts[1:]]
+    return [rule for other, port in ports for rule in rules_for_port(host, other, port, *action)]
+
+
+def cut_port(cluster: Cluster, port: int) -> AbstractContextManager[None]:
+    """Nothing passes on this port between one node and the others. Clients reach it."""
+    return routing_rules(port_rules(cluster, port, "blackhole"))
+
+
+def silence_raft(cluster: Cluster) -> AbstractContextManager[None]:
+    """The WebSockets of one node carry nothing. New ones work, once the keepalive has closed these."""
+    return routing_rules(raft_socket_rules(cluster, "blackhole"))
+
+
+def cut_gossip(cluster: Cluster) -> AbstractContextManager[None]:
+    """Only its WebSockets pass on the HTTP port between one node and the others."""
+    return routing_rules([*port_rules(cluster, HTTP_PORT, "blackhole"), *raft_socket_rules(cluster, "lookup", "main")])
+
+
 @contextmanager
-def flap(cluster: Cluster) -> Iterator[None]:
+def flap(cluster: Cluster, down_s: float, up_s: float) -> Iterator[None]:
     """One node is isolated and connected again, all the time."""
     ended = threading.Event()
 
     def run() -> None:
-        while not ended.wait(FLAP_S):
+        while not ended.wait(up_s):
             with isolate(cluster):
-                ended.wait(FLAP_S)
+                ended.wait(down_s)
 
     with ThreadPoolExecutor(1) as thread:
         flapping = thread.submit(run)
@@ -146,13 +172,23 @@ def change_address(cluster: Cluster) -> Iterator[None]:
     yield
 
 
-FAULTS: Mapping[str, Fault] = {
+LINK_FAULTS: Mapping[str, Fault] = {
     "cut-link": cut_link,
     "cut-outgoing": cut_outgoing,
     "isolate": isolate,
     "silence": silence,
     "bridge": bridge,
-    "flap": flap,
+    "cut-grpc": partial(cut_port, port=GRPC_PORT),
+    "cut-http": partial(cut_port, port=HTTP_PORT),
+    "silence-raft": silence_raft,
+    "cut-gossip": cut_gossip,
+    "flap": partial(flap, down_s=0.7, up_s=0.7),
+    "flap-mostly-down": partial(flap, down_s=0.7, up_s=0.3),
+}
+"""No operation may fail under these."""
+
+FAULTS: Mapping[str, Fault] = {
+    **LINK_FAULTS,
     "kill": kill,
     "pause": pause,
     "slow-sync": slow_sync,

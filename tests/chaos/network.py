@@ -6,11 +6,13 @@ the kernel removes them when it ends, however it ends. This needs Linux and root
 """
 
 import os
+import re
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
+from itertools import permutations, product
 from pathlib import Path
 
 PRIVATE = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -41,6 +43,22 @@ def ip(*words: str) -> None:
     subprocess.run(["ip", *words], check=True)
 
 
+@contextmanager
+def routing_rules(rules: Iterable[Sequence[str]]) -> Iterator[None]:
+    """Each rule has priority over those that were added before it."""
+    with ExitStack() as stack:
+        for rule in rules:
+            ip("rule", "add", *rule)
+            stack.callback(ip, "rule", "del", *rule)
+        yield
+
+
+def rules_for_port(one: "Host", other: "Host", port: int, *action: str) -> list[tuple[str, ...]]:
+    """Rules for all packets between two hosts that have this TCP port at either end."""
+    ways = product(permutations((one.subnet, other.subnet)), ("sport", "dport"))
+    return [("from", source, "to", target, "ipproto", "tcp", end, str(port), *action) for (source, target), end in ways]
+
+
 @dataclass
 class Host:
     """A host, which has its own subnet. `address` can change."""
@@ -65,6 +83,15 @@ class Host:
     def command_prefix(self) -> tuple[str, ...]:
         """Arguments before a command that runs on the host."""
         return ("ip", "netns", "exec", self.name)
+
+    def busiest_connection(self, other: "Host", port: int) -> int:
+        """Of the connections with another host that have this port at one end, the other port of the busiest."""
+        selection = f"dst {other.address} and ( sport = :{port} or dport = :{port} )"
+        command = [*self.command_prefix, "ss", "-HOtni", "state", "established", selection]
+        lines = subprocess.run(command, check=True, capture_output=True, text=True).stdout.splitlines()
+        busiest = max(lines, key=lambda line: int(re.findall(r" segs_out:(\d+)|$", line)[0] or 0))
+        (found,) = {int(address.rpartition(":")[2]) for address in busiest.split()[2:4]} - {port}
+        return found
 
     def change_address(self) -> None:
         """Replace the address by one that the host has never had. The old one no longer answers."""
@@ -100,15 +127,11 @@ class Network:
         host.set_address()
         return host
 
-    @contextmanager
-    def cut_one_way(self, sources: Sequence[Host], targets: Sequence[Host]) -> Iterator[None]:
+    def cut_one_way(self, sources: Sequence[Host], targets: Sequence[Host]) -> AbstractContextManager[None]:
         """Drop all packets from `sources` to `targets`."""
-        rules = [("from", source.subnet, "to", target.subnet, "blackhole") for source in sources for target in targets]
-        with ExitStack() as stack:
-            for rule in rules:
-                ip("rule", "add", *rule)
-                stack.callback(ip, "rule", "del", *rule)
-            yield
+        return routing_rules(
+            ("from", one.subnet, "to", other.subnet, "blackhole") for one in sources for other in targets
+        )
 
     @contextmanager
     def cut(self, left: Sequence[Host], right: Sequence[Host]) -> Iterator[None]:

@@ -10,14 +10,14 @@ from chaos.network import why_unavailable
 from simulation.history import History, Read
 from support.skips import skip_without
 
-FAULTS = ("isolate", "cut-outgoing", "pause", "failing-sync", "full-disk")
+FAULTS = ("silence-raft", "cut-grpc", "isolate", "cut-outgoing", "pause", "failing-sync", "full-disk")
 SECONDS = "2"
 STRANGERS_S = "10"
 
 
 @pytest.mark.long
 def test_clients_are_served_through_faults_and_attacks() -> None:
-    """Results stay correct through five faults. Strangers cause no failed request and stop no node."""
+    """Results stay correct through seven faults. Neither the network nor strangers make a request fail."""
     skip_without("cc")
     if reason := why_unavailable():
         pytest.skip(f"this user may not create network namespaces: {reason}")
