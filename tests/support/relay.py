@@ -1,8 +1,9 @@
 """A TCP relay that makes the server behind it seem far away, or seem to hang."""
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Coroutine
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 READ_BYTES = 64 * 1024
 
@@ -31,19 +32,32 @@ class Relay:
 
     async def _connect(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await asyncio.sleep(self._round_trip_s)  # the handshake of TCP
-        there, here = await asyncio.open_connection("127.0.0.1", self._target_port)
+        try:
+            there, here = await asyncio.open_connection("127.0.0.1", self._target_port)
+        except ConnectionError:
+            writer.close()
+            return
         self._writers.append(here)
         self._spawn(self._pass_on(reader, here))
         self._spawn(self._pass_on(there, writer))
 
     async def _pass_on(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        try:
+        """Reads on while earlier bytes are on their way, so that the delays do not add up."""
+        on_the_way: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue()
+        self._spawn(self._deliver(on_the_way, writer))
+        with suppress(ConnectionError):
             while received := await reader.read(READ_BYTES):
-                await asyncio.sleep(self._round_trip_s / 2)
-                if not self.is_silent:
-                    writer.write(received)
-        except ConnectionError:
-            pass
+                on_the_way.put_nowait((time.monotonic() + self._round_trip_s / 2, received))
+        on_the_way.put_nowait((0.0, b""))
+
+    async def _deliver(self, on_the_way: asyncio.Queue[tuple[float, bytes]], writer: asyncio.StreamWriter) -> None:
+        while True:
+            arrival, received = await on_the_way.get()
+            if not received:
+                break
+            await asyncio.sleep(arrival - time.monotonic())
+            if not self.is_silent and not writer.is_closing():
+                writer.write(received)
         if not self.is_silent:
             writer.close()
 
