@@ -96,8 +96,8 @@ class Disk:
         """Like an engine. The only key that a replica reads outside of its log is its vote."""
         return add_checksum(HardState(term=self.view.term, voted_for=self.view.voted_for).SerializeToString())
 
-    def scan(self, start: bytes, end: bytes, *, limit: int) -> list[tuple[bytes, bytes]]:
-        """Like an engine, for rows of the log."""
+    def scan(self, start: bytes, end: bytes, *, limit: int, bytes_max: int = 0) -> list[tuple[bytes, bytes]]:
+        """Like an engine, for rows of the log. They are too small to reach `bytes_max`."""
         first = keyspace.split_log_key(start[:LOG_KEY_LENGTH])[1] if len(start) >= LOG_KEY_LENGTH else 0
         found: list[tuple[bytes, bytes]] = []
         for index in sorted(index for index in self.view.entries if index >= first):
