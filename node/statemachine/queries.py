@@ -71,7 +71,10 @@ NO_TTL: ReadTimes = MappingProxyType({})
 
 
 class RowsDamaged(Exception):
-    """The rows and index entries of a group contradict each other or are damaged. Nothing of the group was returned."""
+    """The rows and index entries of a group contradict each other or are damaged. Nothing of the group was returned.
+
+    The reason names no key and no value, because `status` shows it to users who may not read them.
+    """
 
     def __init__(self, group: int, reason: str) -> None:
         super().__init__(f"group {group}: {reason}")
@@ -413,7 +416,7 @@ def _matches(
     if spec.index:
         for pair, group in found:
             if END not in pair:
-                raise RowsDamaged(group, f"an index entry can't be read: {pair!r} has no end")
+                raise RowsDamaged(group, "an index entry can't be read: its value has no end")
     if not spec.with_records:
         return [(pair, b"") for pair, _ in found]
     matches: list[Match] = []
@@ -430,12 +433,12 @@ def _matches(
 
 def _row_of(pair: bytes, group: int, stored: bytes | None, times: ReadTimes) -> bytes:
     if stored is None:
-        raise RowsDamaged(group, f"a match has no row: {pair!r}")
+        raise RowsDamaged(group, "a match has no row")
     try:
         row = verify_checksum(stored)
     except Damaged as error:
         raise RowsDamaged(group, f"a row that a query met is damaged: {error}") from error
     read = times[group].as_read(row) if group in times else row
     if read is None:
-        raise RowsDamaged(group, f"an expired record has no expiry entry: {pair!r}")
+        raise RowsDamaged(group, "an expired record has no expiry entry")
     return read

@@ -19,6 +19,7 @@ from ringhold.ring.topology import InvalidTopology, Topology
 
 ACCESS: Sequence[AccessOperation] = [
     Role("r", (Grant(Right.READ, b"a"), Grant(Right.ADMIN, b""))),
+    Role("s", requests_per_s_max=5),
     User("u", ("admin", "r")),
     Token(bytes(32), "u", 1, "laptop"),
 ]

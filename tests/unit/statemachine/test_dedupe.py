@@ -7,6 +7,7 @@ from simulation.stored_state import check_outcomes
 from support.record_group import GROUP, START_MS, Group
 
 from ringhold.api.limits import KIB
+from ringhold.node.scrub.checks import RecordCount, check_group
 from ringhold.node.statemachine.contract import UnknownCommand
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
 from ringhold.node.statemachine.encoding import (
@@ -23,7 +24,9 @@ from ringhold.node.statemachine.encoding import (
     encode_transaction,
     parse_command,
 )
-from ringhold.node.storage.checksums import Damaged, verify_checksum
+from ringhold.node.storage.checksums import Damaged, add_checksum, verify_checksum
+from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.storage.memory import MemoryEngine
 
 ANN, BOB = b"ann", b"bob"
 BELOW_LEVEL, NO_USERS = None, b""
@@ -163,6 +166,19 @@ def test_damage_to_what_is_evicted_stops_only_a_replica_that_can_be_rebuilt(dama
     else:
         with pytest.raises(Damaged):
             evict_all(group)
+
+
+@pytest.mark.parametrize(("damaged", "what"), [(0, "the outcome"), (1, "the outcome"), (2, "a user's share")])
+def test_a_scrub_reads_owned_outcomes_and_shares(damaged: int, what: str) -> None:
+    """It finds the one row whose checksum is right and whose content is not."""
+    group, engine, batch = Group(), MemoryEngine(), WriteBatch()
+    run(group, ANN, ADD)
+    run(group, BOB, ADD)
+    batch.changes.update({**group.rows.rows, group.dedupe_keys()[damaged]: add_checksum(b"\x83ann")})
+    engine.write(batch)
+    steps = check_group(engine.snapshot, lambda: 0.0, GROUP, RecordCount())
+    (finding,) = [finding for step in steps for finding in step.findings]
+    assert finding.description.startswith(what)
 
 
 def test_the_format_of_owners_never_changes() -> None:

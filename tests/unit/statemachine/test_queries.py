@@ -154,7 +154,7 @@ def test_damaged_row_and_missing_row() -> None:
     with pytest.raises(Damaged):
         rows.record(1, b"005")
     del rows.rows[key]
-    with pytest.raises(RowsDamaged, match="group 1: a match has no row"):
+    with pytest.raises(RowsDamaged, match=r"group 1: a match has no row$"):
         query(rows, [1], spec_of(with_records=True))
     assert rows.record(1, b"005") == b""
 
