@@ -32,20 +32,20 @@ INTERPRETER := $(shell for name in $(PYTHON) python3.14 python3.13 python3.12 py
 	$$name -c 'import sys, ensurepip, venv; sys.exit(sys.version_info < (3, 11))' >/dev/null 2>&1 \
 	&& echo $$name && break; done)
 
-EXTRAS_checks := rocksdb,parquet,demo
+EXTRAS_checks := rocksdb,parquet,xlsx,demo
 EXTRAS_demo := demo
 EXTRAS_scale := rocksdb
 EXTRAS_bench := rocksdb,parquet
 GROUPS_checks := --group lint --group test --group openapi
 GROUPS_scale := --group plots
 GROUPS_bench := --group bench
-EXTRAS_lowest := rocksdb,parquet,demo
-EXTRAS_newest := rocksdb,parquet,demo
+EXTRAS_lowest := rocksdb,parquet,xlsx,demo
+EXTRAS_newest := rocksdb,parquet,xlsx,demo
 GROUPS_lowest := --group lint --group test
 GROUPS_newest := --group lint --group test
-EXTRAS_mutants := rocksdb,parquet
+EXTRAS_mutants := rocksdb,parquet,xlsx
 GROUPS_mutants := --group mutants
-EXTRAS_fuzz := rocksdb,parquet
+EXTRAS_fuzz := rocksdb,parquet,xlsx
 GROUPS_fuzz := --group fuzz
 
 # Which versions of the dependencies an environment gets: those of constraints.txt, or the oldest that setup.cfg allows,

@@ -112,8 +112,8 @@ def test_import_and_find(cluster: Dev, tmp_path: Path) -> None:
     file.write_text("id,group\n" + "".join(f"row-{number:04},g{number % 2}\n" for number in range(1001)) + "bad\n")
     ended = ringhold("import", str(file), "--key", "id", "--index", "group", endpoints=cluster.endpoints)
     assert ended.returncode == 1
-    assert ended.stdout == b"imported 1001 records, 1 bad lines\n"
-    assert ended.stderr == b"line 1003: 1 cells, but the header has 2\n"
+    assert ended.stdout == b"imported 1001 records, 1 bad line\n"
+    assert ended.stderr == b"line 1003: 1 cell, but the header has 2\n"
     found = ringhold("find", "group", "g1", "-o", "plain", endpoints=cluster.endpoints[:1]).stdout.decode().split()
     assert found == [f"row-{number:04}" for number in range(1, 1001, 2)]
 

@@ -53,9 +53,9 @@ def test_records_beyond_the_limits_are_bad_lines(
     endpoint: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Also one that does not fit into a message."""
-    rows = [f"a,{'x' * (MIB + 1)}", f"b,{'x' * 5 * MIB}", f"{'k' * 5 * KIB},v", ",v", "typed,v"]
+    rows = [f"a,{'x' * (MIB + 1)}", f"b,{'x' * 5 * MIB}", f"{'k' * 5 * KIB},v", ",v", "a,v"]
     (tmp_path / "rows.csv").write_text("\n".join(["key,value", *rows]))
     assert main(["import", str(tmp_path / "rows.csv"), "--endpoints", endpoint, "--timeout", "60"]) == 1
     captured = capsys.readouterr()
-    assert captured.out == "imported 1 records, 4 bad lines\n"
+    assert captured.out == "imported 1 record, 4 bad lines\n"
     assert sorted(line[:6] for line in captured.err.splitlines()) == ["line 2", "line 3", "line 4", "line 5"]

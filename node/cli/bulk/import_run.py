@@ -9,19 +9,30 @@ from dataclasses import dataclass, field
 from itertools import dropwhile
 from pathlib import Path
 from types import FrameType
-from typing import BinaryIO, Self
+from typing import BinaryIO, NamedTuple, Self
 
 from ....api.client import Client
 from ..errors import CommandFailed, ExitCode, exit_code_of, print_note
+from ..output import count_text
 from ..progress import file_progress
 from .checkpoints import CheckpointFile, ImportPosition
 from .formats import STANDARD_STREAM
+from .layout import FileLayout
 from .loading import WINDOW_RECORDS_MIN, Loader, line_ranges
-from .reading import FileLayout, records_of
-from .rows import BadRow, NewRecord, RowError, quoted_names
+from .reading import records_of
+from .repeated_keys import RepeatedKeys
+from .rows import BadRow, ImportWarnings, NewRecord, RowError, quoted_names
 
 CHECKPOINT_SUFFIX = ".import-state"
 PROBLEM_CHARACTERS_MAX = 300
+
+
+class ImportCounts(NamedTuple):
+    """Of the `stored` rows of a file, `replaced` were overwritten by a later one."""
+
+    stored: int
+    replaced: int
+    bad_lines: int
 
 
 @dataclass(slots=True)
@@ -33,11 +44,14 @@ class BadLines:
 
     allowed: int
     lines: list[int] = field(default_factory=list)
+    rejected_keys: list[bytes] = field(default_factory=list)
     fields: tuple[str, ...] = ()
     fatal: str = ""
 
     def report(self, row: BadRow) -> None:
         self.lines.append(row.line)
+        if row.key is not None:
+            self.rejected_keys.append(row.key)
         self.fields = self.fields or row.fields
         if len(self.lines) <= self.allowed:
             problem = " ".join(row.problem[:PROBLEM_CHARACTERS_MAX].split())
@@ -50,7 +64,7 @@ class BadLines:
     def stop_reason(self) -> str:
         fields = f"; the fields of the first one are {quoted_names(self.fields)}" if self.fields else ""
         others = f"; the others are {line_ranges(self.lines[self.allowed :])}" if len(self.lines) > self.allowed else ""
-        return f"stopped after {len(self.lines)} bad lines (see --bad-lines-max){others}{fields}"
+        return f"stopped after {count_text(len(self.lines), 'bad line')} (see --bad-lines-max){others}{fields}"
 
 
 class ImportInterrupt:
@@ -122,12 +136,19 @@ class ImportRun:
         print_note(f"resuming after line {saved.line}" if saved else "nothing to resume")
         self._start = self._saved = saved or ImportPosition()
 
-    def run(self) -> ImportPosition:
+    def run(self) -> ImportCounts:
         """Return the counts of the whole file. Raises CommandFailed if it ends early or a record was not stored."""
         if not self._start.line:
             self._change_checkpoint(CheckpointFile.remove)
+        warnings = ImportWarnings(lambda text: print_note(f"warning: {text}"))
+        with closing(RepeatedKeys(warnings)) as keys:
+            with closing(records_of(self._source, self._layout, warnings)) as records:
+                end = self._load(keys.observe(records))
+            self._change_checkpoint(CheckpointFile.remove)
+            return ImportCounts(end.stored, min(end.stored, keys.report(self._bad.rejected_keys)), end.bad_lines)
+
+    def _load(self, records: Iterator[NewRecord | BadRow]) -> ImportPosition:
         with (
-            closing(records_of(self._source, self._layout)) as records,
             Loader(
                 client=self._client,
                 leaders=self._leaders,
@@ -141,7 +162,6 @@ class ImportRun:
             rest = dropwhile(lambda record: record.line <= self._start.line, records)
             line = load_records(interrupt.read(rest), loader, self._bad, progress)
             self._raise_if_incomplete(loader, line, interrupt)
-        self._change_checkpoint(CheckpointFile.remove)
         return self._position(line, loader.stored)
 
     def _position(self, line: int, stored: int) -> ImportPosition:
@@ -203,7 +223,8 @@ def load_records(
 
 def partial_result_text(loader: Loader, line: int) -> str:
     """What was stored by an import that ended early. `line` is the last line that was read."""
-    parts = [f"{loader.stored} records were stored" + (f", none after line {line}" if line else "")]
+    stored = "1 record was stored" if loader.stored == 1 else f"{loader.stored} records were stored"
+    parts = [stored + (f", none after line {line}" if line else "")]
     if loader.not_stored:
         parts.append(f"not stored: lines {line_ranges(loader.not_stored)}")
     if loader.unknown:

@@ -180,23 +180,23 @@ class Loader:
             batch = self._in_flight.pop(future)
             self._slots = max(1, self._slots - 1) if batch.is_slow else min(BATCHES_IN_FLIGHT_MAX, self._slots + 1)
             results = zip(batch.records, future.result(), strict=True)
-            failures = [(record.line, result) for record, result in results if isinstance(result, RingholdError)]
+            failures = [(record, result) for record, result in results if isinstance(result, RingholdError)]
             batch.window.stored += len(batch.records) - len(failures)
             self.stored += len(batch.records) - len(failures)
-            for line, error in sorted(failures, key=lambda failure: failure[0]):
-                self._record_failure(batch.window, line, error)
+            for record, error in sorted(failures, key=lambda failure: failure[0].line):
+                self._record_failure(batch.window, record, error)
         windows = self._ended_windows
         while windows and windows[0].stored + windows[0].rejected == windows[0].records:
             self._stored_in_complete_windows += windows[0].stored
             self._on_complete(windows.popleft().last_line, self._stored_in_complete_windows)
 
-    def _record_failure(self, window: ImportWindow, line: int, error: RingholdError) -> None:
+    def _record_failure(self, window: ImportWindow, record: NewRecord, error: RingholdError) -> None:
         if isinstance(error, InvalidRequest):
             window.rejected += 1
-            self._on_rejected(BadRow(line, error.message))
+            self._on_rejected(BadRow(record.line, error.message, key=record.key))
         else:
             self.error = self.error or error
-            (self.unknown if isinstance(error, InDoubt) else self.not_stored).append(line)
+            (self.unknown if isinstance(error, InDoubt) else self.not_stored).append(record.line)
 
 
 def store_batch(client: Client, records: Sequence[NewRecord]) -> Sequence[Result]:

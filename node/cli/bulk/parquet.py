@@ -4,25 +4,21 @@ A Parquet file can't be continued after a crash, because its index is at its end
 record batches to its partial file, and converts them when it has all records.
 """
 
-import shutil
-import tempfile
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
-from datetime import date, time
-from math import isfinite
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Any, BinaryIO
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from ....api.client import Record
-from ....api.json_forms import json_bytes
 from ....api.limits import MIB
+from .headers import check_required, column_names, warn_of_repeated_names
+from .layout import TEXT, FileLayout
+from .parquet_cells import int96_cells
+from .parquet_sizes import rows_per_read
 from .record_fields import ENCODER, exported_record, index_value_field
-from .rows import BadRow, NewRecord, Row, RowError, check_field_names
-
-TEXT = "text"
-"""The type of an index value that is a string in JSON."""
+from .rows import BadRow, ImportWarnings, NewRecord, Row, RowError
 
 INDEX_ENTRY = pa.struct([("name", pa.string()), ("type", pa.string()), ("value", pa.string())])
 SCHEMA = pa.schema(
@@ -31,18 +27,6 @@ SCHEMA = pa.schema(
 
 ROW_GROUP_BYTES = 16 * MIB
 """Larger row groups need more memory. Smaller ones make the index at the end of the file larger."""
-
-READ_ROWS_MAX = 256
-READ_BYTES_MAX = 4 * MIB
-"""How much is converted to Python objects at a time. The size is estimated from the mean of a row group."""
-
-EXPANDED_BYTES_MAX = 64 * MIB
-"""How much one read may take if each of its cells repeats the largest value of its column."""
-
-COMPRESSION_RATIO_MAX = 1_000
-"""A column that is larger than EXPANDED_BYTES_MAX in a row group may be compressed by this factor."""
-
-CELL_BYTES = 8
 
 READ_ERRORS = (pa.ArrowException, OSError, ValueError, OverflowError, LookupError)
 """pyarrow reports damage in many ways, also by values that Python can't represent."""
@@ -84,68 +68,49 @@ def write_parquet(batches: BinaryIO, target: BinaryIO) -> None:
         writer.close()
 
 
-def parquet_fields(source: BinaryIO, required: Sequence[str]) -> Iterator[tuple[int, dict[str, Any]]]:
-    """The number of each row, from 1, and its cells. Raises RowError for damage, or if a `required` one is missing."""
-    number = 0
-    with ExitStack() as stack:
-        try:
-            if not source.seekable():
-                shutil.copyfileobj(source, source := stack.enter_context(tempfile.TemporaryFile()))
-            file = pq.ParquetFile(source, buffer_size=MIB, pre_buffer=False, page_checksum_verification=True)
-            check_field_names(file.schema_arrow.names, required)
-            for group in range(file.num_row_groups):
-                rows = rows_per_read(file.metadata.row_group(group), source, number + 1)
-                for batch in file.iter_batches(rows, row_groups=[group], use_threads=False):
-                    for fields in without_nanoseconds(batch).to_pylist():
-                        number += 1
-                        yield number, fields
-        except RowError:
-            raise
-        except READ_ERRORS as error:
-            where = f" after row {number}" if number else ""
-            raise RowError(f"the file can't be read as Parquet{where}: {str(error)[:200]!r}") from error
+def parquet_rows(source: BinaryIO, layout: FileLayout, warnings: ImportWarnings) -> Iterator[Row]:
+    """The rows of any schema, as JSON. Raises RowError."""
+    for number, fields in parquet_fields(source, layout, warnings, int96_cells):
+        yield Row(number, fields, ENCODER.encode(fields))
 
 
-def rows_per_read(group: Any, source: BinaryIO, first_row: int) -> int:
-    """How many rows of a row group to decode at a time. Raises RowError if its sizes show that even one is too many.
+def exported_parquet_records(
+    source: BinaryIO, layout: FileLayout, warnings: ImportWarnings
+) -> Iterator[NewRecord | BadRow]:
+    """The records of a file with SCHEMA. Raises RowError."""
+    for number, fields in parquet_fields(source, layout, warnings, lambda column, _: column.to_pylist()):
+        yield exported_parquet_record(number, fields)
 
-    The stored size is no bound: a dictionary, or a shared prefix, stores a value once for any number of cells.
+
+def parquet_fields(
+    source: BinaryIO, layout: FileLayout, warnings: ImportWarnings, cells_of: Callable[[Any, Any], list[Any]]
+) -> Iterator[tuple[int, dict[str, Any]]]:
+    """The number of each row, from 1, and its cells. Raises RowError for damage, or if a required column is missing.
+
+    `cells_of` gets a part of a column twice: with times of the type INT96 in microseconds, and in nanoseconds.
     """
-    mean_bytes = worst_bytes = 0
-    for column in map(group.column, range(group.num_columns)):
-        size, cells = column.total_uncompressed_size, -(-column.num_values // max(1, group.num_rows))
-        mean_bytes += size // max(1, group.num_rows) + cells * CELL_BYTES
-        is_inflated = size > max(EXPANDED_BYTES_MAX, COMPRESSION_RATIO_MAX * column.total_compressed_size)
-        if is_inflated or mean_bytes > EXPANDED_BYTES_MAX:
-            raise RowError(
-                f"from row {first_row} on, column {column.path_in_schema[:100]!r} unpacks to too much memory: remove "
-                "its largest values, or write the file with smaller row groups"
-            )
-        if "DELTA_BYTE_ARRAY" in column.encodings:
-            worst_bytes += cells * size
-        elif column.has_dictionary_page and column.physical_type.endswith("BYTE_ARRAY"):
-            worst_bytes += cells * page_bytes(source, column.dictionary_page_offset)
-    return max(1, min(READ_ROWS_MAX, READ_BYTES_MAX // max(1, mean_bytes), EXPANDED_BYTES_MAX // max(1, worst_bytes)))
-
-
-def page_bytes(source: BinaryIO, offset: int) -> int:
-    """The uncompressed size of a page, which pyarrow does not tell.
-
-    It is the second field of the page's header, a zigzag varint of Thrift's compact protocol, after three bytes.
-    """
-    source.seek(offset + 3)
     number = 0
-    for position, byte in enumerate(source.read(5)):
-        number |= (byte & 0x7F) << 7 * position
-        if byte < 0x80:
-            break
-    return number >> 1
-
-
-def without_nanoseconds(batch: Any) -> Any:
-    """Convert the columns with nanoseconds, which Python's types don't have, to text."""
-    columns = [each.cast(pa.string()) if getattr(each.type, "unit", "") == "ns" else each for each in batch.columns]
-    return pa.record_batch(columns, names=batch.schema.names)
+    try:
+        opened = partial(pq.ParquetFile, source, buffer_size=MIB, pre_buffer=False, page_checksum_verification=True)
+        file = opened(coerce_int96_timestamp_unit="us")
+        has_int96 = any(file.schema.column(place).physical_type == "INT96" for place in range(len(file.schema)))
+        files = [file, opened(metadata=file.metadata)] if has_int96 else [file]
+        header = file.schema_arrow.names
+        check_required(header, layout.required_columns)
+        names = header if len(set(header)) == len(header) else column_names(header)
+        warn_of_repeated_names(header, names, warnings)
+        for group in range(file.num_row_groups):
+            rows = rows_per_read(file, group, source, number + 1)
+            readers = [each.iter_batches(rows, row_groups=[group], use_threads=False) for each in files]
+            for batches in zip(*readers, strict=True):
+                for cells in zip(*map(cells_of, batches[0].columns, batches[-1].columns), strict=True):
+                    number += 1
+                    yield number, dict(zip(names, cells, strict=False))
+    except RowError:
+        raise
+    except READ_ERRORS as error:
+        where = f" after row {number}" if number else ""
+        raise RowError(f"the file can't be read as Parquet{where}: {str(error)[:200]!r}") from error
 
 
 def exported_parquet_record(number: int, fields: dict[str, Any]) -> NewRecord | BadRow:
@@ -159,32 +124,3 @@ def exported_parquet_record(number: int, fields: dict[str, Any]) -> NewRecord | 
             case _:
                 return BadRow(number, "'indexes' is not a list of entries with a name, a type and a value")
     return exported_record(number, {**fields, "indexes": indexes})
-
-
-def parquet_row(number: int, cells: dict[str, Any]) -> Row:
-    """A row of any schema, as JSON."""
-    fields = json_cell(cells)
-    return Row(number, fields, ENCODER.encode(fields))
-
-
-def json_cell(cell: object) -> Any:
-    """What JSON has for a cell. Types that it does not have become text.
-
-    >>> json_cell({"day": date(2026, 1, 31), "list": [b"a", float("nan")]})
-    {'day': '2026-01-31', 'list': ['a', None]}
-    """
-    match cell:
-        case str() | int() | None:
-            return cell
-        case float():
-            return cell if isfinite(cell) else None
-        case bytes():
-            return json_bytes(cell)
-        case dict():
-            return {name: json_cell(each) for name, each in cell.items()}
-        case list() | tuple():
-            return [json_cell(each) for each in cell]
-        case date() | time():
-            return cell.isoformat()
-        case _:
-            return str(cell)

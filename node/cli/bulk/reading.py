@@ -1,57 +1,86 @@
 """Turns a file of any format into the records of an import."""
 
-from collections.abc import Generator, Iterator, Sequence
-from dataclasses import dataclass
+import shutil
+import tempfile
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
 from typing import BinaryIO
 
+from .csv_rows import CsvTable
 from .formats import Format
-from .record_fields import NOT_AN_EXPORT, REQUIRED_FIELDS, exported_csv_record, exported_record
-from .rows import BadRow, FieldMissing, NewRecord, RowError, TextLines, csv_rows, json_rows, record_of
+from .json_rows import json_rows
+from .layout import FileLayout
+from .record_fields import NOT_AN_EXPORT, exported_csv_record, exported_record
+from .rows import BadRow, FieldMissing, ImportWarnings, NewRecord, Row, RowError
+from .table_records import TableRecords
+from .text_lines import TextLines
 
 
-@dataclass(frozen=True, slots=True)
-class FileLayout:
-    """How to read a file. Without a `key` field it is an export. `encoding` is detected if it is None."""
-
-    form: Format
-    key: str | None = None
-    indexes: Sequence[str] = ()
-    encoding: str | None = None
-
-    @property
-    def required_fields(self) -> Sequence[str]:
-        return REQUIRED_FIELDS if self.key is None else (self.key, *self.indexes)
-
-
-def records_of(source: BinaryIO, layout: FileLayout) -> Generator[NewRecord | BadRow, None, None]:
+def records_of(
+    source: BinaryIO, layout: FileLayout, warnings: ImportWarnings
+) -> Generator[NewRecord | BadRow, None, None]:
     """The record, or the problem, of each row. Raises RowError if the rest of the file can't be read."""
     try:
-        yield from (parquet_records if layout.form is Format.PARQUET else text_records)(source, layout)
+        if not layout.keys:
+            yield from exported_records(source, layout, warnings)
+            return
+        table = TableRecords(layout, warnings)
+        with rows_of(source, layout, warnings) as rows:
+            for row in rows:
+                yield row if isinstance(row, BadRow) else table.record_of(row)
+        table.warn_at_end()
     except FieldMissing as error:
-        if layout.key is None:
+        if not layout.keys:
             raise RowError(f"{error}; {NOT_AN_EXPORT}") from error
         raise
     except OSError as error:
         raise RowError(f"the file can't be read: {error.strerror or error}") from error
 
 
-def text_records(source: BinaryIO, layout: FileLayout) -> Iterator[NewRecord | BadRow]:
-    key, indexes, is_csv = layout.key, layout.indexes, layout.form is Format.CSV
-    with TextLines(source, layout.encoding) as lines:
-        for row in csv_rows(lines, layout.required_fields) if is_csv else json_rows(lines):
+def exported_records(source: BinaryIO, layout: FileLayout, warnings: ImportWarnings) -> Iterator[NewRecord | BadRow]:
+    if layout.form is Format.PARQUET:
+        from .parquet import exported_parquet_records
+
+        with seekable(source) as file:
+            yield from exported_parquet_records(file, layout, warnings)
+        return
+    is_csv = layout.form is Format.CSV
+    with rows_of(source, layout, warnings) as rows:
+        for row in rows:
             if isinstance(row, BadRow):
                 yield row
-            elif key is not None:
-                yield record_of(row, key, indexes, empty_is_missing=is_csv)
             else:
                 yield exported_csv_record(row) if is_csv else exported_record(row.line, row.fields)
 
 
-def parquet_records(source: BinaryIO, layout: FileLayout) -> Iterator[NewRecord | BadRow]:
-    from .parquet import exported_parquet_record, parquet_fields, parquet_row
+@contextmanager
+def rows_of(source: BinaryIO, layout: FileLayout, warnings: ImportWarnings) -> Iterator[Iterator[Row | BadRow]]:
+    match layout.form:
+        case Format.JSONL | Format.JSON:
+            with TextLines(source, layout.encoding) as lines:
+                yield json_rows(lines)
+        case Format.CSV:
+            with TextLines(source, layout.encoding) as lines:
+                yield CsvTable(lines=lines, layout=layout, warnings=warnings).rows()
+        case Format.PARQUET:
+            from .parquet import parquet_rows
 
-    for number, fields in parquet_fields(source, layout.required_fields):
-        if layout.key is None:
-            yield exported_parquet_record(number, fields)
-        else:
-            yield record_of(parquet_row(number, fields), layout.key, layout.indexes, empty_is_missing=False)
+            with seekable(source) as file:
+                yield parquet_rows(file, layout, warnings)
+        case Format.XLSX:
+            from .xlsx import xlsx_rows
+
+            with seekable(source) as file:
+                yield xlsx_rows(file, layout, warnings)
+
+
+@contextmanager
+def seekable(source: BinaryIO) -> Iterator[BinaryIO]:
+    """The file, or a copy of a pipe: Parquet files and workbooks have their index at the end."""
+    if source.seekable():
+        yield source
+        return
+    with tempfile.TemporaryFile() as file:
+        shutil.copyfileobj(source, file)
+        file.seek(0)
+        yield file

@@ -5,6 +5,7 @@ Bytes and index values with a type have the same JSON forms as in `--output json
 
 import csv
 import io
+import re
 from base64 import b64decode, b64encode
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -17,15 +18,26 @@ from ....api.errors import InvalidRequest
 from ....api.json_forms import TypeName, json_bytes, parse_index_value, typed_text
 from ....api.limits import TTL_MS_MAX
 from ..escaping import UNSAFE, escaped_json
-from .rows import BYTE_ORDER_MARK, BadRow, NewRecord, Row, RowError, scalar_bytes
+from .layout import EXPORT_FIELDS
+from .rows import BadRow, NewRecord, Row, RowError, scalar_bytes
+from .text_lines import BYTE_ORDER_MARK
 
-REQUIRED_FIELDS = ("key", "value")
-KNOWN_FIELDS = frozenset({*REQUIRED_FIELDS, "indexes", "ttl_s", "version", "create_version", "stale", "behind_ms"})
+KNOWN_FIELDS = frozenset({*EXPORT_FIELDS, "indexes", "ttl_s", "version", "create_version", "stale", "behind_ms"})
 """The last four are in the output of `get` and `scan`. An import ignores them."""
 
 BASE64 = "base64"
 CSV_HEADER = b"key,value,indexes,ttl_s,base64\r\n"
 NOT_AN_EXPORT = "to import other rows than those of an export, add --key FIELD"
+
+FORMULA_SIGN = r"(?![-+][0-9]++(?:\.[0-9]++)?\Z)[-+=@\uff0d\uff0b\uff1d\uff20]"
+FORMULA = re.compile(rf'[\s"]*+{FORMULA_SIGN}')
+"""How a cell begins that a spreadsheet computes, also in the wide forms of East Asia. A number with a sign is none."""
+
+INNER_FORMULA = re.compile(rf'[;,\t\n](?:(?<=,)=|(?<!,)[ "]*+{FORMULA_SIGN})')
+"""A spreadsheet that expects another delimiter than the file has begins a cell here, even between quotes."""
+
+TEXT_MARK = "'"
+"""Precedes Base64 that begins with a plus sign."""
 
 ENCODER = msgspec.json.Encoder()
 
@@ -72,25 +84,34 @@ def csv_lines(records: Sequence[Record], delimiter: str = ",") -> bytes:
     for record in records:
         key, value, encoded = plain_text(record.key), plain_text(record.value), []
         if key is None or key.isspace():  # a row of blank cells is skipped
-            key = b64encode(record.key).decode()
+            key = base64_cell(record.key)
             encoded.append("key")
         if value is None:
-            value = b64encode(record.value).decode()
+            value = base64_cell(record.value)
             encoded.append("value")
         indexes = ENCODER.encode(indexes_field(record.indexes)).decode() if record.indexes else ""
         if not indexes.isprintable():
             indexes = escaped_json(indexes)
+        if INNER_FORMULA.search(indexes):
+            indexes = indexes.replace(";", r"\u003b").replace("=", r"\u003d")
         rows.append((key, value, indexes, record.ttl_s, " ".join(encoded)))
     text = io.StringIO()
     csv.writer(text, delimiter=delimiter).writerows(rows)
     return text.getvalue().encode()
 
 
+def base64_cell(content: bytes) -> str:
+    text = b64encode(content).decode()
+    return TEXT_MARK + text if text.startswith("+") else text
+
+
 def plain_text(content: bytes) -> str | None:
-    """The text for a CSV cell. None if the bytes need Base64, because terminals or readers would not keep them."""
+    """The text for a CSV cell. None if the bytes need Base64: readers would not keep them, or would compute them."""
     try:
         text = content.decode()
     except UnicodeDecodeError:
+        return None
+    if FORMULA.match(text) or INNER_FORMULA.search(text):
         return None
     if text.isprintable():
         return text
@@ -101,7 +122,7 @@ def exported_record(line: int, fields: Mapping[str, Any]) -> NewRecord | BadRow:
     """The record with these JSON fields. The key and the value may also be bytes."""
     if not (fields.keys() <= KNOWN_FIELDS and "key" in fields and "value" in fields):
         unknown = [f"unknown field {name!r}" for name in fields if name not in KNOWN_FIELDS]
-        missing = [f"the field {name!r} is missing" for name in REQUIRED_FIELDS if name not in fields]
+        missing = [f"the field {name!r} is missing" for name in EXPORT_FIELDS if name not in fields]
         return BadRow(line, f"{[*missing, *unknown][0]}; {NOT_AN_EXPORT}", tuple(fields))
     try:
         key, value = field_bytes("key", fields["key"]), field_bytes("value", fields["value"])
@@ -114,9 +135,9 @@ def exported_csv_record(row: Row) -> NewRecord | BadRow:
     """The record in a row of `csv_lines`."""
     fields = dict(row.fields)
     for name in set(fields.pop(BASE64, "").split()):
-        if name not in REQUIRED_FIELDS:
+        if name not in EXPORT_FIELDS:
             return BadRow(row.line, f"the cell 'base64' can name 'key' and 'value', not {name!r}")
-        fields[name] = {BASE64: fields[name]}
+        fields[name] = {BASE64: fields[name].removeprefix(TEXT_MARK)}
     for name in ("indexes", "ttl_s"):
         try:
             fields[name] = msgspec.json.decode(fields.get(name, "").strip() or "null")

@@ -43,8 +43,6 @@ class ExportEncoding(NamedTuple):
 
 def encoding_of(form: Format, file: str) -> ExportEncoding:
     match form:
-        case Format.JSONL:
-            return ExportEncoding(b"", json_lines)
         case Format.CSV if file.lower().endswith(".tsv"):
             return ExportEncoding(CSV_HEADER.replace(b",", b"\t"), lambda records: csv_lines(records, "\t"))
         case Format.CSV:
@@ -53,6 +51,9 @@ def encoding_of(form: Format, file: str) -> ExportEncoding:
             from .parquet import arrow_batch, write_parquet
 
             return ExportEncoding(b"", arrow_batch, write_parquet)
+        case _:
+            assert form is Format.JSONL, "the other formats are only imported"
+            return ExportEncoding(b"", json_lines)
 
 
 def page_size_of(client: Client, key: bytes, segments: int) -> int:

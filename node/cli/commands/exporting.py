@@ -9,7 +9,7 @@ import typer
 
 from ....api.errors import RingholdError
 from ....api.keys import prefix_end
-from ..bulk.formats import STANDARD_STREAM, Format, format_of
+from ..bulk.formats import EXPORT_FORMATS, STANDARD_STREAM, Format, format_of
 from ..bulk.garbage import rare_collections
 from ..errors import CommandFailed, ExitCode, error_message, exit_code_of, print_note
 from ..options import ClientOptions, as_bytes, examples, optional_bytes, with_client_options
@@ -68,7 +68,9 @@ def export_file(
     """
     check_key_range(prefix, start, end)
     first, last = as_bytes(prefix or start or ""), optional_bytes(end)
-    task = ExportTask(file, format_of(file, form), first, (prefix_end(first) or None) if prefix else last)
+    task = ExportTask(
+        file, format_of(file, form, EXPORT_FORMATS), first, (prefix_end(first) or None) if prefix else last
+    )
     try:
         if not task.is_stream:
             export_to_file(options, task, resume=resume)

@@ -1,15 +1,69 @@
 """`import`: stores the rows of a file, and reports those that it can't store. See docs/guide/import-and-export.md."""
 
 import io
-from typing import Annotated
+import os
+from typing import TYPE_CHECKING, Annotated
+from zoneinfo import ZoneInfo
 
 import typer
 
-from ..bulk.formats import Format, format_of
+from ..bulk.formats import Format, Quotes, format_of
 from ..bulk.garbage import rare_collections
 from ..errors import CommandFailed, ExitCode
-from ..options import ClientOptions, examples, open_input, with_client_options
-from ..output import OutputView, styled
+from ..options import ClientOptions, as_bytes, examples, open_input, with_client_options
+from ..output import OutputView, count_text, styled
+
+if TYPE_CHECKING:
+    from ..bulk.import_run import ImportCounts
+    from ..bulk.layout import FileLayout
+
+TABLE = "Any table"
+
+KeyFields = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--key",
+        metavar="FIELD",
+        rich_help_panel=TABLE,
+        help="Field or dotted path with the key, if FILE is not an export. Several are joined with `/`.",
+    ),
+]
+IndexFields = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--index",
+        metavar="FIELD[:TYPE]",
+        rich_help_panel=TABLE,
+        help="Field to index, as text or as a number, bool, date, datetime or uuid. Repeatable.",
+    ),
+]
+AddedPrefix = Annotated[
+    str | None, typer.Option("--prefix", metavar="TEXT", rich_help_panel=TABLE, help="Put this before each key.")
+]
+Trim = Annotated[
+    bool, typer.Option("--trim", rich_help_panel=TABLE, help="Remove spaces around cells, keys and index values.")
+]
+QuoteStyle = Annotated[
+    Quotes | None,
+    typer.Option(
+        "--quotes",
+        metavar="STYLE",
+        rich_help_panel=TABLE,
+        help="Quotes in CSV: double (RFC 4180), backslash (Spark), or none if they are part of the text.",
+    ),
+]
+Sheet = Annotated[
+    str | None, typer.Option("--sheet", metavar="NAME", rich_help_panel=TABLE, help="The sheet of a workbook.")
+]
+DecimalComma = Annotated[
+    bool, typer.Option("--decimal-comma", rich_help_panel=TABLE, help="Numbers to index are written as 1.234,5.")
+]
+TimeZone = Annotated[
+    str | None,
+    typer.Option(
+        "--time-zone", metavar="NAME", rich_help_panel=TABLE, help="The zone of datetimes to index that have none."
+    ),
+]
 
 app = typer.Typer()
 
@@ -20,8 +74,8 @@ app = typer.Typer()
     epilog=examples(
         "ringhold import all.jsonl",
         "ringhold import all.jsonl --resume",
-        "ringhold import cities.csv --key name --index country --index region",
-        "zcat users.jsonl.gz | ringhold import - --key id --index tags",
+        "ringhold import cities.csv --key country --key name --index people:number",
+        "zcat users.json.gz | ringhold import - --key id --prefix user/",
     ),
 )
 @with_client_options
@@ -29,16 +83,19 @@ def import_file(
     options: ClientOptions,
     file: Annotated[
         str,
-        typer.Argument(metavar="FILE", help="A .jsonl, .csv or .parquet file. `-` is stdin.", show_default=False),
+        typer.Argument(metavar="FILE", help="A JSON, CSV, Parquet or xlsx file. `-` is stdin.", show_default=False),
     ],
-    key: Annotated[
-        str | None, typer.Option("--key", metavar="FIELD", help="Field with the key, if FILE is not an export.")
-    ] = None,
-    index: Annotated[
-        list[str] | None, typer.Option("--index", metavar="FIELD", help="With --key: field to index. Repeatable.")
-    ] = None,
+    key: KeyFields = None,
+    index: IndexFields = None,
+    prefix: AddedPrefix = None,
+    trim: Trim = False,
+    quotes: QuoteStyle = None,
+    sheet: Sheet = None,
+    decimal_comma: DecimalComma = False,
+    time_zone: TimeZone = None,
     form: Annotated[
-        Format | None, typer.Option("--format", metavar="FORMAT", help="jsonl, csv or parquet, if FILE does not say.")
+        Format | None,
+        typer.Option("--format", metavar="FORMAT", help="jsonl, json, csv, parquet or xlsx, if FILE does not say."),
     ] = None,
     encoding: Annotated[
         str | None,
@@ -55,32 +112,67 @@ def import_file(
     code is then 1. It is safe to repeat an import.
     """
     from ..bulk.import_run import ImportRun
-    from ..bulk.reading import FileLayout
+    from ..bulk.layout import FileLayout
 
-    if index and key is None:
-        raise CommandFailed("--index needs --key: an export has its own index entries", ExitCode.USAGE)
-    check_encoding(encoding)
-    layout = FileLayout(format_of(file, form), key, list(dict.fromkeys(index or [])), encoding)
+    if os.path.isdir(file):
+        raise CommandFailed(f"{file} is a folder: import each file in it")
+    layout = FileLayout(
+        format_of(file, form),
+        keys=list(dict.fromkeys(key or [])),
+        indexes=list(dict.fromkeys(index or [])),
+        encoding=encoding,
+        prefix=as_bytes(prefix or ""),
+        trim=trim,
+        quotes=quotes,
+        sheet=sheet,
+        decimal_comma=decimal_comma,
+        time_zone=time_zone,
+    )
+    check_layout(layout)
     with rare_collections(), open_input(file) as source, options.connect() as client:
         run = ImportRun(client=client, file=file, source=source, layout=layout, bad_lines_max=bad_lines_max)
         if resume:
             run.resume()
-        end = run.run()
-    options.show(import_view(end.stored, end.bad_lines))
-    if end.bad_lines:
+        counts = run.run()
+    options.show(import_view(counts))
+    if counts.bad_lines:
         raise typer.Exit(ExitCode.FAILURE)
 
 
-def import_view(imported: int, bad: int) -> OutputView:
+def import_view(counts: "ImportCounts") -> OutputView:
+    stored, replaced, bad = counts
+    rows = f"{stored} rows as " if replaced else ""
+    records = count_text(stored - replaced, "record") if stored else "0 records"
     return OutputView(
-        table=lambda: styled(f"imported {imported} records, {bad} bad lines"),
-        json=lambda: {"imported": imported, "bad_lines": bad},
-        plain=lambda: b"%d\n" % imported,
+        table=lambda: styled(f"imported {rows}{records}, {count_text(bad, 'bad line') if bad else '0 bad lines'}"),
+        json=lambda: {"imported": stored, "bad_lines": bad, "replaced": replaced},
+        plain=lambda: b"%d\n" % stored,
     )
 
 
-def check_encoding(encoding: str | None) -> None:
+def check_layout(layout: "FileLayout") -> None:
+    """Raises CommandFailed for an option that is invalid or would have no effect."""
+    for_tables = {
+        "--index": layout.indexes,
+        "--prefix": layout.prefix,
+        "--trim": layout.trim,
+        "--decimal-comma": layout.decimal_comma,
+        "--time-zone": layout.time_zone,
+        "a workbook": layout.form is Format.XLSX,
+    }
+    for name in (name for name, is_given in for_tables.items() if is_given and not layout.keys):
+        raise CommandFailed(f"{name} needs --key: without it, FILE is an export and is stored as it is", ExitCode.USAGE)
+    if layout.quotes and layout.form is not Format.CSV:
+        raise CommandFailed("--quotes is for CSV files", ExitCode.USAGE)
+    if layout.sheet is not None and layout.form is not Format.XLSX:
+        raise CommandFailed("--sheet is for xlsx files", ExitCode.USAGE)
     try:
-        io.TextIOWrapper(io.BytesIO(), encoding or "utf-8").close()
+        io.TextIOWrapper(io.BytesIO(), layout.encoding or "utf-8").close()
     except LookupError as error:
-        raise CommandFailed(f"unknown encoding: {encoding}", ExitCode.USAGE) from error
+        raise CommandFailed(f"unknown encoding: {layout.encoding}", ExitCode.USAGE) from error
+    try:
+        if layout.time_zone:
+            ZoneInfo(layout.time_zone)
+    except (LookupError, ValueError, OSError) as error:
+        advice = "write a name like UTC or Europe/Paris; a system without such names needs the package tzdata"
+        raise CommandFailed(f"unknown time zone {layout.time_zone}: {advice}", ExitCode.USAGE) from error

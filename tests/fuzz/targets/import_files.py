@@ -8,15 +8,15 @@ from support.exports import assert_read_back, exported, imported
 
 from ringhold import Record
 from ringhold.node.cli.bulk.checkpoints import CheckpointFile, ExportPosition, ImportPosition
-from ringhold.node.cli.bulk.formats import Format
-from ringhold.node.cli.bulk.reading import FileLayout
+from ringhold.node.cli.bulk.formats import EXPORT_FORMATS, Format
+from ringhold.node.cli.bulk.layout import FileLayout
 from ringhold.node.cli.bulk.rows import BadRow, RowError
 from ringhold.node.cli.errors import CommandFailed
 
 ENCODINGS = (None, None, None, "utf-8", "utf-16", "latin-1", "ascii", "utf-32")
 
 RECORD = Record(b"k", b"\xff", 1, 1, {"n": [b"a", b"\xf8\x01", b"\xf9\xc0\x01\x50"]}, ttl_s=1.5)
-EXPORTS = {form: exported([RECORD], form) for form in Format}
+EXPORTS = {form: exported([RECORD], form) for form in EXPORT_FORMATS}
 FIELDS = {"key": "k", "value": {"base64": "/w=="}, "indexes": {"n": ["a", {"number": "5"}, {"date": ""}]}, "ttl_s": 1}
 CHECKPOINT = {"task": {"a": "b"}, "position": {"segments": 2, "last_keys": {"1": "aw=="}, "line": 1, "size": 3}}
 
@@ -26,16 +26,16 @@ def check(data: bytes) -> None:
     choices = Choices(data)
     encoding, kind = choices.pick(ENCODINGS), choices.byte()
     if kind < 192:
-        read(choices.rest(), FileLayout(Format.CSV if kind % 2 else Format.JSONL, "a", ["b"], encoding))
+        read(choices.rest(), FileLayout(Format.CSV if kind % 2 else Format.JSONL, ["a"], ["b"], encoding))
     elif kind < 208:
         read(choices.json_text(FIELDS), FileLayout(Format.JSONL))
     elif kind < 232:
-        layout = FileLayout(choices.pick(list(Format)), choices.pick((None, "key")))
+        layout = FileLayout(choices.pick(EXPORT_FORMATS), choices.pick(([], ["key"])))
         read(damaged(EXPORTS[layout.form], choices), layout)
     elif kind < 248:
         indexes = {choices.text() or "n": [choices.octets()]}
         record = Record(choices.octets() or b"k", choices.octets(), 1, 1, indexes)
-        assert_read_back([record], choices.pick(list(Format)))
+        assert_read_back([record], choices.pick(EXPORT_FORMATS))
     else:
         content = choices.json_text(CHECKPOINT)
         with suppress(CommandFailed):

@@ -381,7 +381,7 @@ def test_usage(ringhold: RunCommand) -> None:
         (["resolve", "k", "--request-id", "xyz", "--anchor", "1"], "hexadecimal"),
         (["resolve", "k", "--request-id", "", "--anchor", "1"], "missing"),
         (["resolve", "k", "--request-id", "00", "--anchor", "0"], "--anchor"),
-        (["import", "f.txt", "--key", "id"], "add --format jsonl, csv or parquet"),
+        (["import", "f.txt", "--key", "id"], "add --format jsonl, csv, parquet, json or xlsx"),
         (["dev", "--nodes", "0"], "--nodes"),
         (["dev", "--base-port", "65535"], "need ports above 65535"),
         (["serve", "--frob"], "--frob"),

@@ -1,9 +1,10 @@
 """The files of `export` and `import`: what is written is read back exactly, and other input is reported."""
 
+import csv
 import json
 from datetime import UTC, date, datetime
 from decimal import Decimal
-from io import BytesIO
+from io import BytesIO, StringIO
 from pathlib import Path
 from uuid import UUID
 
@@ -12,17 +13,17 @@ import pyarrow.parquet as pq
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.exports import assert_read_back, exported, imported
+from support.exports import assert_read_back, exported, imported, read_table
 
 from ringhold import Record
 from ringhold.api.client import encode_index_value
-from ringhold.node.cli.bulk import parquet
-from ringhold.node.cli.bulk.formats import Format
-from ringhold.node.cli.bulk.reading import FileLayout
+from ringhold.node.cli.bulk import parquet, parquet_cells, parquet_sizes
+from ringhold.node.cli.bulk.formats import EXPORT_FORMATS, Format
+from ringhold.node.cli.bulk.layout import FileLayout
 from ringhold.node.cli.bulk.record_fields import json_lines_for_terminal
-from ringhold.node.cli.bulk.rows import BadRow, NewRecord, RowError
+from ringhold.node.cli.bulk.rows import BadRow, ImportWarnings, NewRecord, RowError
 
-TEXTS = st.text(' a,;"\n\r\t\0\\\ufeff\u2028\x85é', max_size=4)
+TEXTS = st.text(' a=+1,;"\n\r\t\0\\\ufeff\u2028\x85é', max_size=4)
 CONTENTS = st.binary(max_size=4) | TEXTS.map(str.encode)
 TYPED = st.one_of(
     st.booleans(),
@@ -44,7 +45,7 @@ RECORDS = st.builds(
 @given(st.lists(RECORDS, min_size=1, max_size=3))
 def test_records_are_read_back_exactly(records: list[Record]) -> None:
     """Any bytes, index values of any type, and TTLs, in each format."""
-    for form in Format:
+    for form in EXPORT_FORMATS:
         assert_read_back(records, form)
 
 
@@ -69,6 +70,31 @@ def test_csv_has_no_control_characters() -> None:
     """Except for tabs and line feeds."""
     content = exported([Record(b"\x1b", b"a\tb\nc", 1, 1, {"n": ["\x9b".encode()]})], Format.CSV)
     assert content.partition(b"\r\n")[2] == b'Gw==,"a\tb\nc","{""n"":[""\\u009b""]}",,key\r\n'
+
+
+@pytest.mark.parametrize(
+    "text", ["=1+1", "+A1", "-2+3", "@SUM(A1)", " =1", "\t=1", '"=1', "\uff1d1", "a;=1", "a\n-b", "a,=1", "\udcf8\0"]
+)
+def test_no_cell_is_a_formula(text: str) -> None:
+    """Whichever delimiter a spreadsheet expects, and also if Base64 would begin with a plus sign."""
+    content = text.encode(errors="surrogateescape")
+    records = [Record(content, content, 1, 1, {"n" + text.strip("\udcf8"): [content]})]
+    written = exported(records, Format.CSV).decode()
+    for delimiter in ",;\t":
+        for row in csv.reader(StringIO(written, newline=""), delimiter=delimiter):
+            assert not any(cell.lstrip(' "').startswith(("=", "+", "-", "@", "\uff1d")) for cell in row), row
+    assert_read_back(records, Format.CSV)
+
+
+def test_other_cells_and_earlier_exports_are_unchanged() -> None:
+    """A number with a sign is no formula. Earlier releases wrote formulas and Base64 as they are."""
+    records = [Record(b"-5", b'{"a": [1,-2], "b": "c=d"}', 1, 1)]
+    assert exported(records, Format.CSV).endswith(b'\n-5,"{""a"": [1,-2], ""b"": ""c=d""}",,,\r\n')
+    earlier = b"key,value,indexes,ttl_s,base64\r\n=1+1,'=2,,,\r\n'k,+AA=,,,value\r\n"
+    assert imported(earlier, FileLayout(Format.CSV)) == [
+        NewRecord(2, b"=1+1", b"'=2", {}),
+        NewRecord(3, b"'k", b"\xf8\0", {}),
+    ]
 
 
 def test_the_output_of_get_can_be_imported() -> None:
@@ -112,8 +138,8 @@ def test_invalid_cells_are_bad_lines() -> None:
     ]
 
 
-def parquet_of(table: object) -> bytes:
-    pq.write_table(table, file := BytesIO())
+def parquet_of(table: object, **options: object) -> bytes:
+    pq.write_table(table, file := BytesIO(), **options)
     return file.getvalue()
 
 
@@ -131,7 +157,7 @@ def test_any_parquet_table_is_imported_as_json() -> None:
             "nested": [{"photo": b"\xff", "size": float("nan")}, None],
         }
     )
-    record, bad = imported(parquet_of(table), FileLayout(Format.PARQUET, "id", ["tags", "day"]))
+    record, bad = imported(parquet_of(table), FileLayout(Format.PARQUET, ["id"], ["tags", "day"]))
     assert isinstance(record, NewRecord)
     assert (record.key, record.indexes) == (b"7", {"tags": [b"a", b"b"], "day": [b"2026-01-31"]})
     assert json.loads(record.value) == {
@@ -140,7 +166,7 @@ def test_any_parquet_table_is_imported_as_json() -> None:
         "price": "19.99",
         "day": "2026-01-31",
         "at": "2026-01-31T12:00:00+00:00",
-        "exactly": "1970-01-01 00:00:00.000000001",
+        "exactly": "1970-01-01T00:00:00.000000001",
         "uuid": "00000000-0000-0000-0000-000000000001",
         "nested": {"photo": {"base64": "/w=="}, "size": None},
     }
@@ -148,22 +174,119 @@ def test_any_parquet_table_is_imported_as_json() -> None:
     assert (bad.line, bad.problem) == (2, "the key field 'id' is missing")
 
 
+def assert_at_any_depth(column: pa.Array, cell: object, **options: object) -> None:
+    """The first cell of the column, and a null, are converted alike at the top and in lists, structs and maps."""
+    pair = column.take([0, None])
+    columns = {
+        "id": [1, 2],
+        "top": pair,
+        "list": pa.LargeListArray.from_arrays([0, 2, 2], pair, mask=pa.array([False, True])),
+        "fixed": pa.FixedSizeListArray.from_arrays(pair, 1),
+        "deep": pa.MapArray.from_arrays([0, 2, 2], ["a", "b"], pa.StructArray.from_arrays([pair], ["s"])),
+    }
+    assert read_table(parquet_of(pa.table(columns), **options), FileLayout(Format.PARQUET, ["id"]))[0] == [
+        {"id": 1, "top": cell, "list": [cell, None], "fixed": [cell], "deep": {"a": {"s": cell}, "b": {"s": None}}},
+        {"id": 2, "top": None, "list": None, "fixed": [None], "deep": {}},
+    ]
+
+
+@pytest.mark.parametrize(
+    ("value", "kind", "cell"),
+    [
+        (1_769_860_800_000_000_000, pa.timestamp("ns", "UTC"), "2026-01-31T12:00:00+00:00"),
+        (1_769_860_800_000_000_001, pa.timestamp("ns", "Europe/Paris"), "2026-01-31T13:00:00.000000001+01:00"),
+        (1_769_860_800_500, pa.timestamp("ms", "-03:30"), "2026-01-31T08:30:00.500000-03:30"),
+        (0, pa.timestamp("us", "Nowhere/Town"), "1970-01-01T00:00:00+00:00"),
+        (2**63 - 1, pa.timestamp("us", "Asia/Tokyo"), "+294247-01-10T04:00:54.775807+00:00"),
+        (-719_163, pa.date32(), "0000-12-31"),
+        (86_400_000, pa.date64(), "1970-01-02"),
+        (45_000_000, pa.time32("ms"), "12:30:00"),
+        (1, pa.time64("ns"), "00:00:00.000000001"),
+        (90 * 10**9, pa.duration("ns"), "PT90S"),
+        (-1_500, pa.duration("ms"), "-PT1.5S"),
+        (19.99, pa.float32(), 19.99),
+        (0.1, pa.float16(), 0.1),
+        (float("inf"), pa.float32(), None),
+        (2**64 - 1, pa.uint64(), 2**64 - 1),
+        (Decimal(0), pa.decimal128(38, 18), "0"),
+        (Decimal("1E-8"), pa.decimal256(50, 8), "0.00000001"),
+        (UUID(int=5).bytes, pa.uuid(), str(UUID(int=5))),
+        (b"\xff", pa.binary(1), {"base64": "/w=="}),
+        ("{}", pa.json_(), "{}"),
+        ("a", pa.dictionary(pa.int8(), pa.string()), "a"),
+        ([(1, "a")], pa.map_(pa.int8(), pa.string()), {"1": "a"}),
+        (None, pa.null(), None),
+    ],
+    ids=str,
+)
+def test_each_parquet_type_at_any_depth(value: object, kind: pa.DataType, cell: object) -> None:
+    """Times are in ISO 8601, numbers have the digits that were written, and a map is an object."""
+    assert_at_any_depth(pa.array([value], kind), cell)
+
+
+@pytest.mark.parametrize(
+    ("number", "unit", "cell"),
+    [
+        (253_402_214_400, "s", "9999-12-31T00:00:00"),
+        (-62_135_596_800, "s", "0001-01-01T00:00:00"),
+        (1_769_860_800_123_456_789, "ns", "2026-01-31T12:00:00.123456789"),
+    ],
+)
+def test_the_int96_times_of_spark(number: int, unit: str, cell: str) -> None:
+    """They have both nanoseconds and years that 64 bits of nanoseconds can't hold."""
+    column = pa.array([number], pa.timestamp(unit))
+    assert_at_any_depth(column, cell, use_deprecated_int96_timestamps=True, store_schema=False)
+
+
+def test_paths_and_repeated_names_in_parquet() -> None:
+    """A path leads into a column, and no column is lost."""
+    content = parquet_of(pa.table([[{"id": 1}], [2], [3]], names=["a", "n", "n"]))
+    (record,) = imported(content, FileLayout(Format.PARQUET, ["a.id"], ["n_2:number"]))
+    assert record == NewRecord(1, b"1", b'{"a":{"id":1},"n":2,"n_2":3}', {"n_2": [encode_index_value(3)]})
+
+
+@pytest.mark.parametrize("kind", [pa.string(), pa.json_()], ids=str)
+def test_one_parquet_row_that_repeats_a_large_value_is_not_expanded(kind: pa.DataType, monkeypatch) -> None:
+    """The mean of its row group is small. Lists that repeat the value a few times are imported."""
+    monkeypatch.setattr(parquet_sizes, "EXPANDED_BYTES_MAX", 1_000_000)
+
+    def lists(offsets: list[int]) -> bytes:
+        items = pa.array(["1" * 10_000] * 500, kind)
+        return parquet_of(pa.table({"id": range(1, 501), "list": pa.ListArray.from_arrays(offsets, items)}))
+
+    assert len(imported(lists([*range(501)]), FileLayout(Format.PARQUET, ["id"]))) == 500
+    with pytest.raises(RowError, match=r"column 'list.*' unpacks to too much memory"):
+        imported(lists([0] * 400 + [500] * 101), FileLayout(Format.PARQUET, ["id"]))
+
+
+@pytest.mark.parametrize(("module", "limit"), [(parquet_sizes, "LIST_BYTES_MAX"), (parquet_cells, "ITEMS_MAX")])
+def test_one_parquet_row_with_a_huge_list_is_refused(module: object, limit: str, monkeypatch) -> None:
+    """A run of equal items takes a few bytes in the file."""
+    monkeypatch.setattr(module, limit, 10_000)
+    content = parquet_of(pa.table({"id": [[0] * 100_000, *[[]] * 1_000]}))
+    with pytest.raises(RowError, match=r"too much memory|too many items"):
+        imported(content, FileLayout(Format.PARQUET, ["id"]))
+
+
 def test_parquet_columns_are_checked_first() -> None:
     """A missing or ambiguous column is reported before any row."""
     with pytest.raises(RowError, match=r"no field 'key'; its fields are 'id'; .* add --key"):
         imported(parquet_of(pa.table({"id": [1]})), FileLayout(Format.PARQUET))
     with pytest.raises(RowError, match="two fields named 'id'"):
-        imported(parquet_of(pa.table([[1], [2]], names=["id", "id"])), FileLayout(Format.PARQUET, "id"))
+        imported(parquet_of(pa.table([[1], [2]], names=["id", "id"])), FileLayout(Format.PARQUET, ["id"]))
 
 
 @pytest.mark.parametrize("options", [{}, {"use_dictionary": False, "column_encoding": {"text": "DELTA_BYTE_ARRAY"}}])
 def test_a_repeated_parquet_value_is_not_expanded_for_many_rows_at_once(options, monkeypatch) -> None:
     """The file stores it once, so its size says nothing about the memory that its rows need."""
-    monkeypatch.setattr(parquet, "EXPANDED_BYTES_MAX", 1_000_000)
+    monkeypatch.setattr(parquet_sizes, "EXPANDED_BYTES_MAX", 1_000_000)
     content = BytesIO()
     pq.write_table(pa.table({"text": ["x" * 100_000] * 256}), content, compression="zstd", **options)
     before = pa.total_allocated_bytes()
-    held = [pa.total_allocated_bytes() - before for _ in parquet.parquet_fields(content, [])]
+    held = [
+        pa.total_allocated_bytes() - before
+        for _ in parquet.parquet_rows(content, FileLayout(Format.PARQUET, ["text"]), ImportWarnings(print))
+    ]
     assert len(held) == 256
     assert max(held) < 8_000_000
 
@@ -171,11 +294,11 @@ def test_a_repeated_parquet_value_is_not_expanded_for_many_rows_at_once(options,
 @pytest.mark.parametrize("cells", [["x" * 2_000_000, *"abc"], [[0] * 200_000]], ids=["compressed", "many items"])
 def test_a_parquet_row_group_that_unpacks_to_too_much_is_refused(cells, monkeypatch) -> None:
     """Its sizes are checked before it is read."""
-    monkeypatch.setattr(parquet, "EXPANDED_BYTES_MAX", 1_000_000)
+    monkeypatch.setattr(parquet_sizes, "EXPANDED_BYTES_MAX", 1_000_000)
     content = BytesIO()
     pq.write_table(pa.table({"id": cells}), content, compression="zstd")
     with pytest.raises(RowError, match=r"from row 1 on, column 'id.*' unpacks to too much memory"):
-        imported(content.getvalue(), FileLayout(Format.PARQUET, "id"))
+        imported(content.getvalue(), FileLayout(Format.PARQUET, ["id"]))
 
 
 def test_damaged_parquet_is_reported() -> None:

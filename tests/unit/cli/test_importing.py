@@ -6,17 +6,19 @@ import re
 import signal
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from support.command_line import CommandResult, RunCommand, command_runner
+from support.exports import workbook
 from support.fake_server import FakeCluster, Fault, fake_cluster
 from support.nodes import wait_until
 
 from ringhold.api.errors import RingholdError, error_for
-from ringhold.node.cli.bulk import loading
+from ringhold.node.cli.bulk import loading, repeated_keys
 from ringhold.node.cli.bulk.import_run import BadLines, load_records, partial_result_text
 from ringhold.node.cli.bulk.loading import Loader, line_ranges
 from ringhold.node.cli.bulk.rows import NewRecord
@@ -47,7 +49,7 @@ def test_import(ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path) -> N
     file.write_text('{"id": "a", "tags": ["x", "y"]}\nnonsense\n{"id": 2}\n{"no": "id"}\n')
     ended = ringhold("import", str(file), "--key", "id", "--index", "tags", "-o", "json")
     assert ended.code == 1
-    assert json.loads(ended.out) == {"imported": 2, "bad_lines": 2}
+    assert json.loads(ended.out) == {"imported": 2, "bad_lines": 2, "replaced": 0}
     assert [line.split(":")[0] for line in ended.err.splitlines()] == ["line 2", "line 4"]
     assert cluster.store.rows[b"a"].value == b'{"id": "a", "tags": ["x", "y"]}'
     assert [entry.value for entry in cluster.store.rows[b"a"].indexes] == [b"x", b"y"]
@@ -124,7 +126,9 @@ def test_a_wrong_key_stops_the_import(ringhold: RunCommand, cluster: FakeCluster
     csv.write_text("id,name\n" + "1,Ada\n" * 20_000)
     jsonl.write_text('{"id": 1, "name": "Ada"}\n' * 20_000)
     ended = ringhold("import", str(csv), "--key", "idd")
-    assert ended.err == "ringhold: the file has no field 'idd'; its fields are 'id', 'name'; nothing was stored\n"
+    assert ended.err == (
+        "ringhold: the file has no field 'idd' (did you mean 'id'?); its fields are 'id', 'name'; nothing was stored\n"
+    )
     assert ringhold("import", str(csv), "--key", "id", "--index", "nam").code == 1
     ended = ringhold("import", str(jsonl), "--key", "idd")
     *named, last = ended.err.splitlines()
@@ -150,7 +154,7 @@ def test_the_last_row_of_a_key_wins(
     cluster.faults = [Fault("Batch", times=3, error=error)]
     file = tmp_path / "rows.jsonl"
     file.write_text("".join(f'{{"id": {number % 11}, "n": {number}}}\n' for number in range(1_001)))
-    assert ringhold("import", str(file), "--key", "id").out == b"imported 1001 records, 0 bad lines\n"
+    assert ringhold("import", str(file), "--key", "id").out == b"imported 1001 rows as 11 records, 0 bad lines\n"
     stored = {int(key): json.loads(row.value)["n"] for key, row in cluster.store.rows.items()}
     assert stored == {number % 11: number for number in range(1_001)}
 
@@ -293,7 +297,7 @@ HOSTILE_FILES = {
     ),
     "long line.csv": (b"id,v\n1,a\n2," + b"x" * 10_000_000 + b"\n3,b\n", 2, "longer than 8 MiB"),
     "nul.jsonl": (b'{"id": 1}\n{"id": "\0"}\n{"id": "\\u0000"}\n', 2, "not valid JSON"),
-    "nul.csv": (b"id,v\n1,\0\n\0\0\0\n\0,b\n", 2, "1 cells, but the header has 2"),
+    "nul.csv": (b"id,v\n1,\0\n\0\0\0\n\0,b\n", 2, "1 cell, but the header has 2"),
     "broken.jsonl": (b'{"id": 1}\n{"id": "\xc3"}\n', 1, "not UTF-8"),
     "broken.csv": (b"id,v\n1,a\n2,\xc3\n", 1, "not UTF-8"),
     "wide.jsonl": (json.dumps({"id": 1, **dict.fromkeys(map(str, range(10_000)))}).encode() + b"\n[]", 1, "object"),
@@ -311,16 +315,17 @@ def test_hostile_files_end_with_counts(ringhold: RunCommand, cluster: FakeCluste
     content, stored, problem = HOSTILE_FILES[name]
     (tmp_path / name).write_bytes(content)
     ended = ringhold("import", str(tmp_path / name), "--key", "id")
-    assert (ended.code, ended.out) == (1, b"imported %d records, 1 bad lines\n" % stored)
+    assert (ended.code, ended.out) == (1, b"imported %s, 1 bad line\n" % (b"2 records" if stored == 2 else b"1 record"))
     assert re.fullmatch(rf"line \d: .{{0,30}}{problem}.{{0,60}}\n", ended.err)
     assert len(cluster.store.rows) == stored
 
 
-def test_duplicate_headers_store_nothing(ringhold: RunCommand) -> None:
+def test_an_ambiguous_key_stores_nothing(ringhold: RunCommand) -> None:
     """Also among 10,000 columns."""
     header = b"id," + b",".join(b"%d" % n for n in (*range(10_000), 7))
-    ended = ringhold("import", "-", "--format", "csv", "--key", "id", stdin=header + b"\n1\n")
-    assert ended == CommandResult(1, b"", "ringhold: the header has two fields named '7'; nothing was stored\n")
+    ended = ringhold("import", "-", "--format", "csv", "--key", "7", stdin=header + b"\n1\n")
+    message = "ringhold: the header has two fields named '7': rename one of them; nothing was stored\n"
+    assert ended == CommandResult(1, b"", message)
 
 
 def test_a_table_without_key_is_not_taken_for_an_export(ringhold: RunCommand, cluster: FakeCluster) -> None:
@@ -361,8 +366,8 @@ def test_an_interrupted_and_resumed_import_gives_exactly_the_rows(
     cluster.calls.clear()
     assert "one of the options is not the same" in ringhold("import", str(file), "--key", "n", "--resume").err
     ended = ringhold("import", str(file), "--key", "id", "--resume")
-    assert (ended.code, ended.out) == (1, b"imported 4000 records, 1 bad lines\n")
-    assert ended.err in {"resuming after line 501\n", "resuming after line 1501\n"}
+    assert (ended.code, ended.out) == (1, b"imported 4000 rows as 3000 records, 1 bad line\n")
+    assert ended.err.splitlines()[0] in {"resuming after line 501", "resuming after line 1501"}
     stored = {int(key): json.loads(row.value)["n"] for key, row in cluster.store.rows.items()}
     assert stored == {number % 3_000: number for number in range(4_000)}
     assert not checkpoint.exists()
@@ -392,3 +397,63 @@ def test_an_import_does_not_need_its_checkpoint(ringhold: RunCommand, cluster: F
     (tmp_path / "rows.jsonl.import-state.new").mkdir()
     ended = ringhold("import", str(tmp_path / "rows.jsonl"), "--key", "id")
     assert (ended.code, ended.err.count("--resume will not work"), len(cluster.store.rows)) == (0, 1, 1_600)
+
+
+def test_replaced_rows_are_reported(ringhold: RunCommand, cluster: FakeCluster) -> None:
+    """A further --key keeps them apart, and a --prefix keeps tables apart."""
+    command, table = ("import", "-", "--format", "csv", "--key", "name"), b"name,land\nParis,FR\nLyon,FR\nParis,US\n"
+    warning = "warning: 1 row was replaced by a later one with the same key, such as 'Paris'\n"
+    assert ringhold(*command, stdin=table) == CommandResult(0, b"imported 3 rows as 2 records, 0 bad lines\n", warning)
+    assert json.loads(ringhold(*command, "-o", "json", stdin=table).out)["replaced"] == 1
+    ended = ringhold(*command, "--key", "land", "--prefix", "city/", stdin=table)
+    assert ended == CommandResult(0, b"imported 3 records, 0 bad lines\n", "")
+    assert sorted(cluster.store.rows) == [b"Lyon", b"Paris", b"city/Lyon/FR", b"city/Paris/FR", b"city/Paris/US"]
+
+
+def test_replaced_rows_are_counted_on_disk(
+    ringhold: RunCommand, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """Without a temporary folder, there is a warning instead of the count."""
+    monkeypatch.setattr(repeated_keys, "RUN_HASHES", 64)
+    command, table = ("import", "-", "--key", "id"), (rows(200) + rows(150) + rows(3)).encode()
+    assert ringhold(*command, stdin=table).out == b"imported 353 rows as 200 records, 0 bad lines\n"
+    with monkeypatch.context() as patch:
+        patch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
+        ended = ringhold(*command, stdin=table)
+    assert (ended.code, ended.out) == (0, b"imported 353 records, 0 bad lines\n")
+    assert ended.err.startswith("warning: rows with the same key are not counted")
+
+
+@pytest.mark.parametrize("name", ["rows.json", "rows.xlsx"])
+def test_an_array_and_a_workbook_are_resumed(
+    ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path, name: str
+) -> None:
+    """Also if all rows are on one line, and only with the same options."""
+    table = [{"id": number, "n": "none" if number == 600 else 5} for number in range(700)]
+    sheet = [["id", "n"], *(list(row.values()) for row in table)]
+    (tmp_path / name).write_bytes(json.dumps(table).encode() if name == "rows.json" else workbook({"S": sheet}))
+    command = ("import", str(tmp_path / name), "--key", "id", "--key", "n", "--index", "n:number", "--prefix", "p/")
+    assert "add --resume" in ringhold(*command, "--bad-lines-max", "1").err
+    for changed in (["--prefix", "q/"], ["--trim"], ["--decimal-comma"], ["--time-zone", "UTC"], ["--key", "x"]):
+        assert "one of the options is not the same" in ringhold(*command, *changed, "--resume").err
+    cluster.store.rows.clear()
+    assert ringhold(*command, "--resume").out == b"imported 699 records, 1 bad line\n"
+    assert set(cluster.store.rows) == {b"p/%d/5" % number for number in range(601, 700)}
+
+
+@pytest.mark.parametrize(
+    ("arguments", "problem"),
+    [
+        ("import a.csv --prefix p", "--prefix needs --key"),
+        ("import a.xlsx", "a workbook needs --key"),
+        ("import a.xls --key id", "save the sheet as .xlsx or CSV"),
+        ("import a.json --key id --quotes none", "--quotes is for CSV"),
+        ("import a.csv --key id --sheet S", "--sheet is for xlsx"),
+        ("import a.csv --key id --time-zone Paris", "unknown time zone Paris"),
+        ("export a.xlsx", "xlsx can only be imported: add --format jsonl, csv or parquet"),
+    ],
+)
+def test_options_that_do_not_fit_are_refused(ringhold: RunCommand, arguments: str, problem: str) -> None:
+    """Before the file is opened."""
+    ended = ringhold(*arguments.split())
+    assert (ended.code, problem in ended.err) == (2, True)

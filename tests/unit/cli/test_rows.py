@@ -1,18 +1,31 @@
-"""Parsing of JSON Lines and CSV files for an import."""
+"""Parsing of JSON and CSV files for an import."""
 
 import io
 import json
-from typing import Any
+import tracemalloc
+from collections.abc import Iterator, Sequence
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from support.exports import imported, read_table
 
-from ringhold.node.cli.bulk import rows
-from ringhold.node.cli.bulk.rows import BadRow, NewRecord, Row, RowError, TextLines, csv_rows, json_rows, record_of
+from ringhold.node.cli.bulk import csv_rows as csv_module
+from ringhold.node.cli.bulk import json_rows as json_module
+from ringhold.node.cli.bulk import text_lines
+from ringhold.node.cli.bulk.csv_rows import CsvTable
+from ringhold.node.cli.bulk.formats import Format, Quotes
+from ringhold.node.cli.bulk.json_rows import json_rows
+from ringhold.node.cli.bulk.layout import FileLayout
+from ringhold.node.cli.bulk.rows import BadRow, ImportWarnings, Row, RowError
+from ringhold.node.cli.bulk.text_lines import TextLines
+
+CSV, JSON = FileLayout(Format.CSV, ["id"]), FileLayout(Format.JSON, ["id"])
+ADA, BOB = {"id": "1", "name": "Ada"}, {"id": "2", "name": "Bob"}
 
 
-def record(fields: dict[str, Any], *indexes: str, empty_is_missing: bool = False) -> NewRecord | BadRow:
-    row = Row(1, fields, json.dumps(fields).encode())
-    return record_of(row, "id", indexes, empty_is_missing=empty_is_missing)
+def csv_rows(lines: TextLines, required: Sequence[str] = ("id",)) -> Iterator[Row | BadRow]:
+    return CsvTable(lines=lines, layout=FileLayout(Format.CSV, required), warnings=ImportWarnings(print)).rows()
 
 
 def lines(text: bytes, encoding: str | None = None) -> TextLines:
@@ -48,11 +61,12 @@ def test_bad_json_line() -> None:
 
 def test_overlong_line(monkeypatch: pytest.MonkeyPatch) -> None:
     """A line over the limit is one bad line, and is never in memory as a whole."""
-    monkeypatch.setattr(rows, "LINE_CHARACTERS_MAX", 10)
+    for module in (text_lines, json_module, csv_module):
+        monkeypatch.setattr(module, "LINE_CHARACTERS_MAX", 10)
     found = list(json_rows(lines(b'{"a": "' + b"x" * 95 + b'"}\n{"b": 1}\n' + b"y" * 50)))
     assert [type(row) for row in found] == [BadRow, Row, BadRow]
     assert [row.line for row in found] == [1, 2, 3]
-    found = list(csv_rows(lines(b"a\n" + b"x" * 50 + b"\ngood\n")))
+    found = list(csv_rows(lines(b"id\n" + b"x" * 50 + b"\ngood\n")))
     assert [(type(row), row.line) for row in found] == [(BadRow, 2), (Row, 3)]
     with pytest.raises(RowError, match="the header is longer"):
         list(csv_rows(lines(b"x" * 50)))
@@ -73,9 +87,9 @@ def test_bad_csv_rows() -> None:
     text = b'id,name\n1\n2,a,b\n3,"x"y\n4,\xff\n5,good\n'
     *bad, good = csv_rows(lines(text))
     assert [row.problem for row in bad if isinstance(row, BadRow)] == [
-        "1 cells, but the header has 2",
+        "1 cell, but the header has 2",
         "3 cells, but the header has 2",
-        "not valid CSV: ',' expected after '\"'",
+        "not valid CSV: ',' expected after '\"'; if quotes are part of the text, add --quotes none",
         "not UTF-8; set --encoding, for example windows-1252",
     ]
     assert [row.line for row in bad] == [2, 3, 4, 5]
@@ -104,7 +118,9 @@ def test_an_unclosed_quote_affects_only_its_own_line(good: str, bad: str) -> Non
     """The 4,990 rows below an unclosed quote are parsed as rows, not as text of one cell."""
     found = list(csv_rows(lines(NAMES.replace(good, bad).encode())))
     assert [row.line for row in found] == list(range(2, 5_001))
-    assert [row for row in found if isinstance(row, BadRow)] == [BadRow(10, "unclosed quote")]
+    assert [row for row in found if isinstance(row, BadRow)] == [
+        BadRow(10, f"unclosed quote; {csv_module.QUOTES_ARE_TEXT}")
+    ]
 
 
 def test_a_cell_of_several_lines_with_a_wrong_quote_is_one_bad_row() -> None:
@@ -157,42 +173,133 @@ def test_a_header_without_the_required_fields(header: str, words: str) -> None:
         list(csv_rows(lines(header.encode() + b"\n1,2,3\n"), ("id", "name")))
 
 
-def test_key() -> None:
-    """A key is text, or a number as JSON writes it."""
-    keys: list[tuple[object, bytes]] = [("k", b"k"), ("ü", "ü".encode()), (7, b"7"), (1.5, b"1.5")]
-    for key, stored in keys:
-        found = record({"id": key})
-        assert isinstance(found, NewRecord)
-        assert found.key == stored
+@pytest.mark.parametrize(
+    ("text", "rows", "warning"),
+    [
+        ('id,"first\nname","a ""b"", c"\n1,x,y\n', [{"id": "1", "first\nname": "x", 'a "b", c': "y"}], ""),
+        ('"a\r\nb";id\r\nx;1\r\n', [{"a\r\nb": "x", "id": "1"}], ""),
+        ('"id", "name"\n"1", "Ada"\n', [ADA], ""),
+        (",,id,,name\n,,1,,Ada\n", [ADA], ""),
+        (",id,name,\n0,1,Ada,x\n", [{"column_1": "0", **ADA, "column_4": "x"}], "line 2: a column without a name is"),
+        ("id,name,\n1,Lovelace, Ada,\n", ["4 cells, but the header has 3"], ""),
+        ("id,name,name\n1,Ada,A\n", [{**ADA, "name_2": "A"}], "columns that repeat the name of an earlier one"),
+        ("id,name\n1,Ada\n\ufeffid,name\n2,Bob\n", [ADA, BOB], "line 3 repeats the header"),
+        ("id\nid\n", [{"id": "id"}], ""),
+        ("Staff;\n;\nid;name\n1;Ada\n", [ADA], "the header is line 3"),
+        ("# exported today\nid,name\n1,Ada\n", [ADA], "the header is line 2"),
+        ("id,n\nTotal,5\n", [{"id": "Total", "n": "5"}], "line 2 looks like a row of totals"),
+    ],
+)
+def test_any_header(text: str, rows: list[object], warning: str) -> None:
+    """No cell is lost or put into the wrong field, and a warning tells what was assumed."""
+    found, warnings = read_table(text.encode(), CSV)
+    assert found == rows
+    assert warnings.startswith(warning)
+    assert bool(warnings) == bool(warning)
 
 
-def test_bad_key() -> None:
-    """A row without a valid key is a bad line."""
-    keys: list[object] = [None, "", True, [1], {}, "\ud800"]
-    for key in keys:
-        assert isinstance(record({"id": key}), BadRow), key
-    assert isinstance(record({}), BadRow)
+def test_the_index_of_pandas_can_be_the_key() -> None:
+    """By its empty name, or by the name that it gets."""
+    for name in ("", "column_1"):
+        assert read_table(b",n\n0,a\n", FileLayout(Format.CSV, [name]))[0] == [{name: "0", "n": "a"}]
 
 
-def test_indexes() -> None:
-    """A scalar gives one index value, a list its distinct items. Null and missing fields give none."""
-    fields = {"id": 1, "a": "x", "b": ["x", 2, "x", None, True], "c": None, "e": [], "f": ""}
-    found = record(fields, "a", "b", "c", "d", "e", "f")
-    assert isinstance(found, NewRecord)
-    assert found.indexes == {"a": [b"x"], "b": [b"x", b"2", b"true"], "f": [b""]}
-    assert found.size == 1 + len(found.value) + (1 + 1) + (1 + 1 + 1 + 1 + 1 + 4) + 1
+@pytest.mark.parametrize(
+    ("content", "problem"),
+    [
+        (b"ID,name\n1,a\n", r"no field 'id' \(did you mean 'ID'\?\)"),
+        (b',a,b\n0,1,2\n1,"x"y,3\n', "its fields are 'column_1', 'a', 'b'$"),
+        (b"attribute,value\nid,7\n", "its fields are 'attribute', 'value'$"),
+        (b"id,Stra\xdfe\n1,Ring\n", "the header is not UTF-8; set --encoding"),
+        (b"PK\x03\x04\x14\0", "the file is a workbook or a ZIP archive: add --format xlsx"),
+        (b"\x1f\x8b\x08\0", "the file is compressed"),
+    ],
+)
+def test_the_cause_of_a_wrong_header_is_named(content: bytes, problem: str) -> None:
+    """A row of values is not taken for the header."""
+    with pytest.raises(RowError, match=problem):
+        imported(content, CSV)
 
 
-def test_empty_cells() -> None:
-    """An empty cell of a CSV file gives no index value."""
-    found = record({"id": "1", "a": "", "b": "x"}, "a", "b", empty_is_missing=True)
-    assert isinstance(found, NewRecord)
-    assert found.indexes == {"b": [b"x"]}
+def names_in(text: str, quotes: Quotes | None) -> tuple[list[str], str]:
+    rows, warnings = read_table(text.encode(), FileLayout(Format.CSV, ["id"], quotes=quotes))
+    return [row if isinstance(row, str) else row["name"] for row in rows], warnings
 
 
-def test_bad_index() -> None:
-    """Objects and nested lists can't be index values."""
-    for content in ({"x": 1}, [["x"]], [{"x": 1}]):
-        found = record({"id": 1, "a": content}, "a")
-        assert isinstance(found, BadRow), content
-        assert found.problem.startswith("can't index 'a'")
+def test_quotes_that_are_text() -> None:
+    """They are never lost without a message that names the option."""
+    swallowing = 'id\tname\n1\t"Heroes\n2\tLow\n3\tLodger"\n'
+    assert names_in(swallowing, Quotes.NONE) == (['"Heroes', "Low", 'Lodger"'], "")
+    assert names_in(swallowing, Quotes.DOUBLE) == (["Heroes\n2\tLow\n3\tLodger"], "")
+    assert "up to 4, which look like rows; if quotes are part of" in names_in(swallowing, None)[0][0]
+    assert "--quotes none" in names_in(swallowing.replace("\t", ","), None)[1]
+    plain = 'id\tname\n1\t27" wide\n2\t"Best" lamp\n3\t"quoted"\n'
+    assert names_in(plain, Quotes.NONE) == (['27" wide', '"Best" lamp', '"quoted"'], "")
+    names, warnings = names_in(plain, None)
+    assert "--quotes none" in names[1]
+    assert warnings.startswith("line 4: the quotes around a cell are removed")
+    assert names_in('id\tname\n1\t"say ""a\nb"""\n', None) == (['say "a\nb"'], "")
+
+
+def test_quotes_as_spark_writes_them() -> None:
+    """A backslash escapes only in a quoted cell."""
+    text = 'id,name\n1,"say \\"hi\\", \\\\"\n2,C:\\\\dir\\\n3,"a\n\\"b\\""\n'
+    assert names_in(text, Quotes.BACKSLASH) == (['say "hi", \\', "C:\\\\dir\\", 'a\n"b"'], "")
+    assert "add --quotes backslash" in names_in(text, None)[0][0]
+
+
+VALUES = st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text()
+OBJECTS = st.dictionaries(st.text('a"]}\\\né', max_size=3), VALUES | st.lists(VALUES, max_size=2), min_size=1)
+
+
+@given(st.lists(OBJECTS, max_size=3), st.sampled_from([None, 0, 2]), st.sampled_from([None, "", "\r\n", ",\n"]))
+def test_json_in_any_layout(objects: list[object], indent: int | None, between: str | None) -> None:
+    """An array, or objects one after another, give the rows of JSON Lines, wherever the pieces that are read end."""
+    texts = [json.dumps(each, indent=indent) for each in (objects if between is not None else [objects])]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(json_module, "READ_CHARACTERS", 1)
+        found = list(json_rows(lines((between or "").join(texts).encode())))
+    assert [row.fields for row in found] == [json.loads(row.value) for row in found] == objects
+    assert [row.line for row in found] == sorted({row.line for row in found})
+
+
+def test_indented_json_is_stored_compactly() -> None:
+    """Numbers keep their digits. A row has the number of its first line, and a bad one does not end the import."""
+    text = b'\n[\n {\n  "id": 1.10,\n  "a": "b c"\n },\n 5,\n {"id": NaN},\n {"id": "\xff"},\n {"id": 2}\n]\n'
+    assert [(row.line, getattr(row, "value", None)) for row in json_rows(lines(text))] == [
+        (3, b'{"id":1.10,"a":"b c"}'),
+        (7, None),
+        (8, None),
+        (9, None),
+        (10, b'{"id": 2}'),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("content", "problem"),
+    [
+        (b'[{"id": 1},\n{"id": 2}', "ends before the `]` of its array"),
+        (b'[{"id": 1},\n{"id": 2', "line 2 is not valid JSON: Expecting ',' delimiter at the end"),
+        (b'{\n"id": 1,\n"a": x\n}', "line 3 is not valid JSON: Expecting value at 'x"),
+        (b'[{"id":' + b"[" * 100_000, "nested too deeply"),
+        (b'{\n"rows": [' + b"1234567," * 1_100_000, "the value at line 1 is longer than 8 MiB; if the rows are in"),
+    ],
+    ids=["cut array", "cut item", "syntax", "deep", "long"],
+)
+def test_a_damaged_array_or_indented_object_ends_the_import(content: bytes, problem: str) -> None:
+    """The message has the line."""
+    with pytest.raises(RowError, match=problem):
+        imported(content, JSON)
+
+
+def test_a_long_array_is_not_held_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Even if it is one line that is longer than a row may be."""
+    for module in (text_lines, json_module):
+        monkeypatch.setattr(module, "LINE_CHARACTERS_MAX", 100_000)
+    text = lines(json.dumps([{"id": "x" * 2_000}] * 2_000).encode())
+    tracemalloc.start()
+    try:
+        assert sum(isinstance(row, Row) for row in json_rows(text)) == 2_000
+        assert tracemalloc.get_traced_memory()[1] < 1_000_000
+    finally:
+        tracemalloc.stop()

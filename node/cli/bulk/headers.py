@@ -1,0 +1,114 @@
+"""Finds the header of a table, gives each column a name of its own, and makes rows of the cells below it."""
+
+import json
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from itertools import islice
+from typing import Any
+
+from .layout import Spellings
+from .rows import FieldMissing, ImportWarnings, Row, RowError, quoted_names, similar_name_text
+
+HEADER_ROWS_MAX = 20
+"""The header is among so many rows that are not empty."""
+
+ROW_ENCODER = json.JSONEncoder(ensure_ascii=False, check_circular=False)
+
+
+def find_header(
+    rows: Iterable[tuple[int, list[str]]], required: Sequence[Spellings], warnings: ImportWarnings
+) -> list[str]:
+    """The cells of the header; none if there are no rows. Takes no row after it.
+
+    It is the first row with the required names that has more names than each row above it, which is then a title. If
+    there is none, the row that looks most like a header is returned, for the error of `check_required`.
+    """
+    wider: list[list[str]] = []
+    for line, cells in islice(rows, HEADER_ROWS_MAX):
+        if wider and name_count(cells) <= name_count(wider[-1]):
+            continue
+        if not missing_names([*cells, *column_names(cells)], required):
+            if wider:
+                warnings.add("title", f"the header is line {line}; the lines above it are skipped")
+            return cells
+        wider.append(cells)
+    return next((cells for cells in wider if 2 * name_count(cells) >= name_count(wider[-1])), [])
+
+
+def name_count(cells: Sequence[str]) -> int:
+    return len(cells) - cells.count("")
+
+
+def missing_names(names: Sequence[str], required: Sequence[Spellings]) -> list[str]:
+    return [spellings[0] for spellings in required if not any(each in names for each in spellings)]
+
+
+def check_required(header: Sequence[str], required: Sequence[Spellings]) -> None:
+    """Raises FieldMissing if a required name does not occur, RowError if it occurs twice."""
+    names = column_names(header)
+    for wanted in missing_names([*header, *names], required):
+        found = f"its fields are {quoted_names(names)}"
+        raise FieldMissing(f"the file has no field {wanted!r}{similar_name_text(wanted, names)}; {found}")
+    for name in (name for spellings in required for name in spellings if header.count(name) > 1):
+        raise RowError(f"the header has two fields named {name!r}: rename one of them")
+
+
+def column_names(header: Sequence[str]) -> list[str]:
+    """A distinct name for each column.
+
+    >>> column_names(["", "phone", "phone", "phone_2"])
+    ['column_1', 'phone', 'phone_3', 'phone_2']
+    """
+    names, given = [], set(header)
+    taken: set[str] = set()
+    uses: Counter[str] = Counter()
+    for number, cell in enumerate(header, 1):
+        name = stem = cell or f"column_{number}"
+        while name in taken or (name != cell and name in given):
+            uses[stem] += 1
+            name = f"{stem}_{uses[stem] + 1}"
+        taken.add(name)
+        names.append(name)
+    return names
+
+
+def warn_of_repeated_names(header: Sequence[str], names: Sequence[str], warnings: ImportWarnings) -> None:
+    if renamed := [name for cell, name in zip(header, names, strict=True) if cell and name != cell]:
+        warnings.add(
+            "repeated", f"columns that repeat the name of an earlier one are stored as {quoted_names(renamed)}"
+        )
+
+
+class TableColumns:
+    """Makes the rows of a CSV file or a sheet. `width` is the number of cells up to the last one with a name."""
+
+    def __init__(self, *, header: Sequence[str], required: Sequence[Spellings], warnings: ImportWarnings) -> None:
+        """Raises RowError like `check_required`."""
+        check_required(header, required)
+        self.width = max((number for number, cell in enumerate(header, 1) if cell), default=0)
+        self._header = list(header[: self.width])
+        self._warnings = warnings
+        self.names = column_names(header)
+        warn_of_repeated_names(header, self.names, warnings)
+        if "" in header and any("" in spellings for spellings in required):  # `--key ''`, for the index of pandas
+            self.names[header.index("")] = ""
+        self._unnamed = [name for cell, name in zip(header, self.names, strict=True) if name != cell == ""]
+
+    def is_header(self, line: int, cells: Sequence[Any]) -> bool:
+        """Whether the row repeats the header, as in files that were concatenated. A single cell may be a value."""
+        if self.width < 2 or str(cells[self.width - 1]).strip() != self._header[-1]:
+            return False
+        if ["" if cell is None else str(cell).strip() for cell in cells[: self.width]] != self._header:
+            return False
+        self._warnings.add("header", f"line {line} repeats the header; such lines are skipped")
+        return True
+
+    def row(self, line: int, cells: Sequence[Any]) -> Row:
+        """A column without a name is left out where it is empty. Raises UnicodeEncodeError."""
+        fields = dict(zip(self.names, cells, strict=False))
+        for name in self._unnamed:
+            if fields.get(name) in ("", None):
+                fields.pop(name, None)
+            else:
+                self._warnings.add("unnamed", f"line {line}: a column without a name is stored as {name!r}")
+        return Row(line, fields, ROW_ENCODER.encode(fields).encode())

@@ -1,0 +1,65 @@
+"""Writes dates, times and durations in ISO 8601, also those that Python's types can't hold."""
+
+from datetime import UTC, date, datetime, timedelta, tzinfo
+
+NS_PER_S = 10**9
+S_PER_DAY = 86_400
+DAYS_PER_400_YEARS = 146_097
+"""After these the Gregorian calendar repeats."""
+
+FIRST_DAY = date(1970, 1, 1)
+FIRST_MOMENT = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+def date_text(days: int) -> str:
+    """The day that is so many days after 1970-01-01. A year that does not have four digits has a sign.
+
+    >>> date_text(20_484), date_text(-719_163), date_text(3_000_000)
+    ('2026-01-31', '0000-12-31', '+10183-09-21')
+    """
+    cycles, rest = divmod(days, DAYS_PER_400_YEARS)
+    day = FIRST_DAY + timedelta(rest)
+    if not cycles:
+        return day.isoformat()
+    year = day.year + 400 * cycles
+    return (f"{year:04}" if 0 <= year <= 9_999 else f"{year:+05}") + day.isoformat()[4:]
+
+
+def time_text(nanoseconds: int) -> str:
+    """The time of day, as `isoformat` writes it, but with nine digits after the point if six are too few.
+
+    >>> time_text(45_000 * NS_PER_S), time_text(5_000), time_text(5)
+    ('12:30:00', '00:00:00.000005', '00:00:00.000000005')
+    """
+    seconds, fraction = divmod(nanoseconds, NS_PER_S)
+    text = f"{seconds // 3_600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}"
+    return f"{text}.{fraction:09}".removesuffix("000") if fraction else text
+
+
+def timestamp_text(nanoseconds: int, zone: tzinfo | None) -> str:
+    """The time after the start of 1970, with the offset of `zone` if there is one.
+
+    >>> timestamp_text(1, UTC), timestamp_text(-NS_PER_S, None)
+    ('1970-01-01T00:00:00.000000001+00:00', '1969-12-31T23:59:59')
+    """
+    microseconds, rest = divmod(nanoseconds, 1_000)
+    try:
+        moment = FIRST_MOMENT + timedelta(0, 0, microseconds)
+        moment = moment.replace(tzinfo=None) if zone is None else moment.astimezone(zone)
+    except OverflowError:  # outside of the years 1 to 9999, the time is given in UTC
+        days, time = divmod(nanoseconds, S_PER_DAY * NS_PER_S)
+        return f"{date_text(days)}T{time_text(time)}{'' if zone is None else '+00:00'}"
+    if not rest:
+        return moment.isoformat()
+    text, end = moment.isoformat(timespec="microseconds"), len("1970-01-01T00:00:00.000000")
+    return f"{text[:end]}{rest:03}{text[end:]}"
+
+
+def duration_text(nanoseconds: int) -> str:
+    """A duration in seconds.
+
+    >>> duration_text(90 * NS_PER_S), duration_text(-1_500_000)
+    ('PT90S', '-PT0.0015S')
+    """
+    seconds, fraction = divmod(abs(nanoseconds), NS_PER_S)
+    return f"{'-' if nanoseconds < 0 else ''}PT{seconds}{f'.{fraction:09}'.rstrip('0').rstrip('.')}S"
