@@ -129,7 +129,10 @@ class Call(ABC, Generic[Result]):
     """Whether an attempt was refused as OVERLOADED."""
     _is_refused = False
     """Whether the last one was."""
+    _is_held = False
+    """Whether the last one was refused by the client itself."""
     _has_other_failure = False
+    _kind: type = Message
 
     def __init__(self, context: CallContext, key: bytes | None, timeout_s: float) -> None:
         self._context = context
@@ -206,7 +209,16 @@ class Call(ABC, Generic[Result]):
         return send
 
     def _attempt_if_time_left(self, now: float) -> Effect[Result]:
-        return self._attempt(now) if self._has_time(now) else self._on_deadline()
+        if not self._has_time(now):
+            return self._on_deadline()
+        effect, budget = self._attempt(now), self._context.retry_budget
+        self._is_held = (
+            bool(budget.held_until) and isinstance(effect, SendRequest) and not self._has_other_failure
+        ) and budget.is_held(self._kind, self._address, now)
+        if self._is_held:
+            message = f"{self._address} is overloaded and has just refused such a request; this one was not sent"
+            return self.handle(AttemptFailed(error_for("OVERLOADED", message, {"retry_after_ms": "100"})), now)
+        return effect
 
     def _has_time(self, now: float) -> bool:
         return self._deadline - now >= ATTEMPT_S_MIN
@@ -220,7 +232,7 @@ class Call(ABC, Generic[Result]):
         *,
         attempt_timeout_s: float | None = None,
     ) -> SendRequest:
-        self._on_response, self._on_error = on_response, on_error
+        self._on_response, self._on_error, self._kind = on_response, on_error, type(request)
         partition = self._partition()
         self._address = self._choose_endpoint(partition, now)
         has_no_failure = not self._tried and not self._has_other_failure
@@ -257,13 +269,16 @@ class Call(ABC, Generic[Result]):
 
     def _pause_after_refusal(self, error: RingholdError, now: float) -> Effect[Result]:
         """The call stays with the leader: another gateway would only forward it there, at a higher cost."""
+        budget, retry_after_ms = self._context.retry_budget, number_in(error.details, "retry_after_ms") or 0
         if not self._was_refused:
             self._was_refused = True
-            self._context.retry_budget.record_refused_call(now)
+            budget.record_refused_call(now)
         if self._is_out_of_budget(now):
+            if not self._is_held:
+                budget.held_until[self._kind, self._address] = now + retry_after_ms / 1000
             return self._on_deadline()
         self._attempt_timeout_s = min(2 * self._attempt_timeout_s, self._timeout_s)
-        return self._pause(number_in(error.details, "retry_after_ms") or 0, now)
+        return self._pause(retry_after_ms, now)
 
     def _retry_within_budget(self, now: float) -> Effect[Result]:
         if self._is_out_of_budget(now):

@@ -1,7 +1,8 @@
 """Limits what a client adds to an overload by retrying (P13). No I/O. See docs/protocols/overload.md.
 
 Only retries after OVERLOADED count, so the loss of a node uses up nothing. A burst, or a fixed number of callers, is
-waited out: their retries are paced by the answers. A load that keeps growing can't be, so its refusals are final.
+waited out: their retries are paced by the answers. A load that keeps growing can't be, so its refusals are final,
+and calls of the same kind are not even sent to that node until the time that it has named.
 """
 
 from math import inf
@@ -25,6 +26,8 @@ class RetryBudget:
 
     def __init__(self) -> None:
         self.answers = 0
+        self.held_until: dict[tuple[type, str], float] = {}
+        """By type of request and endpoint. Empty unless the budget is exhausted."""
         self._tokens = RETRIES_SAVED_MAX
         self._filled_at = -inf
         self._answers_when_filled = 0
@@ -42,6 +45,10 @@ class RetryBudget:
         """Whether calls that were refused should fail."""
         self._end_interval(now)
         return self._excess_intervals >= EXCESS_INTERVALS_MAX
+
+    def is_held(self, kind: type, address: str, now: float) -> bool:
+        """Whether a request should be refused without being sent. A refusal costs both sides a call."""
+        return self.is_exhausted(now) and now < self.held_until.get((kind, address), -inf)
 
     def take_retry(self, now: float) -> bool:
         """Whether a call that was refused may be sent again now. If not, it asks again after a pause."""
@@ -61,5 +68,7 @@ class RetryBudget:
         has_excess = self._refused_calls > ratio * (self.answers - self._answers_before_interval)
         has_gap = now >= self._interval_ends_at + INTERVAL_S
         self._excess_intervals = self._excess_intervals + 1 if has_excess and not has_gap else 0
+        if self._excess_intervals < EXCESS_INTERVALS_MAX:
+            self.held_until.clear()
         self._interval_ends_at = now + INTERVAL_S
         self._answers_before_interval, self._refused_calls = self.answers, 0

@@ -21,7 +21,7 @@ from .concurrency_limit import INTERVAL_S, ConcurrencyLimit
 BYTES_PER_COST = 256
 """A request costs 1, and 1 more for this many bytes, which take about as long as a request without any."""
 
-WAIT_S_PER_ROOT = 0.3
+WAIT_S_PER_ROOT = 0.25
 WAIT_S_MAX = 1.0
 """A request may expect to wait for `WAIT_S_PER_ROOT` times the root of its timeout, at most for this long. Clients
 double the timeout of a refused request, which so gets in before new ones. Higher: fewer bursts are refused, and the
@@ -36,7 +36,7 @@ WAITED_SHARE_MAX = 0.5
 """A request that has waited for this share of its timeout is refused, because it would hardly finish in time."""
 
 RETRY_AFTER_S_MIN = 0.05
-RETRY_AFTER_S_MAX = 0.25
+RETRY_AFTER_S_MAX = 0.15
 
 SMALL_BYTES_MAX = 16 * KIB
 LARGE_SHARE_MAX = 0.75
@@ -45,7 +45,7 @@ LARGE_SHARE_MAX = 0.75
 CALM_INTERVALS = 10
 """After so many intervals without need for a limit, a lane stops measuring."""
 
-LIMITS_BY_LANE: Final = {"writes": (128, 256), "batches": (128, 512), "queries": (4, 16)}
+LIMITS_BY_LANE: Final = {"writes": (128, 256), "batches": (128, 256), "queries": (4, 16)}
 """The lowest and the initial limit of each lane, as costs."""
 
 LANE_BY_METHOD: Final = {

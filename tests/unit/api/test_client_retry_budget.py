@@ -12,13 +12,13 @@ from support.virtual_time import pass_time, virtual_time
 @pytest.mark.parametrize("factor", [3, 10])
 @virtual_time
 async def test_a_lasting_overload_is_reported_at_once(factor: int) -> None:
-    """After the first seconds the client makes one attempt at each call."""
+    """After the first seconds the client does not retry, and does not even send most of the calls."""
     node = BusyNode(capacity=40)
     load = asyncio.ensure_future(open_loop(partial(node.set_through, core_with_topology(), 2_500), factor * 40, 9))
     await pass_time(6)
     attempts = node.attempts
     await pass_time(3)
-    assert node.attempts - attempts <= 1.01 * 3 * factor * 40
+    assert node.attempts - attempts <= 2 * 3 * 40
     calls = await load
     steady = [each for each in calls if each.started_at > 6]
     assert reasons(steady) == {"OK", "OVERLOADED"}
