@@ -69,7 +69,6 @@ class CallerQueue:
     """The requests of one caller that wait in a lane. `next_turn` is the place of its next one."""
 
     next_turn: int
-    requests: int = 0
     cost: int = 0
     size: int = 0
 
@@ -121,11 +120,6 @@ class Lane:
         self._bytes.used += size
         return True
 
-    def check_arrival(self, caller: str, timeout_s: float) -> None:
-        """Raises Overloaded for a request that has not arrived, if one like the caller's others would be refused."""
-        if (queue := self._callers.get(caller)) is not None:
-            self._check_wait(queue.size // queue.requests, queue, timeout_s)
-
     async def wait(self, size: int, caller: str, timeout_s: float) -> None:
         """Return when the request runs. Raises Overloaded, and almost always at once."""
         self._was_full = True
@@ -159,7 +153,7 @@ class Lane:
             raise self._refusal("bytes", f"{self._bytes.used} bytes of requests are in flight", RETRY_AFTER_S_MIN)
         if size <= TINY_BYTES_MAX and self.name == "writes" and len(self.waiting) < TINY_WRITES_WAITING:
             return
-        others, cost = len(self._callers) - bool(queue.requests), 1 + size // BYTES_PER_COST
+        others, cost = len(self._callers) - bool(queue.cost), 1 + size // BYTES_PER_COST
         wait_s = self.concurrency.drain_s(min(self._waiting_cost, queue.cost + others * (queue.cost + cost)))
         if wait_s > min(WAIT_S_MAX, WAIT_S_PER_ROOT * sqrt(max(0.0, timeout_s))):
             raise self._refusal("wait", f"{self.name} wait for {wait_s:.1f} s", wait_s)
@@ -170,7 +164,6 @@ class Lane:
         self._callers[request.caller] = queue
         self.waiting[request] = None
         queue.next_turn = turn + cost
-        queue.requests += 1
         queue.cost += cost
         queue.size += request.size
         self._waiting_cost += cost
@@ -183,12 +176,11 @@ class Lane:
     def _remove(self, request: WaitingRequest) -> None:
         queue, cost = self._callers[request.caller], 1 + request.size // BYTES_PER_COST
         del self.waiting[request]
-        queue.requests -= 1
         queue.cost -= cost
         queue.size -= request.size
         self._waiting_cost -= cost
         self._bytes.used -= request.size
-        if not queue.requests:
+        if not queue.cost:
             del self._callers[request.caller]
 
     def _start_next(self) -> None:
