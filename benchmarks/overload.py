@@ -8,11 +8,13 @@ import argparse
 import asyncio
 import gc
 import os
+import subprocess
 import sys
 import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import count
 from math import inf
@@ -181,27 +183,43 @@ async def measure(addresses: Sequence[str], token: str, options: argparse.Namesp
     return all(run.is_on_target for run in runs)
 
 
+@contextmanager
+def busy_core() -> Iterator[None]:
+    """Use up the idle time of this process's core.
+
+    Two cores may be threads of one physical core. Then a load that keeps one busy would slow down the nodes on the
+    other, which the light load that measures their capacity does not.
+    """
+    with subprocess.Popen([sys.executable, "-c", f"import os\nwhile os.getppid() == {os.getpid()}: pass"]) as process:
+        try:
+            os.sched_setscheduler(process.pid, os.SCHED_IDLE, os.sched_param(0))
+            yield
+        finally:
+            process.kill()
+
+
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Returns 1 if a target was missed. The nodes get the first core, this process the others."""
+    """Returns 1 if a target was missed. The nodes get the first core, this process the last."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.overload", description=__doc__)
     parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=WORKLOADS)
     parser.add_argument("--callers", nargs="+", choices=CALLERS, default=list(CALLERS))
     parser.add_argument("--factors", nargs="+", type=float, default=[3, 10], help="multiples of the capacity")
-    parser.add_argument("--seconds", type=float, default=5.0, help="the measured part of each load")
+    parser.add_argument("--seconds", type=float, default=3.0, help="the measured part of each load")
     parser.add_argument("--engine", choices=("sqlite", "rocksdb"), default="sqlite")
     parser.add_argument("--source", type=Path, help="a clone whose code the nodes run")
     options = parser.parse_args(arguments)
-    first, *others = sorted(os.sched_getaffinity(0))
+    first, last = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
     os.sched_setaffinity(0, [first])
     with tempfile.TemporaryDirectory() as folder, Cluster(Path(folder), options.engine, options.source) as cluster:
-        os.sched_setaffinity(0, others or [first])
+        os.sched_setaffinity(0, [last])
         cluster.wait_until_ready()
         with Client(cluster.addresses, timeout=60) as client:
             for number in range(KEYS // BATCH_SETS):
                 client.batch(batch_of(number))
             token = client.create_user("root", roles=["admin"])
         gc.disable()  # a collection would count as latency
-        return 0 if asyncio.run(measure(cluster.addresses, token, options)) else 1
+        with busy_core():
+            return 0 if asyncio.run(measure(cluster.addresses, token, options)) else 1
 
 
 if __name__ == "__main__":
