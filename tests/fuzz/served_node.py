@@ -20,6 +20,7 @@ from ringhold.node.gateway.watches import Watches
 from ringhold.node.membership.feature_levels import FeatureLevels
 from ringhold.node.rebalance.admin_commands import AdminCommands
 from ringhold.node.rebalance.cluster_upgrade import ClusterUpgrade
+from ringhold.node.rebalance.rebalancer import CollectedPlacements
 from ringhold.node.rebalance.topology_changes import run_inline
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.server.access_control import AccessControl
@@ -93,8 +94,8 @@ class LocalChanges:
     ) -> Any:
         return await local()
 
-    async def collect(self, _topology: Topology) -> Any:
-        return SimpleNamespace(bytes_of={})
+    async def collect(self, topology: Topology) -> CollectedPlacements:
+        return CollectedPlacements(topology)
 
 
 @dataclass
