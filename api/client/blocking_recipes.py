@@ -141,14 +141,17 @@ class Lock:
 
     def _renew(self) -> float | None:
         """Returns the time until the next renewal, None if there can be none."""
-        sent_at = now_s()
+        sent_at, token = now_s(), self.token
         try:
-            self._client.touch(self.key, self._ttl_s, if_version=self.token)
+            self._client.touch(self.key, self._ttl_s, if_version=token)
         except (*TRANSIENT_ERRORS, InDoubt) as error:
             self._renewal_error = error
             return RETRY_PAUSE_S
         except (RingholdError, ValueError) as error:  # the record is gone, or the right, or the client is closed
-            self._renewal_error, self._held_until = error, -inf
+            if token == self.token:
+                self._renewal_error, self._held_until = error, -inf
+            return None
+        if token != self.token or self._held_until == -inf:  # a signal handler has released it, without waiting
             return None
         self._held_until = sent_at + SAFE_SHARE * self._ttl_s
         return self._until_renewal_s()

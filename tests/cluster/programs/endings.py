@@ -7,6 +7,7 @@ import asyncio
 import atexit
 import gc
 import os
+import queue
 import random
 import signal
 import sys
@@ -43,10 +44,18 @@ def handler_releases_a_lock():
 
 
 def handler_inside_of_the_lock_of_the_client():
-    """The signal arrives at the worst place."""
+    """The signal arrives at the worst place, and while a renewal is about to end."""
+
+    def late_touch(*arguments, **options):
+        try:
+            return ringhold.Client.touch(client, *arguments, **options)
+        finally:
+            if threading.current_thread() is not threading.main_thread():
+                renewers.put(threading.current_thread())
+                is_handled.wait()
 
     def handler(*_):
-        assert lock.release()
+        lock.release()
         write_batch(client)
         try:
             client.watch(KEY)
@@ -61,11 +70,16 @@ def handler_inside_of_the_lock_of_the_client():
             signal.raise_signal(signal.SIGUSR1)
 
     client = ringhold.Client(timeout=60)
-    lock = client.lock(KEY, ttl=60)
+    client.touch, renewers, is_handled = late_touch, queue.SimpleQueue(), threading.Event()
+    lock = client.lock(KEY, ttl=3)
     lock.acquire()
+    renewer = renewers.get()
     signal.signal(signal.SIGUSR1, handler)
     sys.setprofile(interrupt)
     client.topology()
+    is_handled.set()
+    renewer.join()
+    assert not lock.is_held
 
 
 def handler_closes():
