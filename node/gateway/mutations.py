@@ -104,6 +104,9 @@ def condition_of(condition: kv_pb2.Condition) -> Condition:
 
 def refusal_of(result: OperationResult, log_time_ms: int) -> RingholdError:
     """The error of an operation that changed nothing."""
+    if result.refusal == READS_TOO_LARGE and result.version:
+        message = f"the parts of a transaction name stored records of at most {result.version // MIB} MiB together"
+        return error_for("TRANSACTION_INVALID", message, {"limit": str(result.version)})
     if result.refusal == READS_TOO_LARGE:
         message = f"a transaction reads at most {READ_BYTES_MAX // MIB} MiB"
         return error_for("ANSWER_TOO_LARGE", message, {"limit": str(READ_BYTES_MAX)})

@@ -3,7 +3,6 @@
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain, groupby
-from math import inf
 from typing import NamedTuple
 
 import msgspec
@@ -140,7 +139,9 @@ class Applier:
         ones until the rows are replaced.
         """
         bytes_read_max, backlog = self.config.bytes_read_max, self.backlog
-        staged = StagedBatch(self._engine, batch, bytes_read_max if self.may_divide_entries else inf)
+        staged = StagedBatch(self._engine, batch)
+        if self.may_divide_entries:
+            staged.pause_at_bytes = bytes_read_max
         staged.prefetch(
             chain.from_iterable(each.reads for each in slice_ if each.may_prefetch and each.group not in backlog)
         )

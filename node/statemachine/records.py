@@ -5,6 +5,7 @@ are written atomically (P4). See docs/storage-format.md.
 """
 
 from collections.abc import Sequence
+from itertools import accumulate
 
 from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
@@ -68,6 +69,10 @@ READ_BYTES_MAX = 2 * MIB
 
 READ_ONLY_KEPT_BYTES_MAX = KIB
 """A larger outcome of a transaction without mutations is stored without its rows, and a retry reads again (P12)."""
+
+NAMED_BYTES_MAX = 16 * MIB
+"""The stored records of all parts of a transaction, which is applied without a pause (P12). From feature level 2 on."""
+NAMES_TOO_MUCH = THEN + encode_effect(READS_TOO_LARGE, NAMED_BYTES_MAX)
 
 RANGE_KEYS_MAX = 64
 RANGE_BYTES_MAX = MIB
@@ -156,7 +161,7 @@ class RecordStateMachine:
             outcome = encode_outcome(Verdict.ABORTED, self.state.log_time_ms)
         else:
             progress = self._progress
-            if not self._execute(command.operations, progress, staged):
+            if not self._execute(command, progress, staged):
                 return None
             version, effects = progress.end_command()
             log_time_ms = self.state.log_time_ms
@@ -167,8 +172,9 @@ class RecordStateMachine:
             self.dedupe.record(key, kept, command.owner, staged)
         return outcome
 
-    def _execute(self, operations: Sequence[Operation], progress: EntryProgress, staged: StagedBatch) -> bool:
+    def _execute(self, command: ParsedCommand, progress: EntryProgress, staged: StagedBatch) -> bool:
         """Remove the expired records under the keys of a command, then run it. Returns False after a pause."""
+        operations = command.operations
         if not progress.version:
             while self.state.expiring_keys and progress.operations < len(operations):
                 if staged.must_pause:
@@ -181,7 +187,8 @@ class RecordStateMachine:
             progress.operations = len(progress.effects)
             return progress.operations == len(operations)
         if operations[0][0] == TRANSACT:
-            progress.effects = self._transact(operations, staged)
+            is_refused = command.owner is not None and self._names_too_much(operations[1:], staged)
+            progress.effects = NAMES_TOO_MUCH if is_refused else self._transact(operations, staged)
         elif operations[0][0] == DELETE_RANGE:
             progress.effects = self._delete_range(Bounds(*operations[0][1:]), staged)
         elif operations[0][0] in KEEPING_HISTORY:
@@ -222,6 +229,10 @@ class RecordStateMachine:
                 size += len(stored)
             start = rows[-1][0] + b"\x00"
         return effects
+
+    def _names_too_much(self, operations: Sequence[Operation], staged: StagedBatch) -> bool:
+        sizes = (len(self._row(key, staged)) for _, key, _ in operations)
+        return any(size > NAMED_BYTES_MAX for size in accumulate(sizes))
 
     def _transact(self, operations: Sequence[Operation], staged: StagedBatch) -> bytes:
         """Apply one branch of a transaction, or nothing if one of its operations is refused. Returns the effects."""

@@ -17,15 +17,14 @@ class StagedBatch:
 
     `reader` must not change meanwhile, because rows loaded by `prefetch` are not read again. It may be another
     StagedBatch, for changes that may be discarded.
-
-    When `pause_at_bytes` have been read, a state machine continues its entry in another batch.
     """
 
-    __slots__ = ("_cache", "_pause_at_bytes", "_reader", "bytes_read", "changes")
+    __slots__ = ("_cache", "_reader", "bytes_read", "changes", "pause_at_bytes")
 
-    def __init__(self, reader: "Reader | StagedBatch", batch: WriteBatch, pause_at_bytes: float = inf) -> None:
+    def __init__(self, reader: "Reader | StagedBatch", batch: WriteBatch) -> None:
         self._reader = reader
-        self._pause_at_bytes = pause_at_bytes
+        self.pause_at_bytes = inf
+        """When this much has been read, a state machine continues its entry in another batch."""
         self.bytes_read = 0
         """The size of all values that were returned. A row is read before it is rewritten, so this bounds both."""
         self.changes = batch.changes
@@ -34,7 +33,7 @@ class StagedBatch:
 
     @property
     def must_pause(self) -> bool:
-        return self.bytes_read >= self._pause_at_bytes
+        return self.bytes_read >= self.pause_at_bytes
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value under `key` after the changes of the batch; None if there is none."""

@@ -119,3 +119,25 @@ async def test_a_page_ends_when_it_has_tested_too_many_bytes(rows_read, monkeypa
                 break
             request.page_token = page.next_page_token
         assert found == ([None] * 3 if request.count_only else sorted([7, 107, 207], reverse=request.descending))
+
+
+@virtual_time
+async def test_the_first_round_of_a_page_keeps_to_the_tested_bytes(rows_read, monkeypatch):
+    """A large page reads many entries of each partition at once. The next pages have the rest."""
+    monkeypatch.setattr(queries, "TESTED_BYTES_PER_PAGE_MAX", len(VALUE))
+    async with small_cluster("a") as cluster:
+        keys = {b"%03d" % number for number in range(40 * PARTITIONS)}
+        for key in keys:
+            await cluster.store(set_request(key, VALUE, {"all": "x"}))
+        rows_read.clear()
+        request = kv_pb2.GetByIndexRequest(
+            index="all", prefix=b"", limit=1_000, where=[{"index": "all", "prefix": b""}]
+        )
+        page = await cluster.nodes["a"].gateway.get_by_index(request, cluster.deadline)
+        assert len(rows_read) <= queries.ROWS_PER_READ + PARTITIONS
+        found = [match.key for match in page.matches]
+        while page.next_page_token:
+            request.page_token = page.next_page_token
+            page = await cluster.nodes["a"].gateway.get_by_index(request, cluster.deadline)
+            found += [match.key for match in page.matches]
+        assert found == sorted(keys)

@@ -67,6 +67,7 @@ def assert_sliced(engine):
 @pytest.mark.parametrize("kind", MUTATIONS)
 @virtual_time
 async def test_a_command_is_sliced_by_the_records_that_it_touches(kind):
+    """No engine write, and no reading before it, covers more than a few records."""
     engine = MeteredEngine()
     async with leading_groups(engine, config=CONFIG) as groups:
         await fill(groups, engine)
@@ -77,6 +78,7 @@ async def test_a_command_is_sliced_by_the_records_that_it_touches(kind):
 
 @virtual_time
 async def test_expiry_is_sliced():
+    """The commands that remove expired records are sliced like those of clients."""
     engine = MeteredEngine()
     async with leading_groups(engine, config=CONFIG) as groups:
         await fill(groups, engine, ttl_ms=1_000)
@@ -86,6 +88,7 @@ async def test_expiry_is_sliced():
 
 @virtual_time
 async def test_other_groups_go_on_and_the_own_one_keeps_its_order():
+    """Later commands of the same group wait for the backlog."""
     engine = MeteredEngine()
     async with leading_groups(engine, config=CONFIG) as groups:
         await fill(groups, engine)
@@ -101,6 +104,7 @@ async def test_other_groups_go_on_and_the_own_one_keeps_its_order():
 
 @virtual_time
 async def test_a_restart_continues_within_the_entry():
+    """Each operation is applied once, and a retry gets the outcome of all of them."""
     engine = MeteredEngine()
     async with leading_groups(engine, config=CONFIG) as groups:
         await fill(groups, engine)

@@ -3,10 +3,12 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.record_group import GROUP, START_MS
+from support.record_group import GROUP, START_MS, Group
 from support.rows import DictEngine, command_of
 
+from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
+from ringhold.node.gateway.mutations import refusal_of
 from ringhold.node.statemachine import encoding, history
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.records import RecordStateMachine
@@ -39,7 +41,9 @@ ENTRIES = st.lists(st.lists(st.tuples(st.integers(0, 20), COMMANDS), max_size=4)
 
 def step(rows, machine, entry, pause_at_bytes):
     batch = WriteBatch()
-    outcomes = machine.apply(machine.state.applied_index + 1, entry, StagedBatch(rows, batch, pause_at_bytes))
+    staged = StagedBatch(rows, batch)
+    staged.pause_at_bytes = pause_at_bytes
+    outcomes = machine.apply(machine.state.applied_index + 1, entry, staged)
     rows.write(batch)
     return outcomes
 
@@ -60,6 +64,7 @@ def replay(entries, pause_at_bytes, *, restarts=False):
 
 @given(entries=ENTRIES, pause_at_bytes=st.integers(1, 400))
 def test_pauses_change_neither_rows_nor_outcomes(entries, pause_at_bytes):
+    """Any entries, paused at any size, give what they give without a pause."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(history, "HISTORY_BYTES_MAX", 3 * history.CHANGE_BYTES_MIN)
         rows, outcomes = replay(entries, 2**60)
@@ -68,8 +73,22 @@ def test_pauses_change_neither_rows_nor_outcomes(entries, pause_at_bytes):
 
 
 def test_another_entry_is_not_continued():
+    """The progress of an entry with another term is damage."""
     rows, machine = DictEngine(), RecordStateMachine(group=GROUP, state=GroupState())
     command = command_of(*[encoding.encode_set(b"a", b"1")] * 3, request_id=b"1", anchor_ms=START_MS)
     assert step(rows, machine, LogEntry(term=1, log_time_ms=START_MS, commands=[command]), 1) is None
     with pytest.raises(Damaged, match="another entry"):
         step(rows, machine, LogEntry(term=2, log_time_ms=START_MS, commands=[command]), 1)
+
+
+@pytest.mark.parametrize(("owner", "parts", "is_refused"), [(b"", 15, False), (b"", 16, True), (None, 16, False)])
+def test_a_transaction_names_a_limited_size(owner, parts, is_refused):
+    """It can't pause, so it is refused, and changes nothing. A command of feature level 1 has no owner and no limit."""
+    group = Group()
+    group.run(encoding.encode_set(b"a", bytes(MIB)))
+    then = [*[encoding.encode_touch(b"a", 0)] * parts, encoding.encode_set(b"b", b"1")]
+    transaction = encoding.encode_transaction(b"a", (), then, ())
+    (outcome,) = group.apply(encoding.Command(b"id", START_MS, transaction, owner=owner).encode())
+    assert (group.row(b"b") is None) == is_refused
+    if is_refused:
+        assert refusal_of(outcome.results[-1], START_MS).reason == "TRANSACTION_INVALID"

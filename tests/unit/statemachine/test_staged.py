@@ -2,6 +2,8 @@
 
 from collections.abc import Sequence
 
+from hypothesis import given
+from hypothesis import strategies as st
 from support.rows import DictEngine
 
 from ringhold.node.statemachine.staged import CACHED_KEYS_MAX, StagedBatch
@@ -73,3 +75,17 @@ def test_scan_merges_pending_writes() -> None:
     assert [key for key, _ in view.scan(b"2", b"9", limit=2)] == [b"25", b"3"]
     assert [key for key, _ in view.scan(b"4", b"9", limit=4)] == [b"5", b"6", b"7", b"8"]
     assert [key for key, _ in view.scan(b"25", b"4", limit=9)] == [b"25", b"3"]
+
+
+KEYS = st.sampled_from([bytes([number]) for number in range(8)])
+VALUES = st.binary(max_size=4)
+
+
+@given(st.dictionaries(KEYS, VALUES), st.dictionaries(KEYS, st.none() | VALUES), st.integers(1, 8), st.integers(0, 9))
+def test_a_scan_does_not_depend_on_what_is_written_already(stored, changes, limit, bytes_max):
+    """Replicas cut their batches at different places, and must find the same rows."""
+    rows = DictEngine()
+    rows.rows = dict(stored)
+    found = StagedBatch(rows, WriteBatch(changes)).scan(b"\1", b"\7", limit=limit, bytes_max=bytes_max)
+    rows.write(WriteBatch(changes))
+    assert found == rows.scan(b"\1", b"\7", limit=limit, bytes_max=bytes_max)
