@@ -55,9 +55,6 @@ class Limits:
     requests_in_flight_max: int = limit(4_096)
     """Requests that the node processes at a time. More are rejected as `OVERLOADED`. If one client uses them up, others
     can exceed the limit by a quarter."""
-    request_bytes_in_flight_max: int = limit(64 * MIB)
-    """Size of the writes, batches and queries of clients that run or wait on the node, and again of the commands that
-    wait for their commit on it. More are rejected as `OVERLOADED`."""
     requests_waiting_max: int = limit(8_192)
     """Requests that wait while the event loop of the node is busy. More are cancelled by gRPC."""
     unread_answer_bytes_max: int = limit(128 * MIB)
@@ -73,6 +70,12 @@ class Limits:
     """Size of the metadata of a gRPC call, and of the headers of a REST request."""
     streams_per_connection_max: int = limit(256)
     """Concurrent gRPC calls of a connection."""
+    request_bytes_in_flight_max: int = limit(64 * MIB)
+    """Size of the writes, batches and queries of clients that run or wait on the node, and again of the commands that
+    wait for their commit on it. More are rejected as `OVERLOADED`."""
+    gathered_bytes_max: int = limit(64 * MIB)
+    """Size of the records that the node has read for answers which are not complete yet: for pages, for batches, and
+    for watchers that are behind. Further requests wait for a second, and are then rejected as `OVERLOADED`."""
 
     def check_key(self, key: bytes) -> None:
         if not key:

@@ -8,8 +8,8 @@ the end of its name.
 """
 
 import re
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Container, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, Literal, Self, TypeAlias
 
@@ -20,6 +20,7 @@ from ..api.limits import MIB, Limits
 from ..ring.hashing import PARTITIONS_MAX
 from ..ring.node import WEIGHT_MAX
 from ..ring.topology import REPLICATION_FACTOR_MAX
+from .memory_budget import BUDGET_BYTES_MIN, MemoryBudget, default_budget_bytes
 from .shutdown.policy import parse_pod_name
 from .storage.cache import CACHE_BYTES_MAX
 
@@ -238,6 +239,15 @@ class NodeConfig(BaseModel):
 
     With `lease`, a leader answers reads without contacting other replicas. With `quorum`, every read contacts a
     majority. Use it if the clock of a machine can stop, for example when a hypervisor pauses it."""
+    memory_bytes: Annotated[
+        int | None,
+        Field(ge=BUDGET_BYTES_MIN, le=TIB),
+        Help(STORAGE, "BYTES", "¾ of the container's limit, else ¼ of the machine"),
+    ] = None
+    """Memory that the node may use.
+
+    It [sizes caches, buffers and admission](operations.md#memory). Below 2 GiB it lowers the defaults of some other
+    settings."""
     row_cache_bytes: Annotated[int, Field(ge=0, le=64 * GIB), Help(STORAGE)] = CACHE_BYTES_MAX
     """Memory for records that are read often. 0 disables the cache."""
     snapshot_bytes_per_s_max: Annotated[int, Field(ge=0, le=TIB), Help(STORAGE)] = 64 * MIB
@@ -290,6 +300,27 @@ class NodeConfig(BaseModel):
     def timeout_factor(self) -> float:
         """By how much the timeouts between nodes are longer than by default."""
         return self.round_trip_ms_max / ROUND_TRIP_MS_DEFAULT
+
+    @property
+    def memory(self) -> MemoryBudget:
+        return MemoryBudget(self.memory_bytes or default_budget_bytes())
+
+    def within_memory(self, given: Container[str]) -> Self:
+        """Lower the defaults that the memory is too small for. The `given` settings, by name, stay as they are."""
+        memory = self.memory
+        shares = {
+            "request_bytes_in_flight_max": memory.request_bytes,
+            "unread_answer_bytes_max": memory.unread_answer_bytes,
+            "gathered_bytes_max": memory.gathered_bytes,
+            "watches_max": memory.watches,
+        }
+        lowered = {
+            name: min(share, getattr(self.limits, name))
+            for name, share in shares.items()
+            if f"limits.{name}" not in given
+        }
+        row_cache_bytes = self.row_cache_bytes if "row_cache_bytes" in given else memory.cache_bytes
+        return self.model_copy(update={"limits": replace(self.limits, **lowered), "row_cache_bytes": row_cache_bytes})
 
     @property
     def needs_users(self) -> bool:

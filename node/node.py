@@ -51,10 +51,10 @@ from .membership.refusal_log import RefusalLog
 from .membership.topology_contact import TopologyContact
 from .membership.topology_follower import TopologyFollower
 from .peers.dial_log import DialLog
-from .peers.exchange import Exchange, request_failed
+from .peers.exchange import Exchange, ExchangeConfig, request_failed
 from .peers.incarnations import NONCE_BITS, Incarnations, OldDiskReported, nonce_with_checksum
 from .peers.links import LinkChanged, Links
-from .peers.raft_exchange import RaftExchange
+from .peers.raft_exchange import RaftExchange, RaftExchangeConfig
 from .peers.sessions import PeerSessions
 from .peers.transport import PeerAddress, Transport
 from .raft.states import ReplicaConfig
@@ -235,7 +235,10 @@ class RunningNode:
         )
         self._links = Links(clock=parts.clock, publish=self._handle_event, timeout_factor=self.settings.timeout_factor)
         self._raft_exchange = RaftExchange(
-            heartbeat_transport=self.transport, links=self._links, supervisor=self.supervisor
+            heartbeat_transport=self.transport,
+            links=self._links,
+            supervisor=self.supervisor,
+            config=RaftExchangeConfig(unsent_bytes_max=self.settings.memory.unsent_raft_bytes),
         )
 
     def _compose_replication(self, parts: NodeParts) -> None:
@@ -249,6 +252,7 @@ class RunningNode:
             publish=self._handle_event,
             config=GroupsConfig(
                 pending_bytes_max=self.settings.limits.request_bytes_in_flight_max,
+                log_cache_bytes=self.settings.memory.log_cache_bytes,
                 replica=ReplicaConfig(uses_leases=self.settings.reads == "lease"),
                 timeout_factor=self.settings.timeout_factor,
             ),
@@ -304,7 +308,12 @@ class RunningNode:
         )
         self.peering = PeerSessions(
             transport=self.transport,
-            requests=Exchange(server=service, links=self._links, supervisor=self.supervisor),
+            requests=Exchange(
+                server=service,
+                links=self._links,
+                supervisor=self.supervisor,
+                config=ExchangeConfig(unsent_reply_bytes_max=self.settings.memory.unsent_reply_bytes),
+            ),
             raft=self._raft_exchange,
             links=self._links,
         )

@@ -47,6 +47,7 @@ from .local.topology_store import FORMED_KEY, TOPOLOGY_KEY, stored_topology
 from .logs import event_log, get_logger
 from .membership.identity import NodeSettings
 from .membership.identity_conflict import GenerationTooLow
+from .memory_budget import MemoryBudget
 from .node import NodeParts, RunningNode
 from .peers.authentication import Authenticator
 from .peers.dial_log import DialLog
@@ -60,15 +61,17 @@ from .runtime.descriptors import DescriptorGuard, limit_descriptors
 from .runtime.events import EventLog
 from .runtime.garbage_collector import freeze_existing_objects
 from .runtime.log_limit import LogRateLimit
+from .runtime.reclaiming import limit_arenas, reclaim_memory
 from .runtime.signals import stop_signals
 from .runtime.supervisor import ErrorHandler, Supervisor
 from .server.access_control import AccessControl
 from .server.calls import GrpcCalls
-from .server.grpc_choice import fastest_server
+from .server.grpc_choice import aio_server, fastest_server
 from .server.http import ClusterChecks, application
 from .server.http_connections import serving_http
 from .server.listeners import AddressUnavailable, bind
 from .server.metrics import NodeCollector, registry
+from .server.reception import Reception
 from .server.rest.api import RestApi
 from .server.rest.browsers import BrowserPolicy
 from .server.services import handlers
@@ -188,6 +191,7 @@ def prepare_process() -> None:
         )
     os.umask(0o077)  # for the files of the storage engine
     limit_descriptors()
+    limit_arenas()
 
 
 async def run_once(config: NodeConfig, signals: StopSignals, above_generation: int) -> RunResult:
@@ -229,7 +233,7 @@ async def running_node(
         folder = DataFolder(config.data_dir)
         stack.callback(folder.close)
         folder.identity()  # refuses format 1 before its missing cluster secret is reported or created
-        server = make_grpc_server(config.limits, config.grpc_server)
+        server = make_grpc_server(config.limits, config.grpc_server, config.memory)
         bind_grpc(server, config.grpc, tls)
         listeners = [stack.enter_context(listener) for listener in bind(config.http, "HTTP")]
         cluster_secrets = open_cluster_secrets(config)
@@ -258,6 +262,7 @@ async def running_node(
         follow_changed_files(node, config, checks)
         guard_descriptors(node, config)
         maintenance = maintain_engine(engine, BootClock(), lambda: sequenced.position.sequence)
+        node.supervisor.spawn("memory", reclaim_memory(node.settings.memory.total_bytes, BootClock()))
         node.supervisor.spawn("engine maintenance", maintenance)
         try:
             await node.start()
@@ -372,6 +377,7 @@ def node_settings(config: NodeConfig, identity: Identity) -> NodeSettings:
         gossip=(local() if loopback else lan()).with_timeout_factor(config.timeout_factor),
         timeout_factor=config.timeout_factor,
         scrub_bytes_per_s=config.scrub_bytes_per_s,
+        memory=config.memory,
     )
 
 
@@ -454,7 +460,7 @@ def open_or_rebuild_engine(
         folder=folder,
         identity=identity,
         seeds=[seed for seed in config.seeds if seed != config.http_address],
-        open_engine=partial(open_engine, config.engine),
+        open_engine=partial(open_engine, config.engine, memory=config.memory),
         random_bits=secrets.randbits,
         log=log_storage_warning,
         needs_new_engine_id=above_generation > 0,
@@ -483,14 +489,20 @@ def log_storage_warning(event: str, /, **figures: object) -> None:
     get_logger("storage").warning(event, **figures)
 
 
-def make_grpc_server(limits: Limits, implementation: GrpcImplementation) -> grpc.aio.Server:
+def make_grpc_server(
+    limits: Limits, implementation: GrpcImplementation, memory: MemoryBudget | None = None
+) -> grpc.aio.Server:
     """The gRPC server, with the limits that the library enforces."""
+    memory = memory or MemoryBudget()
     options = (
         ("grpc.so_reuseport", 0),
         ("grpc.max_receive_message_length", limits.message_bytes_max * MESSAGE_BYTES_HARD_MAX_FACTOR),
         ("grpc.max_send_message_length", -1),
         ("grpc.max_metadata_size", limits.metadata_bytes_max),
         ("grpc.max_concurrent_streams", limits.streams_per_connection_max),
+        # By default the window grows to 4 MiB and more, which any caller could fill for each of its calls.
+        ("grpc.http2.bdp_probe", 0),
+        ("grpc.http2.lookahead_bytes", memory.window_bytes),
         # Calls that wait while the event loop is busy. The library cancels some of them at random above the first
         # number, by default 1,000, and all above the second. server/calls.py refuses excess calls with an error.
         ("grpc.server.max_pending_requests", limits.requests_waiting_max),
@@ -504,7 +516,8 @@ def make_grpc_server(limits: Limits, implementation: GrpcImplementation) -> grpc
         # gRPC's clients send such pings when they measure the bandwidth while an answer takes long.
         ("grpc.http2.max_ping_strikes", 0),
     )
-    return fastest_server(options) if implementation == "completion-queue" else grpc.aio.server(options=options)
+    make = fastest_server if implementation == "completion-queue" else aio_server
+    return make(options, Reception(limits, memory))
 
 
 def bind_grpc(server: grpc.aio.Server, address: str, tls: NodeTls | None) -> None:
@@ -593,7 +606,7 @@ async def start_servers(
     )
     others = application(node, transport.accept_raft, checks, access, registry(collector))
     context = checks.tls.server_context if checks.tls else None
-    await stack.enter_async_context(serving_http(others, rest.handle, listeners, context))
+    await stack.enter_async_context(serving_http(others, rest.handle, listeners, context, config.memory))
 
 
 async def drain(node: RunningNode, server: grpc.aio.Server, drain_timeout_s: float) -> None:

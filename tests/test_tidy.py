@@ -126,7 +126,13 @@ REQUEST_BORDERS = ("node/server/calls.py", "node/peers/exchange.py")
 CALLBACKS = ("api/client/tokens.py",)
 """These call a function of the program, and make its exception the cause of the error of a call."""
 
-TASK_OWNERS = (*SUPERVISORS, "node/cli/", "node/peers/network_transport.py", "api/client/async_connections.py")
+TASK_OWNERS = (
+    *SUPERVISORS,
+    "node/cli/",
+    "node/server/reception.py",
+    "node/peers/network_transport.py",
+    "api/client/async_connections.py",
+)
 """These create tasks, and wait for all of them."""
 
 EVERYWHERE = [

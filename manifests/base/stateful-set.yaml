@@ -124,7 +124,7 @@ spec:
           resources:
             requests:
               cpu: 250m # three pods fit on a machine with two cores; a node under load uses one core
-              memory: 256Mi
+              memory: 768Mi # what a node may use under load: three quarters of the limit
             limits:
               memory: 1Gi
           securityContext:

@@ -168,7 +168,7 @@ def make_config(given: Mapping[str, Given]) -> NodeConfig:
         table, _, key = name.rpartition(".")
         (values[table] if table else values)[key] = setting.value
     try:
-        return NodeConfig.model_validate(values)
+        return NodeConfig.model_validate(values).within_memory(given)
     except ValidationError as error:
         raise first_problem(error, given) from error
 

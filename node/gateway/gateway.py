@@ -8,7 +8,7 @@ Its rights have been checked.
 import asyncio
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import Any, TypeAlias
 
 import msgspec
@@ -41,6 +41,7 @@ from ..statemachine.encoding import (
 from ..statemachine.levels import check_enabled, owner_at
 from .counts import Counts
 from .delete_range import RangeDeletes
+from .gathering import Gathering, GatheringRoom
 from .index_query import IndexQueries, fill_record, is_stale
 from .mutations import MutationRequest, fill_result, mutation_result, operation_of, previous_not_allowed, refusal_of
 from .ordered_commands import OrderedCommands
@@ -93,6 +94,7 @@ class Gateway:
         self._topology = topology
         self._limits = limits
         self._rng = rng
+        self._batch_room = GatheringRoom(limits.gathered_bytes_max)
         self._counts = Counts(index_queries, limits)
         self._range_deletes = RangeDeletes(router=router, limits=limits, rng=rng)
 
@@ -215,13 +217,14 @@ class Gateway:
         batch = BatchInProgress(operations=len(request.operations), bytes_max=self._limits.batch_bytes_max, owner=owner)
         await self._sort_operations(request, batch)
         independent, ordered = batch.independent_and_ordered()
-        if len(batch.reads) > READS_PER_WAVE:
-            tasks = [self._read_in_waves(batch, deadline)]
-        else:
-            tasks = [self._read_for_batch(*where, items, batch, deadline) for where, items in batch.reads.items()]
-        tasks += [self._run_in_order(in_order, batch, deadline) for in_order in ordered]
-        tasks += [self._run_at_once(independent, batch, deadline)]
-        await asyncio.gather(*tasks)
+        async with self._batch_room.enter() if batch.reads else nullcontext() as batch.gathering:
+            if len(batch.reads) > READS_PER_WAVE:
+                tasks = [self._read_in_waves(batch, deadline)]
+            else:
+                tasks = [self._read_for_batch(*where, items, batch, deadline) for where, items in batch.reads.items()]
+            tasks += [self._run_in_order(in_order, batch, deadline) for in_order in ordered]
+            tasks += [self._run_at_once(independent, batch, deadline)]
+            await asyncio.gather(*tasks)
         return batch.response
 
     async def _sort_operations(self, request: kv_pb2.BatchRequest, batch: "BatchInProgress") -> None:
@@ -294,6 +297,7 @@ class Gateway:
             read = self._read_stale if stale else self._read_newest
             bytes_max = max(1, min(bytes_max, batch.bytes_max - batch.response_bytes))
             header, rows = await read(partition, [key for _, key in items], deadline, bytes_max)
+            rows = batch.reserve(rows)
         except RingholdError as error:
             if len(items) > 1 and isinstance(error, DataLoss) and "records" in error.details:
                 middle = len(items) // 2  # a lost record must not fail the reads of the others
@@ -301,7 +305,6 @@ class Gateway:
                 return unread + await self._read_within(bytes_max, partition, stale, items[middle:], batch, deadline)
             batch.fail((position for position, _ in items), error)
             return []
-        rows = batch.reserve(rows)
         for (position, _), row in zip(items, rows, strict=False):
             if batch.read_in_slice == OPERATIONS_PER_SLICE:
                 await next_slice()
@@ -447,6 +450,7 @@ class BatchInProgress:
         self.bytes_max = bytes_max
         self.response_bytes = 0
         self.is_full = False
+        self.gathering: Gathering | None = None
         self.large_read = asyncio.Lock()
         self.read_in_slice = 0
         self.commands: list[BatchCommand] = []
@@ -488,14 +492,18 @@ class BatchInProgress:
         return independent, ordered
 
     def reserve(self, rows: Sequence[bytes | None]) -> Sequence[bytes | None]:
-        """Reserve room in the response for the first rows that fit, and return them."""
+        """Reserve room in the response for the first rows that fit, and return them. Raises Overloaded."""
+        assert self.gathering is not None
+        size, fitting = 0, rows
         for count, row in enumerate(rows):
-            size = self.response_bytes + len(row or b"")
-            if size > self.bytes_max:
-                self.is_full = True
-                return rows[:count]
-            self.response_bytes = size
-        return rows
+            if self.response_bytes + size + len(row or b"") > self.bytes_max:
+                fitting = rows[:count]
+                break
+            size += len(row or b"")
+        self.gathering.add(size)
+        self.response_bytes += size
+        self.is_full |= len(fitting) < len(rows)
+        return fitting
 
     def no_room(self) -> InvalidRequest:
         """The error of the reads that were left out. Their size is not known."""

@@ -27,11 +27,12 @@ from ..replication.pending import NotLeader
 from ..runtime.clock import Clock
 from ..runtime.event_loop import next_slice
 from ..statemachine.encoding import StoredRecord, decode_row
-from ..statemachine.merge import InvalidAnswer, NodeMatches, Page, merge_page
+from ..statemachine.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
 from ..statemachine.queries import FILTERS_MAX, GroupCount, IndexCount, QuerySpec
 from ..storage import keyspace
 from ..storage.keyspace import Bounds
 from . import page_token
+from .gathering import Gathering, GatheringRoom
 from .leader_cache import LeaderCache
 from .local_query import MATCHES_PER_SLICE, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms
 from .lost_groups import LostReplicas, no_healthy_replica
@@ -43,6 +44,9 @@ PAGE_ITEMS_DEFAULT = 100
 
 SHORT_PAGES_MAX = 1e-4
 """The highest accepted share of pages that end early because a node had more of the matches than it was asked for."""
+
+PAGES_GATHERED_MAX = 4
+"""All nodes together send this many times the bytes of a page, and each at least one match. Lower: shorter pages."""
 
 NEGLIGIBLE = 1e-6
 """A sum ends when its next term is smaller than this fraction of it, because later terms only get smaller."""
@@ -69,6 +73,7 @@ class GatheredPage:
     missing: list[int]
     is_stale: bool
     lost_replicas: LostReplicas
+    gathering: Gathering | None = None
     answers: list[NodeMatches] = field(default_factory=list)
     behind_ms: int | None = 0
     asked: dict[int, list[str]] = field(default_factory=dict)
@@ -78,6 +83,8 @@ class GatheredPage:
         refused = set(reply.refused)
         answered = {group for group in asked if group not in refused}
         if answered:
+            if self.gathering is not None:
+                self.gathering.add(response_bytes(reply.answer.matches))
             self.answers.append(reply.answer)
             self.counts.update({count.group: count for count in reply.counts if count.group in answered})
             self.behind_ms = max_behind_ms((self.behind_ms, reply.behind_ms))
@@ -118,6 +125,7 @@ class IndexQueries:
         self._retry_policy = retry_policy
         self._clock = clock
         self._limits = limits
+        self._room = GatheringRoom(limits.gathered_bytes_max)
 
     async def get_page(
         self, request: kv_pb2.GetByIndexRequest, topology: Topology, deadline: float, user: Permissions | None
@@ -173,14 +181,15 @@ class IndexQueries:
     async def gather(
         self, groups: Sequence[int], spec: QuerySpec, request: PageRequest, deadline: float
     ) -> GatheredPage:
-        """Query the groups as the request demands. Raises Incomplete and DataLoss unless `allow_partial`."""
+        """Query the groups as requested. Raises Overloaded; without `allow_partial` Incomplete, DataLoss."""
         lost_replicas = LostReplicas(self._clock, self._leader_cache)
-        page_so_far = GatheredPage(list(groups), is_stale(request.consistency), lost_replicas)
-        await self._query_until_complete(page_so_far, spec, deadline, wait_for_all=not request.allow_partial)
-        if page_so_far.missing and not request.allow_partial:
-            raise incomplete_error(page_so_far.missing)
-        if spec.limit > MATCHES_PER_SLICE:
-            await next_slice()  # for the merge: the answers to many queries arrive in one frame
+        async with self._room.enter() as gathering:
+            page_so_far = GatheredPage(list(groups), is_stale(request.consistency), lost_replicas, gathering)
+            await self._query_until_complete(page_so_far, spec, deadline, wait_for_all=not request.allow_partial)
+            if page_so_far.missing and not request.allow_partial:
+                raise incomplete_error(page_so_far.missing)
+            if spec.limit > MATCHES_PER_SLICE:
+                await next_slice()  # for the merge: the answers to many queries arrive in one frame
         return page_so_far
 
     async def _query_until_complete(
@@ -324,7 +333,8 @@ def page_limit(asked: int, limits: Limits) -> int:
 
 def with_node_limit(spec: QuerySpec, groups: int, groups_in_all: int, nodes: int) -> QuerySpec:
     """The query with the limit for one of `nodes` nodes, which leads `groups` of the groups."""
-    return replace(spec, limit=node_limit(spec.limit, groups, groups_in_all, nodes))
+    bytes_max = min(spec.bytes_max, max(1, spec.bytes_max * PAGES_GATHERED_MAX * groups // groups_in_all))
+    return replace(spec, limit=node_limit(spec.limit, groups, groups_in_all, nodes), bytes_max=bytes_max)
 
 
 @lru_cache(maxsize=LIMITS_CACHED_MAX)

@@ -14,7 +14,7 @@ from math import ceil
 from typing import TypeAlias, cast
 
 from ...api.errors import Compacted, InvalidRequest, Overloaded, RingholdError, Unavailable
-from ...api.limits import KIB, Limits
+from ...api.limits import KIB, MIB, Limits
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_operation_error
 from ...api.watch_token import WatchToken, decode_watch_token, token_bytes
@@ -24,6 +24,7 @@ from ..runtime.clock import Clock
 from ..runtime.event_loop import next_slice
 from ..statemachine.history import StoredChange
 from .change_feed import UNANSWERED_S_MAX, ChangeFeed, GroupChanges
+from .gathering import GatheringRoom
 from .index_query import fill_record, incomplete_error
 from .retries import isolated_error
 from .watchers import Selection, Watcher, selection_of
@@ -33,6 +34,9 @@ PROGRESS_INTERVAL_S = 0.9
 
 PAGE_BYTES_MAX = 512 * KIB
 """A response ends with the change that reaches this size. So it examines at most 512 of them (P8)."""
+
+READ_BYTES_EXPECTED = 2 * MIB
+"""One change with its previous record. The read of a watcher is counted only when all leaders have answered."""
 
 STARTS_PER_TURN = 128
 """Watches of a stream that begin with one request to each leader."""
@@ -58,6 +62,7 @@ class Watches:
         self.limits = limits
         self.clock = clock
         self.rng = rng
+        self.room = GatheringRoom(limits.gathered_bytes_max, READ_BYTES_EXPECTED)
         self.streams: dict[WatchStream, None] = {}
         self.count = 0
         """The watches of all streams."""
@@ -246,7 +251,7 @@ class WatchStream:
         tails, positions = self._feed.tails, watcher.positions
         uncached = [group for group, position in positions.items() if position < tails[group].start]
         self._watches.rng.shuffle(uncached)  # the first ones may fill the reply
-        answers = await self._feed.read(uncached, positions)
+        answers = await self._read_from_leaders(uncached, positions) if uncached else {}
         if not self._is_running(watcher):
             return None
         if error := compacted_error(answers, positions):
@@ -269,6 +274,16 @@ class WatchStream:
         watcher.is_report_due = False
         response.token = self._token(watcher.selection, watcher.groups, positions)
         return response
+
+    async def _read_from_leaders(self, groups: Sequence[int], after: Mapping[int, int]) -> dict[int, GroupChanges]:
+        """Returns nothing if there is no room. The watcher then tries again with its next report of progress."""
+        try:
+            async with self._watches.room.enter() as gathering:
+                answers = await self._feed.read(groups, after)
+                gathering.add(sum([change.size for answer in answers.values() for change in answer.changes]))
+                return answers
+        except Overloaded:
+            return {}
 
     def _is_running(self, watcher: Watcher) -> bool:
         return self.watchers.get(watcher.watch_id) is watcher

@@ -1,6 +1,6 @@
 """A node's settings, and what it reports about itself to other nodes."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ...api.limits import Limits
 from ...gossip.config import GossipConfig
@@ -9,6 +9,7 @@ from ...ring.node import NodeDescriptor
 from ...ring.topology import FEATURE_LEVEL
 from ..local.starts import ProcessIncarnation
 from ..local.topology_store import TopologyStore
+from ..memory_budget import MemoryBudget
 from .formation import FormationState, hash_of_seeds
 
 
@@ -31,6 +32,7 @@ class NodeSettings:
     gossip: GossipConfig
     scrub_bytes_per_s: int = 0
     timeout_factor: float = 1.0
+    memory: MemoryBudget = field(default_factory=MemoryBudget)
     feature_level_max: int = FEATURE_LEVEL
     """Lower only in the simulator, where it stands for an earlier release."""
 

@@ -5,8 +5,10 @@ received it. The contents of requests do not matter here. See docs/protocols/pee
 """
 
 import asyncio
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from math import inf
 from typing import Protocol, TypeVar
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Failure, Frame, Reply, Request
@@ -16,6 +18,7 @@ from .send_queues import FrameBudget, SendQueue, SendQueues
 from .transport import Session
 
 Respond = Callable[[Reply], None]
+SMALL_REPLY_BYTES_MAX = 64 * 1024
 Message = TypeVar("Message", Request, Reply)
 
 
@@ -42,12 +45,16 @@ class ExchangeConfig:
     frame_messages_max: a higher value makes the receiver's callback for each frame longer.
     pending_requests_max: requests to one peer without a reply. Further requests are refused.
     unsent_replies_max: replies that one peer has not accepted. Beyond it the session is closed.
+    serve_below_bytes: while the unsent replies to a peer are this large, its next requests wait.
+    unsent_reply_bytes_max: for all peers; one gets half. Beyond it a large reply is dropped, as if it were lost.
     """
 
     frame_bytes_max: int = 1024 * 1024
     frame_messages_max: int = 256
     pending_requests_max: int = 4_096
     unsent_replies_max: int = 8_192
+    serve_below_bytes: int = 2 * 1024 * 1024
+    unsent_reply_bytes_max: int = 128 * 1024 * 1024
 
 
 @dataclass(slots=True)
@@ -69,6 +76,12 @@ class RequestQueue(SendQueue[Frame]):
         self.pending: dict[int, PendingRequest] = {}
         self.requests: list[Request] = []
         self.replies: list[Reply] = []
+        self.reply_sizes: list[int] = []
+        self.reply_bytes = 0
+        self.unserved: deque[tuple[Request, float]] = deque()
+        """Requests of the peer that wait until it has accepted earlier replies, and their deadlines."""
+        self.on_room: Callable[[], object] | None = None
+        """To call after the next frame was taken."""
 
     @property
     def expects_more(self) -> bool:
@@ -80,7 +93,12 @@ class RequestQueue(SendQueue[Frame]):
     def take_frame(self) -> Frame:
         """Replies have priority, because their requests have been waiting for longer."""
         budget = FrameBudget(self._config.frame_messages_max, self._config.frame_bytes_max)
-        replies = remove_first(self.replies, budget.fit(reply.ByteSize() for reply in self.replies))
+        replies = remove_first(self.replies, budget.fit(self.reply_sizes))
+        self.reply_bytes -= sum(self.reply_sizes[: len(replies)])
+        del self.reply_sizes[: len(replies)]
+        if self.on_room is not None:
+            asyncio.get_running_loop().call_soon(self.on_room)
+            self.on_room = None
         requests = remove_first(self.requests, budget.fit(request.ByteSize() for request in self.requests))
         for request in requests:
             self.pending[request.id].is_sent = True
@@ -142,6 +160,7 @@ class Exchange:
             return
         self.queues.remove(queue)
         queue.numbers.is_open = False
+        queue.unserved.clear()
         self._fail_all(queue, "the session ended")
 
     def give_up_requests(self, peer_id: str) -> None:
@@ -166,21 +185,40 @@ class Exchange:
                 pending.timer.cancel()
                 if not pending.reply.done():
                     pending.reply.set_result(reply)
-        for request in frame.requests:
+        now = asyncio.get_running_loop().time()
+        queue.unserved.extend([(request, now + (request.timeout_ms / 1000 or inf)) for request in frame.requests])
+        self._serve(queue, now)
+        if len(queue.unserved) > self._config.unsent_replies_max:
+            self.queues.disconnect_slow_peer(queue)
+
+    def _serve(self, queue: RequestQueue, now: float) -> None:
+        """Serve requests in their order while there is room, because a frame of small reads can ask for 256 MiB."""
+        while queue.unserved and queue.reply_bytes < self._config.serve_below_bytes:
+            request, deadline = queue.unserved.popleft()
+            if deadline < now:
+                continue
             respond = self._make_respond(queue, request.id)
             try:
                 self._server.serve(request, respond)
             except Exception as error:
-                self._supervisor.report_request_error(f"request of {session.peer_id}", error)
+                self._supervisor.report_request_error(f"request of {queue.session.peer_id}", error)
                 respond(request_failed())
+        if queue.unserved:
+            queue.on_room = lambda: self._serve(queue, asyncio.get_running_loop().time())
 
     def _make_respond(self, queue: RequestQueue, request_id: int) -> Respond:
         def respond(reply: Reply) -> None:
             if len(queue.replies) >= self._config.unsent_replies_max:
                 self.queues.disconnect_slow_peer(queue)
                 return
+            if (size := reply.ByteSize()) > SMALL_REPLY_BYTES_MAX:
+                free = self._config.unsent_reply_bytes_max - sum(each.reply_bytes for each in self.queues.all())
+                if queue.reply_bytes >= free:
+                    reply, size = Reply(failure=Failure(reason="LOST", message="there was no room for the reply")), 0
             reply.id = request_id
             queue.replies.append(reply)
+            queue.reply_sizes.append(size)
+            queue.reply_bytes += size
             queue.notify()
 
         return respond

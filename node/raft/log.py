@@ -200,17 +200,17 @@ class Log:
         count = count_within_bounds(sizes, ENTRIES_IN_MEMORY_MAX, bytes_max)
         return self._read_entries(first, first + count - 1)
 
-    def evict(self, applied_index: int) -> None:
+    def evict(self, applied_index: int, bytes_max: int = BYTES_IN_MEMORY_MAX) -> None:
         """Removes applied entries from memory if they exceed a limit. They stay in storage.
 
         Keeps half of the limit, so that this happens rarely.
         """
-        if len(self._tail) <= ENTRIES_IN_MEMORY_MAX and self._tail_bytes <= BYTES_IN_MEMORY_MAX:
+        if len(self._tail) <= ENTRIES_IN_MEMORY_MAX and self._tail_bytes <= bytes_max:
             return
         applied = applied_index + 1 - self._tail_start
         count = max(0, len(self._tail) - ENTRIES_IN_MEMORY_MAX // 2)
         size = sum(len(entry.encoded) for entry in self._tail[count:applied])
-        while size > BYTES_IN_MEMORY_MAX // 2:
+        while size > bytes_max // 2:
             size -= len(self._tail[count].encoded)
             count += 1
         self._evict(min(count, applied))

@@ -16,7 +16,7 @@ from ...api.errors import Overloaded, Unavailable
 from ...api.limits import MIB, too_large
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ...ring.topology import SYSTEM_GROUP
-from ..raft.log import Entry
+from ..raft.log import BYTES_IN_MEMORY_MAX, Entry
 from ..raft.messages import APPEND
 from ..raft.replica import Replica
 from ..raft.states import RecoveredReplica, ReplicaConfig
@@ -85,6 +85,7 @@ class GroupsConfig:
 
     * `pending_commands_max`, `pending_bytes_max`: commands without an outcome. More are refused as overload.
     * `answer_bytes_max`: rows that one batch may read from one group. Larger answers are refused.
+    * `log_cache_bytes`: applied entries in memory, of all logs together.
     * `replica`: the settings of each replica.
     * `timeout_factor`: by how much the timeouts are longer, because the peers are far away.
     """
@@ -92,6 +93,7 @@ class GroupsConfig:
     pending_commands_max: int = 16_384
     pending_bytes_max: int = 64 * MIB
     answer_bytes_max: int = 3 * MIB
+    log_cache_bytes: int = 64 * MIB
     replica: ReplicaConfig = field(default_factory=ReplicaConfig)
     applier: ApplierConfig = field(default_factory=ApplierConfig)
     timeout_factor: float = 1.0
@@ -579,7 +581,10 @@ class Groups:
             await self._clock.sleep(TICK_INTERVAL_S)
             now = self._clock.now()
             self._support.patience.record_delay(now - due_at, now)
+            cache_bytes = self._config.log_cache_bytes // max(1, len(self._replicas))
             for count, replica in enumerate(list(self._replicas.values()), 1):
+                if cache_bytes < BYTES_IN_MEMORY_MAX:
+                    replica.log.evict(replica.applied_index, cache_bytes)
                 if (ready := replica.tick(now)) is not None:
                     self._write_loop.carry_out(replica, ready)
                 if self._applier.has_log_to_compact(replica):

@@ -5,7 +5,7 @@ bare status of the library. The REST API calls the same handlers. See docs/proto
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import aclosing, closing
+from contextlib import aclosing, closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NoReturn, TypeAlias, TypeVar
@@ -26,7 +26,8 @@ from ..runtime.supervisor import Supervisor
 from .access_control import CHANGE_METHODS, AccessControl
 from .admission import Admission, Lane
 from .fair_share import FairShare, overloaded
-from .request_limits import REQUEST_LIMITS
+from .reception import CallerCheck, ClientMethod
+from .request_limits import REQUEST_LIMITS, check_field_count
 from .unread_answers import CALL_BYTES, SMALL_ANSWER_BYTES_MAX, UnreadAnswers
 from .watch_call import WatchCall
 
@@ -104,7 +105,29 @@ class GrpcCalls:
             )
         if watches is not None:
             handlers["Watch"] = grpc.stream_stream_rpc_method_handler(self._watch(f"{service}/Watch", watches))
-        return grpc.method_handlers_generic_handler(service, handlers)
+        guarded: dict[str, Any] = {
+            name: ClientMethod(handler, self._caller_check(f"{service}/{name}")) for name, handler in handlers.items()
+        }
+        return grpc.method_handlers_generic_handler(service, guarded)
+
+    def _caller_check(self, method: str) -> CallerCheck:
+        access = self._access
+
+        def check(context: Any) -> Exception | None:
+            try:
+                self._admit(context)
+                if access is not None:
+                    access.authenticate(method, context)
+            except Exception as error:
+                return error
+            return None
+
+        def caller(context: Any) -> str:
+            with suppress(RingholdError):  # the rules have changed since the check; the handler reports it
+                return caller_of(None if access is None else access.authenticate(method, context), context)
+            return caller_of(None, context)
+
+        return CallerCheck(check, caller, lambda context, error: self._abort(context, method, error))
 
     def _watch(self, method: str, watches: Watches) -> Callable[[AsyncIterator[bytes], Any], Awaitable[None]]:
         counters, access, unread = self.counters, self._access, self.counters.unread_answers
@@ -290,6 +313,9 @@ class GrpcCalls:
             self._supervisor.report_request_error(method, error)
             error = error_for("UNKNOWN", "the node failed to process the request; its log has the error")
         self.counters.count(method, error.reason)
+        # A future that has raised the error would keep the request and the call in a reference cycle, and gRPC refuses
+        # all calls of a connection on which too many old ones still exist.
+        error.__traceback__ = None
         await abort(context, error)
 
     def _admit(self, context: "grpc.aio.ServicerContext[Any, Any]") -> None:
@@ -311,8 +337,10 @@ class GrpcCalls:
         """The request, if it is within the limits for a whole one. Raises RingholdError."""
         if (size := len(encoded)) > self._limits.message_bytes_max:
             raise too_large("MESSAGE_TOO_LARGE", "the message", size, self._limits.message_bytes_max)
-        if size > SMALL_REQUEST_BYTES_MAX and self._access is not None:
-            self._access.authenticate(method, context)
+        if size > SMALL_REQUEST_BYTES_MAX:
+            if self._access is not None:
+                self._access.authenticate(method, context)
+            check_field_count(encoded, request_type, self._limits)
         try:
             request = request_type.FromString(encoded)
         except DecodeError as error:

@@ -12,6 +12,7 @@ import grpc
 
 from ...api.channels import Options
 from ..logs import get_logger
+from .reception import Reception
 
 TESTED_VERSIONS = ("1.86",)
 """The versions of grpcio on which tests/unit/server/conformance has passed. Others need the self-test."""
@@ -20,7 +21,11 @@ SELF_TEST_S_MAX = 30.0
 """The self-test takes less than a second of CPU time. A lower limit would cost a starved node its speed."""
 
 
-def fastest_server(options: Options) -> grpc.aio.Server:
+def aio_server(options: Options, reception: Reception | None = None) -> grpc.aio.Server:
+    return grpc.aio.server(options=options, interceptors=[reception] if reception else None)
+
+
+def fastest_server(options: Options, reception: Reception | None = None) -> grpc.aio.Server:
     """The completion queue's server if it works with the installed grpcio, and that of grpc.aio otherwise."""
     if ".".join(grpc.__version__.split(".")[:2]) not in TESTED_VERSIONS:
         log = get_logger("node")
@@ -28,11 +33,11 @@ def fastest_server(options: Options) -> grpc.aio.Server:
             log.warning(
                 "grpc_version_untested", grpcio=grpc.__version__, tested=TESTED_VERSIONS, uses="aio", reason=reason
             )
-            return grpc.aio.server(options=options)
+            return aio_server(options, reception)
         log.info("grpc_self_test_passed", grpcio=grpc.__version__)
     from .queue_server import CompletionQueueServer  # with another grpcio, even this import may fail
 
-    return CompletionQueueServer(options)
+    return CompletionQueueServer(options, reception)
 
 
 @cache

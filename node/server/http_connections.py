@@ -1,11 +1,13 @@
 """Accepts connections to the HTTP port, and closes those on which no request arrives or no answer is read.
 
-aiohttp limits only the time between requests. Without these limits, anyone could keep connections open forever.
+aiohttp limits only the time between requests. Without these limits, anyone could keep connections open forever, or fill
+the memory with requests that never end.
 """
 
 import asyncio
 import socket
 import ssl
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from http import HTTPStatus
@@ -17,6 +19,7 @@ from aiohttp.http_exceptions import BadHttpMessage, BadHttpMethod, InvalidURLErr
 from ...api.errors import error_for
 from ...api.limits import KIB
 from ...gossip.http import SERVER_KEEPALIVE_S
+from ..memory_budget import MemoryBudget
 from ..peers.raft_websocket import RAFT_PATH
 from .rest.api import is_rest
 from .rest.browsers import PROTECTIVE_HEADERS
@@ -49,10 +52,45 @@ HINTS: Mapping[type, str] = {
 }
 
 
+FRAMING_BYTES_MAX = KIB
+"""About this much of a request, such as spaces between headers, is not known from what aiohttp has parsed."""
+
+
+class UncheckedBytes:
+    """What each connection has sent before anything could check a credential: headers, and bodies of gossip.
+
+    One connection may have a quarter of `bytes_max`. If all together have more, the one with the most is closed.
+    """
+
+    def __init__(self, bytes_max: int) -> None:
+        self._bytes_max = bytes_max
+        self._by_connection: dict[HttpConnection, int] = {}
+        self._bytes = 0
+
+    def add(self, connection: "HttpConnection", size: int) -> None:
+        own = self._by_connection[connection] = self._by_connection.get(connection, 0) + size
+        self._bytes += size
+        if own > self._bytes_max // 4:
+            self._close(connection)
+        while self._bytes > self._bytes_max:
+            self._close(max(self._by_connection, key=self._by_connection.__getitem__))
+
+    def remove(self, connection: "HttpConnection", size: int) -> None:
+        own = self._by_connection.pop(connection, 0)
+        self._bytes -= own
+        if own - size > FRAMING_BYTES_MAX:
+            self._by_connection[connection] = own - size
+            self._bytes += own - size
+
+    def _close(self, connection: "HttpConnection") -> None:
+        self.remove(connection, sys.maxsize)
+        connection.abort()
+
+
 class HttpConnection(web.RequestHandler):
     """aiohttp's protocol with time limits. It answers requests in order, and reads at most 32 of them ahead."""
 
-    def __init__(self, server: web.Server) -> None:
+    def __init__(self, server: web.Server, unchecked: UncheckedBytes) -> None:
         super().__init__(
             server,
             loop=asyncio.get_running_loop(),
@@ -66,6 +104,9 @@ class HttpConnection(web.RequestHandler):
             read_bufsize=BODY_BUFFER_BYTES,
         )
         self.has_requests = False
+        self._unchecked = unchecked
+        self._has_own_limit: Callable[[], bool] = lambda: False
+        """Whether what arrives now is limited elsewhere: a body by the REST API, a WebSocket by its `OpeningLimit`."""
         self._socket: asyncio.Transport | None = None
         """aiohttp forgets the transport when it begins to close it."""
         self._abort_timer: asyncio.TimerHandle | None = None
@@ -82,6 +123,34 @@ class HttpConnection(web.RequestHandler):
             self.has_requests = True
             self._socket.set_write_buffer_limits(high=1)
 
+    def exempt_body(self, request: web.BaseRequest, path: str) -> None:
+        """Stop counting what follows the headers of a request, if it has a limit of its own."""
+        if is_rest(path):
+            body = request.content
+            self._has_own_limit = lambda: not body.is_eof()
+            self._unchecked.remove(self, body.total_bytes)
+        elif path == RAFT_PATH:
+            self._has_own_limit = lambda: True
+
+    async def finish_response(
+        self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
+    ) -> tuple[web.StreamResponse, bool]:
+        size = len(request.raw_path) + sum([len(name) + len(value) for name, value in request.raw_headers])
+        if not is_rest(request.rel_url.raw_path):
+            self._has_own_limit = lambda: False
+            size += request.content.total_bytes
+        self._unchecked.remove(self, size)
+        return await super().finish_response(request, resp, start_time)
+
+    def data_received(self, data: bytes) -> None:
+        if not self._has_own_limit():
+            self._unchecked.add(self, len(data))
+        super().data_received(data)
+
+    def abort(self) -> None:
+        if self._socket is not None:
+            self._socket.abort()
+
     def pause_writing(self) -> None:
         super().pause_writing()
         self._abort_after(UNREAD_S_MAX)
@@ -93,6 +162,7 @@ class HttpConnection(web.RequestHandler):
     def connection_lost(self, exc: BaseException | None) -> None:
         self._abort_after(None)
         self._socket = None
+        self._unchecked.remove(self, sys.maxsize)
         super().connection_lost(exc)
 
     def _abort_after(self, seconds: float | None) -> None:
@@ -125,6 +195,7 @@ async def serving_http(
     rest: HttpHandler,
     listeners: Sequence[socket.socket],
     context: ssl.SSLContext | None,
+    memory: MemoryBudget | None = None,
 ) -> AsyncIterator[None]:
     """Accept connections during the block. `rest` gets the requests of the REST API, and `application` all others.
 
@@ -136,18 +207,20 @@ async def serving_http(
         stack.push_async_callback(runner.cleanup)
         server = cast("web.Server", runner.server)
         others = server.request_handler
+        unchecked = UncheckedBytes((memory or MemoryBudget()).unfinished_http_bytes)
 
         def dispatch(request: web.BaseRequest) -> Awaitable[web.StreamResponse]:
             connection, path = cast("HttpConnection", request.protocol), request.rel_url.raw_path
             if not connection.has_requests:
                 connection.begin_requests(path)
+            connection.exempt_body(request, path)
             return rest(request) if is_rest(path) else others(request)
 
         server.request_handler = dispatch
         timeout = None if context is None else HANDSHAKE_S_MAX
         for listener in listeners:
             accepting = await asyncio.get_running_loop().create_server(
-                lambda: HttpConnection(server), sock=listener, ssl=context, ssl_handshake_timeout=timeout
+                lambda: HttpConnection(server, unchecked), sock=listener, ssl=context, ssl_handshake_timeout=timeout
             )
             stack.callback(accepting.close)
         yield

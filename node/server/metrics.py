@@ -10,6 +10,7 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from ..memory_budget import resident_bytes
 from ..node import RunningNode
 from ..peers.refused_callers import RefusedCallers
 from ..runtime.clock import Clock
@@ -71,6 +72,10 @@ class NodeCollector(Collector):
         yield counter("ringhold_watch_replies_invalid", invalid, watches.feed.invalid_replies)
         unread = "Answers that clients have not read yet."
         yield gauge("ringhold_unread_answer_bytes", unread, self._calls.unread_answers.bytes)
+        budget = self._node.settings.memory.total_bytes
+        yield gauge("ringhold_memory_budget_bytes", "Memory that the node may use.", budget)
+        if (resident := resident_bytes()) is not None:
+            yield gauge("ringhold_memory_resident_bytes", "Memory that the node uses (RSS).", resident)
         pending = self._node.peering.requests.pending_requests
         yield gauge("ringhold_peer_requests_pending", "Requests to other nodes that have no reply yet.", pending)
 

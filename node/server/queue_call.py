@@ -36,6 +36,7 @@ from .completion_queue import (
     send_status,
 )
 from .queue_poller import ignore
+from .reception import Entrance
 
 UNREAD_MESSAGES_MAX = 8
 """Messages of a stream that are received before its handler reads them. More wait at the client."""
@@ -64,9 +65,10 @@ class ServedMethod:
     streams_responses: bool
     deserialize: Callable[[bytes], Any] | None
     serialize: Callable[[Any], bytes] | None
+    entrance: Entrance | None
 
 
-def method_of(name: str, found: "grpc.RpcMethodHandler[Any, Any]") -> ServedMethod:
+def method_of(name: str, found: "grpc.RpcMethodHandler[Any, Any]", entrance: Entrance | None = None) -> ServedMethod:
     """The method of one of grpc's handlers, as generated code makes them."""
     handler: Any = found.unary_unary or found.unary_stream or found.stream_unary or found.stream_stream
     return ServedMethod(
@@ -76,11 +78,16 @@ def method_of(name: str, found: "grpc.RpcMethodHandler[Any, Any]") -> ServedMeth
         streams_responses=found.response_streaming,
         deserialize=found.request_deserializer,
         serialize=found.response_serializer,
+        entrance=entrance,
     )
 
 
 class QueueCall(grpc.aio.ServicerContext[Any, Any]):
     """One call. `run` starts its handler as soon as the request is there, and the call ends with what it returns."""
+
+    reads_ahead = True
+    """Whether messages of a stream are received before the handler reads them."""
+    _refusal: Exception | None = None
 
     def __init__(self, queue: CompletionQueue, method: ServedMethod, event: CallEvent, running: "RunningCalls") -> None:
         self._queue = queue
@@ -108,10 +115,33 @@ class QueueCall(grpc.aio.ServicerContext[Any, Any]):
     def run(self) -> None:
         if self._method.streams_requests:
             self._start_handler(self._requests())
+        elif (entrance := self._method.entrance) is None:
+            self.start_receiving()
+        elif error := entrance.callers.check(self):
+            self.refuse(error)
         else:
+            entrance.arrivals.begin(self)
+
+    def start_receiving(self) -> None:
+        """With `refuse` and `caller`, this makes the request an `Arrival`."""
+        try:
             self._start((receive_message(),), self._on_request)
+        except CallEnded:  # the server has stopped while the call waited
+            self._is_over = True
+
+    def refuse(self, error: Exception) -> None:
+        self._refusal = error
+        self._start_handler(b"")
+
+    def caller(self) -> str:
+        assert self._method.entrance is not None
+        return self._method.entrance.callers.caller(self)
 
     def _on_request(self, event: QueueEvent) -> None:
+        if self._method.entrance is not None:
+            self._method.entrance.arrivals.end(self)
+            if self._refusal is not None:
+                return
         request = received_message(event)
         if request is not None:
             self._start_handler(request)
@@ -143,6 +173,8 @@ class QueueCall(grpc.aio.ServicerContext[Any, Any]):
     async def _respond(self, request: "bytes | AsyncIterator[Any]") -> bytes | None:
         """Run the handler. Returns the response of a method that has exactly one."""
         method = self._method
+        if self._refusal is not None and method.entrance is not None:
+            await method.entrance.callers.refuse(self, self._refusal)
         argument = request
         if isinstance(request, bytes) and method.deserialize is not None:
             argument = method.deserialize(request)
@@ -231,7 +263,7 @@ class QueueCall(grpc.aio.ServicerContext[Any, Any]):
         if message is None:
             return grpc.aio.EOF
         self._unread.popleft()
-        if not self._is_over:
+        if self.reads_ahead and not self._is_over:
             self._receive()
         return message if self._method.deserialize is None else self._method.deserialize(message)
 
@@ -245,7 +277,7 @@ class QueueCall(grpc.aio.ServicerContext[Any, Any]):
     def _on_message(self, event: QueueEvent) -> None:
         self._is_receiving = False
         self._unread.append(received_message(event))
-        if not self._is_over:
+        if self.reads_ahead and not self._is_over:
             self._receive()
         wake(self._reader)
 

@@ -22,6 +22,7 @@ from .completion_queue import (
 )
 from .queue_call import QueueCall, RunningCalls, ServedMethod, method_of
 from .queue_poller import QueuePoller, ignore
+from .reception import Reception
 
 ACCEPTED_AT_ONCE = 16
 """Calls that the core can hand over before the event loop accepts more. The others wait in the core."""
@@ -42,7 +43,9 @@ UNSENT_CHECKED_EVERY = 32
 class CompletionQueueServer(grpc.aio.Server):
     """Serves the handlers of grpc's generated code, and others that take and return bytes."""
 
-    def __init__(self, options: Iterable[tuple[str, Any]] = ()) -> None:
+    def __init__(self, options: Iterable[tuple[str, Any]] = (), reception: Reception | None = None) -> None:
+        """Without a `reception`, every request is received at once."""
+        self._reception = reception
         self._queue = CompletionQueue(options)
         self._poller = QueuePoller(self._queue)
         self._services: list[grpc.GenericRpcHandler] = []
@@ -96,9 +99,17 @@ class CompletionQueueServer(grpc.aio.Server):
             for service in self._services:
                 found = service.service(details)
                 if found is not None:
-                    method = self._methods[path] = method_of(details.method, found)
+                    method = self._methods[path] = self._guarded(details.method, found)
                     break
         return method
+
+    def _guarded(self, path: str, found: "grpc.RpcMethodHandler[Any, Any]") -> ServedMethod:
+        """A call passes the entrance of a single request by itself, which costs less than a guarding handler."""
+        if self._reception is None:
+            return method_of(path, found)
+        if found.request_streaming:
+            return method_of(path, self._reception.guard(path, found))
+        return method_of(path, found, self._reception.entrance_of(found))
 
     async def stop(self, grace: float | None) -> None:
         """Accept no more calls, and return when all have ended. Calls that take longer than `grace` are cancelled."""

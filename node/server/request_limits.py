@@ -4,17 +4,19 @@ No check here loops over a list before it knows its length, so a refusal costs n
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from google.protobuf.message import Message
 
 from ...api.changes import change_invalid, check_operation_count
+from ...api.errors import InvalidRequest
 from ...api.limits import MIB, Limits, too_large
 from ...api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ...ring.access import ACCESS_BYTES_MAX
 from ..gateway.gateway import check_batch
 from ..gateway.index_query import filters_of
 from ..gateway.transactions import check_transaction_size
+from .field_count import fields_max, has_more_fields
 
 CHANGE_BYTES_MAX = MIB
 """Twice as much as the most operations need, each with the longest name of a node."""
@@ -22,6 +24,24 @@ CHANGE_BYTES_MAX = MIB
 GRANT_BYTES_MIN = len('{"right":"read","prefix":""}')
 ROLE_NAME_BYTES_MIN = len('"a"')
 """What a grant of a role, and a role of a user, add at least to the stored rules."""
+
+
+TOO_MANY_FIELDS: Final[Mapping[type[Message], str]] = {
+    kv_pb2.BatchRequest: "BATCH_TOO_LARGE",
+    kv_pb2.TransactRequest: "TRANSACTION_INVALID",
+    kv_pb2.SetRequest: "TOO_MANY_INDEX_ENTRIES",
+    kv_pb2.GetByIndexRequest: "QUERY_INVALID",
+    cluster_pb2.ChangeRequest: "CHANGE_INVALID",
+    auth_pb2.ChangeAccessRequest: "CHANGE_INVALID",
+}
+"""The reasons for which these requests are refused if a list is too long."""
+
+
+def check_field_count(encoded: bytes, request_type: type[Message], limits: Limits) -> None:
+    """Raises InvalidRequest for a request that would be expensive to parse, and invalid afterwards."""
+    if has_more_fields(encoded, cast("Any", request_type.DESCRIPTOR), limit := fields_max(limits)):
+        message = f"a list in the request is too long: the request has more than {limit} fields"
+        raise InvalidRequest(TOO_MANY_FIELDS.get(request_type, "MESSAGE_TOO_LARGE"), message, {"limit": str(limit)})
 
 
 def check_cluster_change(request: cluster_pb2.ChangeRequest, _limits: Limits) -> None:

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from ..memory_budget import MemoryBudget
 from .engine import Engine
 
 ENGINES = ("rocksdb", "sqlite")
@@ -12,23 +13,29 @@ class EngineUnavailable(ValueError):
     """The requested engine does not exist, or its library is not installed."""
 
 
-def open_engine(kind: str, path: Path) -> Engine:
+def open_engine(kind: str, path: Path, memory: MemoryBudget | None = None) -> Engine:
     """Open or create the engine `kind` in the folder `path`.
 
     Raises EngineUnavailable, FolderError (locked or read-only), or EngineFailed (damaged or device full).
     """
+    cache_bytes = (memory or MemoryBudget()).cache_bytes
     if kind == "sqlite":
         from .sqlite import SqliteEngine
+        from .sqlite_settings import SqliteConfig
 
-        return SqliteEngine(path)
+        half, for_view = cache_bytes // 2, cache_bytes // 16
+        return SqliteEngine(
+            path, SqliteConfig(write_cache_bytes=half, read_cache_bytes=half, view_cache_bytes=for_view)
+        )
     if kind != "rocksdb":
         raise EngineUnavailable(f"unknown engine {kind!r}: choose one of {', '.join(ENGINES)}")
     try:
         from .rocksdb import RocksdbEngine
+        from .rocksdb_options import RocksdbConfig
     except ModuleNotFoundError as error:
         if error.name != "rocksdict":
             raise
         raise EngineUnavailable(
             "the engine 'rocksdb' needs the package rocksdict: run pip install 'ringhold[rocksdb]'"
         ) from error
-    return RocksdbEngine(path)
+    return RocksdbEngine(path, RocksdbConfig(block_cache_bytes=cache_bytes, write_buffer_bytes=cache_bytes))

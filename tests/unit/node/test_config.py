@@ -100,6 +100,7 @@ def test_every_setting_has_a_variable(tmp_path: Path, monkeypatch: pytest.Monkey
         "kubernetes_api": "https://10.0.0.1:443",
         "log_format": "json",
         "log_level": "debug",
+        "memory_bytes": "536870912",
         "on_sigterm": "leave",
         "partitions": "128",
         "reads": "quorum",

@@ -47,9 +47,9 @@ async def reasons_for(requests, token):
         await server.start()
         async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
             for method, encoded in requests:
-                stub = channel.stream_stream(f"/ringhold.v1.{method}")
+                stub = channel.unary_unary(f"/ringhold.v1.{method}")
                 with pytest.raises(grpc.aio.AioRpcError) as refusal:
-                    await stub(iter([encoded]), metadata=[("authorization", f"Bearer {token}")], timeout=30).read()
+                    await stub(encoded, metadata=[("authorization", f"Bearer {token}")], timeout=30)
                 reasons.append(from_rpc_error(refusal.value).reason)
         await server.stop(0)
     return reasons
@@ -63,7 +63,7 @@ async def test_limits_come_before_rights():
 
 async def test_a_large_message_of_a_stranger_is_not_parsed():
     """The message is malformed, which only parsing would show."""
-    assert await reasons_for([("KV/Batch", b"\xff" * MIB)], "wrong") == ["UNAUTHENTICATED"]
+    assert await reasons_for([("KV/Batch", b"\xff" * MIB)] * 20, "wrong") == ["UNAUTHENTICATED"] * 20
 
 
 async def test_rest_has_the_same_order():

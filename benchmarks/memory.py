@@ -1,0 +1,246 @@
+"""`python -m benchmarks.memory`: the peak memory of nodes under the heaviest legal loads, against their budget.
+
+Three nodes get one load after the other, without a restart, so that fragmentation adds up. The callers use plain gRPC
+and repeat a refused call after 0.1 s. The peak is the kernel's own record (VmHWM). Fails if it exceeds the budget.
+"""
+
+import argparse
+import asyncio
+import re
+import signal
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
+from random import Random
+
+import grpc
+from google.protobuf.message import Message
+
+from ringhold.api.channels import open_async_channel
+from ringhold.api.limits import MIB
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.status import from_rpc_error
+
+from .errors import BenchmarkFailed
+from .servers import Cluster, Server, samples_of
+
+RESULTS = Path(__file__).with_name("results")
+CALLERS = 512
+CONNECTIONS = 4
+RECORDS = 192
+VALUE = Random(1).randbytes(1_000_000)
+DEADLINE_S, PAUSE_S = 10.0, 0.1
+OPTIONS = (("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1))
+WATCHES_BEGIN_S, SETTLE_S_MAX = 2.0, 20.0
+INDEXES = [{"name": "all", "value": b"x"}]
+
+
+def key(number: int) -> bytes:
+    """The first 96 records are in one partition, so that one command can name them all."""
+    number %= RECORDS
+    return b"large/{one}%03d" % number if number < RECORDS // 2 else b"large/%03d" % number
+
+
+def large_set(number: int) -> kv_pb2.SetRequest:
+    return kv_pb2.SetRequest(key=key(number), value=VALUE, indexes=INDEXES)
+
+
+def batch_of(kind: str, count: int, number: int, **fields: object) -> kv_pb2.BatchRequest:
+    return kv_pb2.BatchRequest(operations=[{kind: {"key": key(number + each), **fields}} for each in range(count)])
+
+
+def small_sets(number: int) -> kv_pb2.BatchRequest:
+    sets = [{"set": {"key": b"small/%d/%d" % (number % 8, each), "value": VALUE[:3_000]}} for each in range(1_000)]
+    return kv_pb2.BatchRequest(operations=sets)
+
+
+def transaction(number: int) -> kv_pb2.TransactRequest:
+    keys = [key((number + each) % (RECORDS // 2)) for each in range(7)]
+    touches = [{"touch": {"key": each}} for each in keys[2:]]
+    return kv_pb2.TransactRequest(then=[*({"get": {"key": each}} for each in keys[:2]), *touches])
+
+
+def query(_: int, **fields: object) -> kv_pb2.GetByIndexRequest:
+    return kv_pb2.GetByIndexRequest(index="all", equals=b"x", limit=1_000, with_records=True, **fields)
+
+
+Request = tuple[str, Callable[[int], Message]]
+SETS: Request = "Set", large_set
+REQUESTS: Mapping[str, Request] = {
+    "Sets of 1 MB": SETS,
+    "Gets of 1 MB": ("Get", lambda number: kv_pb2.GetRequest(key=key(number))),
+    "batches of 3 Sets of 1 MB": ("Batch", partial(batch_of, "set", 3, value=VALUE, indexes=INDEXES)),
+    "batches of 1,000 Sets of 3 kB": ("Batch", small_sets),
+    "batches of 100 Gets of 1 MB": ("Batch", partial(batch_of, "get", 100)),
+    "scans": ("Scan", lambda _: kv_pb2.ScanRequest(prefix=b"large/", limit=1_000)),
+    "queries with records": ("GetByIndex", query),
+    "queries with a condition": ("GetByIndex", partial(query, where=[{"index": "other", "equals": b"y"}])),
+    "transactions over 7 MB": ("Transact", transaction),
+}
+
+
+class Loads:
+    """Runs loads on a cluster, and counts the results of their calls."""
+
+    def __init__(self, cluster: Cluster, channels: Sequence[Sequence[grpc.aio.Channel]], seconds: float) -> None:
+        self._cluster = cluster
+        self._channels = channels
+        self._seconds = seconds
+        self.results: Counter[str] = Counter()
+
+    def all(self) -> Mapping[str, Callable[[], Awaitable[object]]]:
+        return {
+            **{name: partial(self.call, request) for name, request in REQUESTS.items()},
+            "Sets of 1 MB through all nodes": partial(self.call, SETS, nodes=3),
+            "512 watchers of Sets of 1 MB": self.watch,
+            "all of these at once": self.mix,
+            "Sets while a node is stopped, then its snapshots": self.stop_a_node,
+            "a batch of 1,000 Touches of 1 MB": self.touch,
+        }
+
+    async def fill(self, records: int = RECORDS) -> None:
+        calls_max = self.results.total() + 2 * RECORDS
+        for number in range(records):
+            while not await self._once(self._channels[0][0], "Set", large_set(number).SerializeToString()):
+                if self.results.total() > calls_max:
+                    raise BenchmarkFailed(f"the records can't be stored: {dict(self.results)}")
+
+    async def call(self, request: Request, callers: int = CALLERS, nodes: int = 1) -> None:
+        method, make = request
+        encoded = [make(number * 3).SerializeToString() for number in range(RECORDS // 3)]
+        end = time.monotonic() + self._seconds
+
+        async def caller(number: int) -> None:
+            channel = self._channels[number % nodes][number % CONNECTIONS]
+            while time.monotonic() < end:
+                await self._once(channel, method, encoded[(number := number + 1) % len(encoded)])
+
+        await asyncio.gather(*map(caller, range(callers)))
+
+    async def _once(self, channel: grpc.aio.Channel, method: str, encoded: bytes, timeout: float = DEADLINE_S) -> bool:
+        try:
+            await channel.unary_unary(f"/ringhold.v1.KV/{method}")(encoded, timeout=timeout)
+        except grpc.aio.AioRpcError as error:
+            self.results[from_rpc_error(error).reason] += 1
+            await asyncio.sleep(PAUSE_S)
+            return False
+        self.results["OK"] += 1
+        return True
+
+    @asynccontextmanager
+    async def _watching(self, streams: int) -> AsyncIterator[None]:
+        request = kv_pb2.WatchRequest(prefix=b"large/", with_previous=True).SerializeToString()
+
+        async def watcher(number: int) -> None:
+            watch = self._channels[0][number % CONNECTIONS].stream_stream("/ringhold.v1.KV/Watch")
+            while True:
+                try:
+                    async for response in watch(iter([request])):
+                        self.results["changes"] += len(response) > len(VALUE)
+                except grpc.aio.AioRpcError as error:
+                    self.results[f"watch {from_rpc_error(error).reason}"] += 1
+                await asyncio.sleep(PAUSE_S)
+
+        tasks = [asyncio.create_task(watcher(number)) for number in range(streams)]
+        try:
+            await asyncio.sleep(WATCHES_BEGIN_S)
+            yield
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def watch(self) -> None:
+        async with self._watching(CALLERS):
+            await self.call(SETS, callers=8)
+
+    async def mix(self) -> None:
+        callers = CALLERS // (len(REQUESTS) + 1)
+        async with self._watching(callers):
+            await asyncio.gather(*(self.call(request, callers) for request in REQUESTS.values()))
+
+    async def stop_a_node(self) -> None:
+        process = self._cluster.servers[2].process
+        process.send_signal(signal.SIGSTOP)
+        try:
+            await self.call(SETS, nodes=2)
+            await self.fill(RECORDS // 3)  # more than the logs keep
+        finally:
+            process.send_signal(signal.SIGCONT)
+        await self.call(SETS, nodes=2)
+        await self.settle()
+        self.results["snapshots"] = await self._sum_of("ringhold_snapshots_installed")
+
+    async def settle(self) -> None:
+        """Wait for the work that a load has left, which belongs to its peak."""
+        end = time.monotonic() + SETTLE_S_MAX
+        for name in ("ringhold_commands_pending", "ringhold_snapshots_queued", "ringhold_snapshots_installing"):
+            while await self._sum_of(name) and time.monotonic() < end:  # noqa: ASYNC110 - other processes
+                await asyncio.sleep(PAUSE_S)
+
+    async def _sum_of(self, metric: str) -> int:
+        samples = await asyncio.to_thread(list, samples_of(self._cluster.http, metric))
+        return int(sum(sample.value for sample in samples))
+
+    async def touch(self) -> None:
+        await self._once(self._channels[0][0], "Batch", batch_of("touch", 1_000, 0).SerializeToString(), timeout=60)
+
+
+def take_peak_bytes(server: Server) -> int:
+    """The highest RSS since the last call."""
+    server.check_running()
+    folder = Path(f"/proc/{server.process.pid}")
+    (peak_kib,) = re.findall(r"VmHWM:\s+(\d+)", (folder / "status").read_text())
+    (folder / "clear_refs").write_text("5")
+    return int(peak_kib) * 1024
+
+
+async def measure(cluster: Cluster, seconds: float, only: str) -> int:
+    """Print the peak of each load, and return the highest."""
+    async with AsyncExitStack() as stack:
+        channels = [
+            [await stack.enter_async_context(open_async_channel(address, OPTIONS)) for _ in range(CONNECTIONS)]
+            for address in cluster.addresses
+        ]
+        loads, highest = Loads(cluster, channels, seconds), 0
+        chosen = {name: load for name, load in loads.all().items() if re.search(only, name)}
+        for name, load in {"one caller stores the records": loads.fill, **chosen}.items():
+            loads.results.clear()
+            await load()
+            await loads.settle()
+            peaks = [take_peak_bytes(server) for server in cluster.servers]
+            highest = max(highest, *peaks)
+            print(f"{name}: {', '.join(str(peak // MIB) for peak in peaks)} MiB; {dict(loads.results)}", flush=True)
+        return highest
+
+
+def main(arguments: Sequence[str]) -> int:
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.memory", description=__doc__)
+    parser.add_argument("--engine", default="sqlite", help="the nodes' storage engine (default: sqlite)")
+    parser.add_argument("--budget-mib", type=int, default=512, help="memory_bytes of each node (default: 512)")
+    parser.add_argument("--seconds", type=float, default=5.0, help="duration of each load (default: 5)")
+    parser.add_argument("--only", default="", metavar="REGEX", help="run only the loads with such a name")
+    found = parser.parse_args(arguments)
+    RESULTS.mkdir(exist_ok=True)
+    options = ["--memory-bytes", str(found.budget_mib * MIB)]
+    try:
+        with (
+            tempfile.TemporaryDirectory(prefix="run-", dir=RESULTS) as run,
+            Cluster(Path(run), found.engine, options=options) as cluster,
+        ):
+            cluster.wait_until_ready()
+            highest = asyncio.run(measure(cluster, found.seconds, found.only))
+    except BenchmarkFailed as error:
+        print(f"memory: {error}", file=sys.stderr)
+        return 1
+    print(f"highest: {highest // MIB} of {found.budget_mib} MiB")
+    return int(highest > found.budget_mib * MIB)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

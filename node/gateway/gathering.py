@@ -1,0 +1,104 @@
+"""Limits the records that a gateway has collected for answers which are not complete yet (P12).
+
+A small request can have a large answer, and its size is known only when it has been read. To count the worst case for
+each would let only a few run at once. So a request counts as much as recent ones have needed, and waits until that
+fits. If too many need more, all but the oldest are refused.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from ...api.errors import Overloaded
+from ...api.limits import KIB
+
+EXPECTED_BYTES_MIN = 64 * KIB
+EXPECTED_DECAY = 0.95
+"""The expected size shrinks by this factor with each request that needs less."""
+
+WAIT_S_MAX = 1.0
+
+OVERDRAFT = 2
+"""Requests that have begun may together exceed the limit by this factor."""
+
+
+class Gathering:
+    """What one request holds of a `GatheringRoom`."""
+
+    def __init__(self, room: "GatheringRoom", reserved: int) -> None:
+        self._room = room
+        self.counted = reserved
+        self.size = 0
+
+    def add(self, size: int) -> None:
+        """Count records that the request keeps until it ends. Raises Overloaded; then it must drop them."""
+        self.size += size
+        if self.size > self.counted:
+            self._room.grow(self)
+
+
+class GatheringRoom:
+    """The requests of one kind that are collecting records. They enter in the order of their arrival."""
+
+    def __init__(self, bytes_max: int, expected_bytes_min: int = EXPECTED_BYTES_MIN) -> None:
+        self._bytes_max = bytes_max
+        self._expected = self._expected_min = expected_bytes_min
+        self._running: dict[Gathering, None] = {}
+        self._waiting: deque[asyncio.Future[Gathering]] = deque()
+        self.bytes = 0
+
+    @asynccontextmanager
+    async def enter(self) -> AsyncIterator[Gathering]:
+        """Raises Overloaded if there is no room within `WAIT_S_MAX`."""
+        gathering = await self._wait() if self._waiting or self.bytes >= self._bytes_max else self._admit()
+        try:
+            yield gathering
+        finally:
+            self._expected = max(self._expected_min, gathering.size, int(self._expected * EXPECTED_DECAY))
+            self._release(gathering)
+
+    def grow(self, gathering: Gathering) -> None:
+        """See `Gathering.add`."""
+        if gathering not in self._running:  # a late answer to a request that has failed
+            return
+        self._expected = max(self._expected, gathering.size)
+        grown = self.bytes + gathering.size - gathering.counted
+        if grown > OVERDRAFT * self._bytes_max and gathering is not next(iter(self._running)):
+            raise no_room()
+        self.bytes, gathering.counted = grown, gathering.size
+
+    async def _wait(self) -> Gathering:
+        turn: asyncio.Future[Gathering] = asyncio.get_running_loop().create_future()
+        self._waiting.append(turn)
+        timer = asyncio.get_running_loop().call_later(WAIT_S_MAX, end_waiting, turn)
+        try:
+            return await turn
+        except asyncio.CancelledError:
+            if turn.done() and not turn.cancelled() and turn.exception() is None:
+                self._release(turn.result())
+            raise
+        finally:
+            timer.cancel()
+
+    def _admit(self) -> Gathering:
+        gathering = Gathering(self, self._expected)
+        self._running[gathering] = None
+        self.bytes += gathering.counted
+        return gathering
+
+    def _release(self, gathering: Gathering) -> None:
+        del self._running[gathering]
+        self.bytes -= gathering.counted
+        while self._waiting and (self.bytes < self._bytes_max or self._waiting[0].done()):
+            if not (turn := self._waiting.popleft()).done():
+                turn.set_result(self._admit())
+
+
+def end_waiting(turn: "asyncio.Future[Gathering]") -> None:
+    if not turn.done():
+        turn.set_exception(no_room())
+
+
+def no_room() -> Overloaded:
+    return Overloaded("OVERLOADED", "too many large answers are being read on this node", {"retry_after_ms": "100"})

@@ -1,0 +1,121 @@
+"""Divides the memory of a node between its parts. See docs/operations.md, "Memory".
+
+The parts count bytes of messages. Each such byte is in memory several times, so the shares add up to far less than the
+budget. `python -m benchmarks.memory` checks them against the real size of the process.
+"""
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+
+from ..api.limits import MIB
+
+BUDGET_BYTES_MIN = 256 * MIB
+
+CGROUP_RATIO = 0.75
+"""The rest of a cgroup's limit is for the system's cache of the files, and for the buffers of sockets."""
+
+MACHINE_RATIO = 0.25
+"""Other programs may run on a machine without limits, such as the three nodes of `ringhold dev`."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemoryBudget:
+    """What each part may hold. Caches only shrink with the budget, because larger ones gain little."""
+
+    total_bytes: int = 2_048 * MIB
+
+    @property
+    def cache_bytes(self) -> int:
+        """Each of: the row cache, the engine's cache, and its write buffer."""
+        return min(8 * MIB, self.total_bytes // 64)
+
+    @property
+    def log_cache_bytes(self) -> int:
+        """Applied entries of all Raft logs."""
+        return self.total_bytes // 32
+
+    @property
+    def request_bytes(self) -> int:
+        """Requests in progress. A command is also in the logs of its replicas, encoded and parsed."""
+        return self.total_bytes // 32
+
+    @property
+    def unread_answer_bytes(self) -> int:
+        return self.total_bytes // 8
+
+    @property
+    def arriving_bytes(self) -> int:
+        """gRPC requests that are being received. Their size is not known yet, so each counts as the largest."""
+        return self.total_bytes // 4
+
+    @property
+    def window_bytes(self) -> int:
+        """What a client may send of a gRPC request before the node asks for it. Raising it helps with high latency."""
+        return min(MIB, max(65_535, self.total_bytes // 8_192))
+
+    @property
+    def unfinished_http_bytes(self) -> int:
+        """What has arrived on the HTTP port before any credential was checked."""
+        return min(64 * MIB, self.total_bytes // 32)
+
+    @property
+    def gathered_bytes(self) -> int:
+        """Records that a gateway has collected for answers. For each of: pages, batches, watchers that are behind."""
+        return self.total_bytes // 32
+
+    @property
+    def unsent_reply_bytes(self) -> int:
+        """Replies to all other nodes."""
+        return self.total_bytes // 16
+
+    @property
+    def unsent_raft_bytes(self) -> int:
+        """Raft messages to one other node."""
+        return min(32 * MIB, self.total_bytes // 16)
+
+    @property
+    def watches(self) -> int:
+        """A stream with one watch needs about 50 KiB."""
+        return self.total_bytes // (48 * 1024)
+
+
+def default_budget_bytes(root: Path = Path("/")) -> int:
+    """The budget of a node without the setting. `root` is that of the file system."""
+    machine = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    limit = min(cgroup_limits(root), default=machine)
+    share = limit * CGROUP_RATIO if limit < machine else max(machine * MACHINE_RATIO, min(machine / 2, 1_024 * MIB))
+    return max(BUDGET_BYTES_MIN, int(share))
+
+
+def cgroup_limits(root: Path) -> Iterator[int]:
+    """The memory limits of this process's cgroup and of those above it, in both versions. None on other systems.
+
+    In a container, the mounted folder may be that of its own cgroup, whatever the path says. So all parents are tried.
+    """
+    try:
+        memberships = (root / "proc/self/cgroup").read_text(errors="surrogateescape").splitlines()
+    except OSError:
+        return
+    for line in memberships:
+        _, controllers, path = line.split(":", 2)
+        if not controllers:
+            folder, files = root / "sys/fs/cgroup", ["memory.max", "memory.high"]
+        elif "memory" in controllers.split(","):
+            folder, files = root / "sys/fs/cgroup/memory", ["memory.limit_in_bytes"]
+        else:
+            continue
+        own = PurePosixPath(path.lstrip("/"))
+        for file in (folder / group / name for group in (own, *own.parents) for name in files):
+            with suppress(OSError, ValueError):  # no such cgroup here, or "max"
+                yield int(file.read_text())
+
+
+def resident_bytes() -> int | None:
+    """The memory that this process uses now (RSS). None if the system does not say."""
+    try:
+        return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    except OSError:
+        return None

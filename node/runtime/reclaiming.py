@@ -1,0 +1,55 @@
+"""Returns memory that is no longer used to the system, when the node has used half of its budget.
+
+Python collects reference cycles after a number of new objects, whatever their size. An error that has passed through
+a future is such a cycle, with the request in its traceback. The C library keeps what was freed in between live blocks.
+"""
+
+import ctypes
+import gc
+import os
+import platform
+from collections.abc import Callable
+
+from ..memory_budget import resident_bytes
+from .clock import Clock
+
+CHECK_INTERVAL_S = 0.1
+START_RATIO = 0.5
+GROWTH_RATIO = 1 / 16
+"""Shares of the budget: where reclaiming begins, and how far the process grows before the next time."""
+
+PAUSE_PER_WORK = 10
+"""Reclaiming blocks the event loop, so it gets at most a tenth of the time."""
+
+M_ARENA_MAX = -8
+"""From glibc's malloc.h."""
+ARENAS = 2
+"""By default each thread has its own, up to eight for each core, and each keeps the memory of its peak."""
+
+
+def glibc() -> ctypes.CDLL | None:
+    return ctypes.CDLL(None) if platform.libc_ver()[0] == "glibc" else None
+
+
+def limit_arenas() -> None:
+    """Call it before threads start. The operator's MALLOC_ARENA_MAX wins."""
+    if "MALLOC_ARENA_MAX" not in os.environ and (library := glibc()):
+        library.mallopt(M_ARENA_MAX, ARENAS)
+
+
+def reclaim() -> None:
+    gc.collect()
+    if library := glibc():
+        library.malloc_trim(0)
+
+
+async def reclaim_memory(budget_bytes: int, clock: Clock, measure: Callable[[], int | None] = resident_bytes) -> None:
+    """Run until cancelled. Returns at once if the system does not tell the size of the process."""
+    lowest = 0
+    while (resident := measure()) is not None:
+        pause_s, lowest = CHECK_INTERVAL_S, min(lowest, resident)
+        if resident > max(budget_bytes * START_RATIO, lowest + budget_bytes * GROWTH_RATIO):
+            began = clock.now()
+            reclaim()
+            pause_s, lowest = max(pause_s, PAUSE_PER_WORK * (clock.now() - began)), measure() or 0
+        await clock.sleep(pause_s)

@@ -1,0 +1,206 @@
+"""Decides whether and when a gRPC request is received: after its credential was checked, and when there is room.
+
+A method of clients says how it checks credentials (`ClientMethod`). All others are open to strangers, and share a small
+room: health checks, reflection, and the hello with which another node begins a stream.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import aclosing
+from dataclasses import dataclass
+from inspect import isasyncgen
+from typing import Any, NoReturn, TypeAlias
+
+import grpc
+
+from ...api.errors import Overloaded, RingholdError
+from ...api.limits import Limits
+from ...api.status import to_grpc_status
+from ..memory_budget import MemoryBudget
+from ..peers.peer_methods import SERVICE as PEER_SERVICE
+from ..peers.refused_callers import host_of
+from .arrivals import Arrivals
+
+CLIENT_YOUNG_S = 0.05
+STRANGER_YOUNG_S = 0.5
+"""A hello follows a challenge, so it takes a round trip."""
+
+ARRIVING_MIN = 4
+STRANGERS_ARRIVING_MAX = 8
+
+MethodHandler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
+
+
+@dataclass(frozen=True, slots=True)
+class CallerCheck:
+    """What is known about a call before its request. Each function takes the context of the call.
+
+    `check` returns the error of a call that is refused whatever its request is. `caller` says who shares limits.
+    `refuse` ends the call with an error.
+    """
+
+    check: Callable[[Any], Exception | None]
+    caller: Callable[[Any], str]
+    refuse: Callable[[Any, Exception], Awaitable[NoReturn]]
+
+
+class ClientMethod:
+    """One of grpc's method handlers, and the check of its callers. A stream of requests must check them itself."""
+
+    def __init__(self, handler: MethodHandler, callers: CallerCheck) -> None:
+        self._handler = handler
+        self.callers = callers
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._handler, name)
+
+
+@dataclass(frozen=True, slots=True)
+class Entrance:
+    """The way in for the requests of a method."""
+
+    callers: CallerCheck
+    arrivals: Arrivals
+
+
+async def refuse_stranger(context: Any, error: Exception) -> NoReturn:
+    if isinstance(error, RingholdError):
+        await context.abort_with_status(to_grpc_status(error))
+    raise error
+
+
+STRANGERS = CallerCheck(lambda _: None, lambda context: host_of(context.peer()), refuse_stranger)
+
+
+class Reception(grpc.aio.ServerInterceptor):
+    """Guards all methods of a server. It is an interceptor for grpc.aio; queue_server.py calls it directly."""
+
+    def __init__(self, limits: Limits, memory: MemoryBudget) -> None:
+        count = max(ARRIVING_MIN, memory.arriving_bytes // limits.message_bytes_max // 2)
+        strangers = min(STRANGERS_ARRIVING_MAX, max(ARRIVING_MIN, count // 4))
+        self.clients = Arrivals(count_max=count, young_s=CLIENT_YOUNG_S, slow_s_max=limits.deadline_max_s)
+        self.strangers = Arrivals(count_max=strangers, young_s=STRANGER_YOUNG_S, slow_s_max=limits.deadline_max_s)
+
+    def entrance_of(self, found: MethodHandler) -> Entrance:
+        if isinstance(found, ClientMethod):
+            return Entrance(found.callers, self.clients)
+        return Entrance(STRANGERS, self.strangers)
+
+    def guard(self, path: str, found: MethodHandler) -> MethodHandler:
+        """A method that receives its requests through its entrance. It takes a stream, for which gRPC does not wait."""
+        if isinstance(found, ClientMethod) and found.request_streaming:
+            return found
+        entrance, deserialize = self.entrance_of(found), found.request_deserializer
+        handler: Any = found.unary_unary or found.unary_stream or found.stream_unary or found.stream_stream
+        context_type = PeerContext if path.startswith(f"/{PEER_SERVICE}/") else GuardedContext
+
+        async def serve(_: object, context: Any) -> Any:
+            guarded = context_type(context=context, entrance=entrance, deserialize=deserialize)
+            if found.request_streaming:
+                result = handler(guarded.requests(), guarded)
+            else:
+                result = handler(await guarded.only_request(), context)
+            if not isasyncgen(result):
+                return await result
+            async with aclosing(result) as responses:
+                async for response in responses:
+                    await context.write(response)
+            return None
+
+        make = (
+            grpc.stream_stream_rpc_method_handler if found.response_streaming else grpc.stream_unary_rpc_method_handler
+        )
+        return make(serve, response_serializer=found.response_serializer)
+
+    async def intercept_service(self, continuation: Any, handler_call_details: Any) -> Any:
+        found = await continuation(handler_call_details)
+        return found and self.guard(handler_call_details.method, found)
+
+
+class GuardedContext:
+    """The context of a call, whose reads wait for room."""
+
+    def __init__(self, *, context: Any, entrance: Entrance, deserialize: Callable[[bytes], Any] | None) -> None:
+        self._context = context
+        self._entrance = entrance
+        self._deserialize = deserialize
+        self._let_read_ahead(False)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._context, name)
+
+    def _let_read_ahead(self, is_allowed: bool) -> None:
+        if hasattr(self._context, "reads_ahead"):  # grpc.aio never does
+            self._context.reads_ahead = is_allowed
+
+    async def only_request(self) -> Any:
+        if error := self._entrance.callers.check(self._context):
+            await self._entrance.callers.refuse(self._context, error)
+        if (request := await self.read()) is grpc.aio.EOF:
+            await self._context.abort(grpc.StatusCode.UNIMPLEMENTED, "the method takes exactly one request")
+        return request
+
+    async def requests(self) -> AsyncIterator[Any]:
+        while (request := await self.read()) is not grpc.aio.EOF:
+            yield request
+
+    async def read(self) -> Any:
+        """The next message; grpc.aio.EOF at the end. Aborts the call if there is no room."""
+        try:
+            message = await StreamArrival(self._context, self._entrance).receive()
+        except Overloaded as error:
+            await self._entrance.callers.refuse(self._context, error)
+        return self._deserialize(message) if self._deserialize and message is not grpc.aio.EOF else message
+
+
+class PeerContext(GuardedContext):
+    """Only the hello waits for room. The handler reads more only if that has proved the cluster secret."""
+
+    _has_hello = False
+
+    async def read(self) -> Any:
+        if self._has_hello:
+            self._let_read_ahead(True)
+            return await self._context.read()
+        self._has_hello = True
+        return await super().read()
+
+
+class StreamArrival:
+    """The next message of a stream, as an `Arrival`."""
+
+    def __init__(self, context: Any, entrance: Entrance) -> None:
+        self._context = context
+        self._entrance = entrance
+        self._message: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        self._reading: asyncio.Future[Any] | None = None
+
+    async def receive(self) -> Any:
+        """Raises Overloaded."""
+        self._entrance.arrivals.begin(self)
+        try:
+            return await self._message
+        finally:
+            if self._reading is not None:
+                self._reading.cancel()
+
+    def start_receiving(self) -> None:
+        self._reading = self._message if self._message.done() else asyncio.ensure_future(self._context.read())
+        self._reading.add_done_callback(self._on_read)
+
+    def _on_read(self, reading: "asyncio.Future[Any]") -> None:
+        self._entrance.arrivals.end(self)
+        error = asyncio.CancelledError() if reading.cancelled() else reading.exception()
+        if self._message.done():
+            return
+        if error is None:
+            self._message.set_result(reading.result())
+        else:
+            self._message.set_exception(error)
+
+    def refuse(self, error: Overloaded) -> None:
+        if not self._message.done():
+            self._message.set_exception(error)
+
+    def caller(self) -> str:
+        return self._entrance.callers.caller(self._context)

@@ -1,0 +1,63 @@
+"""A node's memory budget comes from a setting or its cgroup, and lowers only the settings that are not given."""
+
+import pytest
+
+from ringhold.api.limits import MIB, Limits
+from ringhold.node import memory_budget
+from ringhold.node.cli.settings import Given, make_config
+from ringhold.node.memory_budget import default_budget_bytes
+
+GIB = 1024 * MIB
+V1, V2 = "sys/fs/cgroup/memory", "sys/fs/cgroup"
+UNLIMITED_V1 = 9223372036854771712
+
+
+@pytest.mark.parametrize(
+    ("cgroup", "files", "machine_gib", "budget_mib"),
+    [
+        ("0::/", {f"{V2}/memory.max": GIB}, 16, 768),
+        ("0::/a/b", {f"{V2}/a/b/memory.max": "max", f"{V2}/a/memory.max": 2 * GIB}, 16, 1_536),
+        ("0::/a", {f"{V2}/a/memory.max": 2 * GIB, f"{V2}/a/memory.high": GIB}, 16, 768),
+        ("0::/", {f"{V2}/memory.max": 100 * MIB}, 16, 256),
+        ("5:cpu:/x\n4:memory:/docker/a:b", {f"{V1}/memory.limit_in_bytes": GIB}, 16, 768),
+        ("4:memory:/a\n0::/a", {f"{V1}/a/memory.limit_in_bytes": UNLIMITED_V1}, 16, 4_096),
+        ("0::/", {f"{V2}/memory.max": "max"}, 2, 1_024),
+        (None, {}, 1, 512),
+    ],
+)
+def test_default(tmp_path, monkeypatch, cgroup, files, machine_gib, budget_mib):
+    """The lowest limit of the cgroup and its parents counts; without one, a share of the machine."""
+    monkeypatch.setattr(memory_budget.os, "sysconf", {"SC_PAGE_SIZE": GIB, "SC_PHYS_PAGES": machine_gib}.get)
+    for name, content in {**files, **({"proc/self/cgroup": cgroup} if cgroup else {})}.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"{content}\n")
+    assert default_budget_bytes(tmp_path) == budget_mib * MIB
+
+
+def config_of(settings):
+    return make_config({name: Given(str(value), "test") for name, value in {"data_dir": "d", **settings}.items()})
+
+
+def test_a_small_budget_lowers_the_defaults():
+    """Each gets its share."""
+    config = config_of({"memory_bytes": 256 * MIB})
+    assert config.row_cache_bytes == 4 * MIB
+    assert config.limits == Limits(
+        request_bytes_in_flight_max=8 * MIB,
+        unread_answer_bytes_max=32 * MIB,
+        gathered_bytes_max=8 * MIB,
+        watches_max=5_461,
+    )
+
+
+def test_a_large_budget_keeps_them():
+    """From 2 GiB on, the documented defaults hold."""
+    config = config_of({"memory_bytes": 2 * GIB})
+    assert (config.row_cache_bytes, config.limits) == (8 * MIB, Limits())
+
+
+def test_given_settings_win_also_with_their_default_values():
+    """A setting counts as given by its name, not by its value."""
+    given = {"row_cache_bytes": 8 * MIB, "limits.unread_answer_bytes_max": 128 * MIB}
+    config = config_of({"memory_bytes": 256 * MIB, **given})
+    assert (config.row_cache_bytes, config.limits.unread_answer_bytes_max) == (8 * MIB, 128 * MIB)

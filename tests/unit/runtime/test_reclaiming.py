@@ -1,0 +1,32 @@
+"""Garbage is collected by the size of the process, not only by the number of objects."""
+
+import asyncio
+import gc
+import weakref
+
+from support.virtual_time import end_tasks, pass_time, virtual_time
+
+from ringhold.node.runtime.clock import LoopClock
+from ringhold.node.runtime.reclaiming import reclaim_memory
+
+
+class Cycle:
+    def __init__(self):
+        self.itself = self
+
+
+@virtual_time
+async def test_it_begins_at_half_of_the_budget_and_repeats_after_growth():
+    """A process that stays at the same size is not collected again and again."""
+    resident, collected = 0, []
+    task = asyncio.ensure_future(reclaim_memory(1_600, LoopClock(), lambda: resident))
+    gc.disable()
+    try:
+        for resident in (800, 801, 901, 902, 500, 801):  # noqa: B007 - the task reads it
+            garbage = weakref.ref(Cycle())
+            await pass_time(1)
+            collected.append(garbage() is None)
+    finally:
+        gc.enable()
+        await end_tasks([task])
+    assert collected == [False, True, False, True, False, True]
