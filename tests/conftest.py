@@ -14,6 +14,8 @@ from support.reruns import RerunPolicy
 from support.skips import SkipGuard
 
 import ringhold
+from ringhold.node import config as node_config
+from ringhold.node.memory_budget import MemoryBudget
 from ringhold.node.runtime.garbage_collector import collect_rarely, freeze_existing_objects
 
 # Last on the path, so that the repository's files do not hide the metadata of the installed package.
@@ -74,3 +76,11 @@ def require_installed(module: Path) -> None:
     site = Path(sysconfig.get_path("purelib")).resolve()
     if not module.resolve().is_relative_to(site):
         raise pytest.UsageError(f"the tests would run {module}, not the wheel installed in {site}")
+
+
+@pytest.fixture(autouse=True, scope="session")
+def default_memory_budget():
+    """The defaults of settings in this process do not depend on the memory of the machine."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(node_config, "default_budget_bytes", lambda: MemoryBudget().total_bytes)
+        yield

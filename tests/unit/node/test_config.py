@@ -105,6 +105,7 @@ def test_every_setting_has_a_variable(tmp_path: Path, monkeypatch: pytest.Monkey
         "partitions": "128",
         "reads": "quorum",
         "replication_factor": "5",
+        "round_trip_ms_max": "200",
         "row_cache_bytes": "0",
         "scrub_bytes_per_s": "0",
         "seeds": "s:1",
