@@ -28,6 +28,10 @@ from .wire import OPERATION_KINDS, error_in
 WAITING_SHARE_MAX = 0.1
 """The share of an attempt's timeout that an operation may spend in the queue. The rest is for the response."""
 
+BUSY_BYTES_MAX = 64 * 1024
+"""The size of a call that is collected while the node is busy with others. A node takes or refuses a call as a whole,
+and an overloaded one could not complete a larger one within an attempt."""
+
 
 class OperationFuture(Protocol):
     """The part of asyncio.Future in use. The result None means that the caller must send the operation alone."""
@@ -185,7 +189,10 @@ class CoalescingQueue:
     def _batch_with_room(self, size: int, now: float) -> OpenBatch:
         if self._batches:
             last = self._batches[-1]
-            fits = last.size_bytes + size <= self._config.coalesced_bytes_max
+            bytes_max = self._config.coalesced_bytes_max
+            if self._in_flight >= self._config.coalescing_threshold:
+                bytes_max = min(bytes_max, BUSY_BYTES_MAX)
+            fits = last.size_bytes + size <= bytes_max
             if fits and len(last.operations) < self._config.coalesced_operations_max:
                 return last
         self._batches.append(OpenBatch(now))

@@ -76,9 +76,8 @@ class ClientConfig:
     """Operations in one shared call. Nodes accept 1,000. Raising it: less CPU per operation, but all of them wait for
     the slowest one."""
 
-    coalesced_bytes_max: int = 64 * 1024
-    """Bytes of all requests in one shared call. Nodes accept 3 MiB. Raising it: an overloaded node can only take or
-    refuse more work at once than it completes within an attempt."""
+    coalesced_bytes_max: int = 1 * MIB
+    """Bytes of all requests in one shared call. Nodes accept 3 MiB."""
 
     coalesced_operation_bytes_max: int = 64 * 1024
     """Larger requests are sent alone: they would delay the others by more than sharing saves."""

@@ -179,6 +179,14 @@ def test_a_batch_has_a_maximum_size(limits: Any, sizes: list[int]) -> None:
     assert [len(call.operations) for call in calls] == sizes
 
 
+def test_calls_to_a_busy_node_are_smaller() -> None:
+    """An overloaded node can then take some of the operations, and refuse the others."""
+    for queue, sizes in ((CoalescingQueue(ClientConfig()), [9]), (busy_queue(), [3, 3, 3])):
+        for number in range(9):
+            add(queue, put(b"k%d" % number, value=bytes(20_000)))
+        assert [len(call.operations) for call in queue.take_sendable(0.5)] == sizes
+
+
 def test_a_large_request_is_sent_alone() -> None:
     """It neither fills a batch nor waits for one."""
     queue = busy_queue(coalesced_operation_bytes_max=1_000)
