@@ -14,7 +14,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 CLIENT = ROOT / "api" / "client"
 SOURCE = CLIENT / "asynchronous.py"
-SOURCES = (SOURCE, *(CLIENT / f"async_{name}.py" for name in ("recipes", "view", "watch")))
+SOURCES = (SOURCE, *(CLIENT / f"async_{name}.py" for name in ("recipes", "view", "waiter", "watch")))
 HEADER = "# Written by `make client` from {}: change that module instead.\n"
 
 MAPPING = '''def mapping(self, prefix: Text = b"", codec: Codec[Any] | CodecName = "bytes") -> RecordMapping[Any]:
@@ -44,12 +44,14 @@ CLASSES = (
     "Results",
     "Transaction",
     "View",
+    "ViewTransaction",
+    "Waiter",
     "Watch",
 )
 NAMES = {
     **{f"Async{name}": name for name in CLASSES},
     **{f"Async{name}": f"Blocking{name}" for name in ("Connections", "Repeater", "Signal")},
-    **{f"async_{name}": f"blocking_{name}" for name in ("connections", "recipes", "view", "watch")},
+    **{f"async_{name}": f"blocking_{name}" for name in ("connections", "recipes", "view", "waiter", "watch")},
     "asynchronous": "blocking",
     "StopAsyncIteration": "StopIteration",
     "__aenter__": "__enter__",

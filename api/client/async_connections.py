@@ -325,3 +325,18 @@ class AsyncRepeater:
         (ended,) = await asyncio.gather(self._task, return_exceptions=True)
         if isinstance(ended, Exception):
             raise ended
+
+
+async def run_to_end(step: Callable[[], Awaitable[Result]], patience_s: float) -> Result:
+    """Runs `step` in a task that a cancellation of the caller does not end.
+
+    A caller that is cancelled still waits for `patience_s`, because its client may be closed next.
+    """
+    task = asyncio.ensure_future(step())
+    try:
+        return await asyncio.shield(task)
+    except asyncio.CancelledError:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(patience_s):
+                await asyncio.shield(asyncio.gather(task, return_exceptions=True))
+        raise

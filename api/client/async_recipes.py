@@ -1,14 +1,16 @@
-"""Locks, elections, counters and rate limiters. Each is one record. See docs/guide/recipes.md."""
+"""Locks, elections, counters and rate limiters. See docs/guide/recipes.md."""
 
 import asyncio
 import secrets
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Self
+from weakref import WeakMethod
 
 from ..errors import (
     TRANSIENT_ERRORS,
-    Compacted,
     ConditionNotMet,
     InDoubt,
     InvalidRequest,
@@ -17,7 +19,8 @@ from ..errors import (
     format_key,
 )
 from .arguments import check_int, check_seconds, to_bytes, to_ttl_ms
-from .async_connections import AsyncRepeater
+from .async_connections import AsyncRepeater, run_to_end
+from .async_waiter import AsyncWaiter
 from .channels import now_s
 from .operations import Compare, Delete, Duration, Get, Increment, Set, Text
 from .results import Holder, Record
@@ -31,11 +34,16 @@ SAFE_SHARE = 0.8
 RENEWALS_PER_TTL = 4
 RETRY_PAUSE_S = 0.1
 CLEANUP_S_MAX = 1.0
-"""How long an interrupted `acquire` tries to undo its last attempt. If that fails, the record expires."""
+"""How long `acquire` tries to leave the queue, or to undo an interrupted attempt. If that fails, the record expires."""
+
+PATIENCE_S = 5.0
+"""How long a caller that is cancelled waits for the end of a call that takes or frees the lock."""
 
 
 class AsyncLock:
-    """A lease with a fencing token (Kleppmann, "How to do distributed locking"). It is neither reentrant nor fair.
+    """A lease with a fencing token (Kleppmann, "How to do distributed locking"). It is not reentrant.
+
+    Those who wait get it in the order in which they have come. It is renewed as long as the program refers to it.
 
     Safety: the record is created only if there is none, so there is at most one. Its version is the token, and the
     versions of a partition only grow. It is renewed only with this version, and deleted only with its random id.
@@ -83,30 +91,36 @@ class AsyncLock:
             raise RuntimeError("this lock is acquired already: release it first, or create one for each holder")
         deadline = inf if wait is None else now_s() + check_seconds("wait", wait)
         value = secrets.token_hex(16).encode() + b" " + to_bytes("name", name)
-        is_unsettled = True
+        waiter, is_settled = AsyncWaiter(self._client, self.key), False
         try:
-            while not await self._take(value):
-                is_unsettled = False
-                if now_s() >= deadline:
-                    return False
-                await self._wait_for_change(deadline)
-                is_unsettled = True
-            self._renewals, is_unsettled = AsyncRepeater(self._until_renewal_s(), self._renew), False
+            is_taken = await waiter.is_queue_empty() and await self._take(value)
+            while not is_taken and await waiter.wait_for_turn(deadline):
+                is_taken = await self._take(value)
+            if is_taken:
+                renew = partial(renew_unless_dropped, WeakMethod(self._renew))
+                self._renewals = AsyncRepeater(self._until_renewal_s(), renew)
+            await waiter.leave(CLEANUP_S_MAX)
+            is_settled = True
         finally:
-            if is_unsettled:  # an attempt has ended with an error or a cancellation
-                self._held_until = -inf
-                with suppress(RingholdError):
-                    await self._remove(value, CLEANUP_S_MAX)
-        return True
+            if not is_settled:  # by an error or a cancellation
+                await run_to_end(partial(self._give_up, waiter, value), PATIENCE_S)
+        return is_taken
 
     async def release(self) -> bool:
-        """Frees the lock. Returns False if it was lost before. If this raises an error, the lock expires."""
+        """Frees the lock, even if the caller is cancelled. Returns False if it was lost before.
+
+        If this raises an error, the lock expires.
+        """
         renewals, self._renewals, value = self._renewals, None, self._value
         if renewals is None:
             raise RuntimeError("this lock is not acquired")
-        await renewals.stop()
-        self._held_until = -inf
-        return await self._remove(value, None)
+
+        async def stop_and_remove() -> bool:
+            await renewals.stop()
+            self._held_until = -inf
+            return await self._remove(value, None)
+
+        return await run_to_end(stop_and_remove, PATIENCE_S)
 
     async def __aenter__(self) -> Self:
         await self.acquire()
@@ -121,7 +135,9 @@ class AsyncLock:
     async def _take(self, value: bytes) -> bool:
         sent_at = now_s()
         try:
-            self.token = await self._client.set(self.key, value, ttl=self._ttl_s, if_absent=True)
+            # If the Set were cancelled, it could arrive after the removal that is to undo it.
+            create = partial(self._client.set, self.key, value, ttl=self._ttl_s, if_absent=True)
+            self.token = await run_to_end(create, PATIENCE_S)
         except ConditionNotMet:
             return False
         self._value, self._held_until, self._renewal_error = value, sent_at + SAFE_SHARE * self._ttl_s, None
@@ -131,12 +147,17 @@ class AsyncLock:
             await self._remove(value, None)
         return self.is_held
 
-    async def _wait_for_change(self, deadline: float) -> None:
-        """The watch begins before the read, so it misses no release."""
-        async with await self._client.watch(self.key) as watch:
-            if await self._client.exists(self.key):
-                with suppress(Compacted):  # the next attempt finds out what has happened
-                    await watch.poll(deadline - now_s())
+    async def _give_up(self, waiter: AsyncWaiter, value: bytes) -> None:
+        """Undoes an `acquire` that was interrupted at any point."""
+        if self._value == value:
+            renewals, self._renewals = self._renewals, None
+            if renewals is not None:
+                await renewals.stop()
+            self._held_until = -inf
+        with suppress(ValueError):  # the client is closed
+            with suppress(RingholdError):
+                await self._remove(value, CLEANUP_S_MAX)
+            await waiter.leave(CLEANUP_S_MAX)
 
     async def _renew(self) -> float | None:
         """Returns the time until the next renewal, None if there can be none."""
@@ -161,6 +182,12 @@ class AsyncLock:
     async def _remove(self, value: bytes, timeout_s: float | None) -> bool:
         removal = self._client.transact().when(Compare(self.key, value=value)).then(Delete(self.key))
         return (await removal.commit(timeout=timeout_s)).succeeded
+
+
+async def renew_unless_dropped(method: "WeakMethod[Callable[[], Awaitable[float | None]]]") -> float | None:
+    """The reference is weak, so that a lock which nobody can release expires."""
+    renew = method()
+    return None if renew is None else await renew()
 
 
 class AsyncElection:

@@ -341,3 +341,8 @@ class BlockingRepeater:
         self._stopped.set()
         if not (self._thread is threading.current_thread() or sys.is_finalizing() or interrupts_a_call()):
             self._thread.join()
+
+
+def run_to_end(step: Callable[[], Result], _patience_s: float) -> Result:
+    """Nothing cancels a thread."""
+    return step()

@@ -1,15 +1,17 @@
 # Written by `make client` from async_recipes.py: change that module instead.
-"""Locks, elections, counters and rate limiters. Each is one record. See docs/guide/recipes.md."""
+"""Locks, elections, counters and rate limiters. See docs/guide/recipes.md."""
 
 import secrets
 import time
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Self
+from weakref import WeakMethod
 
 from ..errors import (
     TRANSIENT_ERRORS,
-    Compacted,
     ConditionNotMet,
     InDoubt,
     InvalidRequest,
@@ -18,7 +20,8 @@ from ..errors import (
     format_key,
 )
 from .arguments import check_int, check_seconds, to_bytes, to_ttl_ms
-from .blocking_connections import BlockingRepeater
+from .blocking_connections import BlockingRepeater, run_to_end
+from .blocking_waiter import Waiter
 from .channels import now_s
 from .operations import Compare, Delete, Duration, Get, Increment, Set, Text
 from .results import Holder, Record
@@ -32,11 +35,16 @@ SAFE_SHARE = 0.8
 RENEWALS_PER_TTL = 4
 RETRY_PAUSE_S = 0.1
 CLEANUP_S_MAX = 1.0
-"""How long an interrupted `acquire` tries to undo its last attempt. If that fails, the record expires."""
+"""How long `acquire` tries to leave the queue, or to undo an interrupted attempt. If that fails, the record expires."""
+
+PATIENCE_S = 5.0
+"""How long a caller that is cancelled waits for the end of a call that takes or frees the lock."""
 
 
 class Lock:
-    """A lease with a fencing token (Kleppmann, "How to do distributed locking"). It is neither reentrant nor fair.
+    """A lease with a fencing token (Kleppmann, "How to do distributed locking"). It is not reentrant.
+
+    Those who wait get it in the order in which they have come. It is renewed as long as the program refers to it.
 
     Safety: the record is created only if there is none, so there is at most one. Its version is the token, and the
     versions of a partition only grow. It is renewed only with this version, and deleted only with its random id.
@@ -84,30 +92,36 @@ class Lock:
             raise RuntimeError("this lock is acquired already: release it first, or create one for each holder")
         deadline = inf if wait is None else now_s() + check_seconds("wait", wait)
         value = secrets.token_hex(16).encode() + b" " + to_bytes("name", name)
-        is_unsettled = True
+        waiter, is_settled = Waiter(self._client, self.key), False
         try:
-            while not self._take(value):
-                is_unsettled = False
-                if now_s() >= deadline:
-                    return False
-                self._wait_for_change(deadline)
-                is_unsettled = True
-            self._renewals, is_unsettled = BlockingRepeater(self._until_renewal_s(), self._renew), False
+            is_taken = waiter.is_queue_empty() and self._take(value)
+            while not is_taken and waiter.wait_for_turn(deadline):
+                is_taken = self._take(value)
+            if is_taken:
+                renew = partial(renew_unless_dropped, WeakMethod(self._renew))
+                self._renewals = BlockingRepeater(self._until_renewal_s(), renew)
+            waiter.leave(CLEANUP_S_MAX)
+            is_settled = True
         finally:
-            if is_unsettled:  # an attempt has ended with an error or a cancellation
-                self._held_until = -inf
-                with suppress(RingholdError):
-                    self._remove(value, CLEANUP_S_MAX)
-        return True
+            if not is_settled:  # by an error or a cancellation
+                run_to_end(partial(self._give_up, waiter, value), PATIENCE_S)
+        return is_taken
 
     def release(self) -> bool:
-        """Frees the lock. Returns False if it was lost before. If this raises an error, the lock expires."""
+        """Frees the lock, even if the caller is cancelled. Returns False if it was lost before.
+
+        If this raises an error, the lock expires.
+        """
         renewals, self._renewals, value = self._renewals, None, self._value
         if renewals is None:
             raise RuntimeError("this lock is not acquired")
-        renewals.stop()
-        self._held_until = -inf
-        return self._remove(value, None)
+
+        def stop_and_remove() -> bool:
+            renewals.stop()
+            self._held_until = -inf
+            return self._remove(value, None)
+
+        return run_to_end(stop_and_remove, PATIENCE_S)
 
     def __enter__(self) -> Self:
         self.acquire()
@@ -122,7 +136,9 @@ class Lock:
     def _take(self, value: bytes) -> bool:
         sent_at = now_s()
         try:
-            self.token = self._client.set(self.key, value, ttl=self._ttl_s, if_absent=True)
+            # If the Set were cancelled, it could arrive after the removal that is to undo it.
+            create = partial(self._client.set, self.key, value, ttl=self._ttl_s, if_absent=True)
+            self.token = run_to_end(create, PATIENCE_S)
         except ConditionNotMet:
             return False
         self._value, self._held_until, self._renewal_error = value, sent_at + SAFE_SHARE * self._ttl_s, None
@@ -132,12 +148,17 @@ class Lock:
             self._remove(value, None)
         return self.is_held
 
-    def _wait_for_change(self, deadline: float) -> None:
-        """The watch begins before the read, so it misses no release."""
-        with self._client.watch(self.key) as watch:
-            if self._client.exists(self.key):
-                with suppress(Compacted):  # the next attempt finds out what has happened
-                    watch.poll(deadline - now_s())
+    def _give_up(self, waiter: Waiter, value: bytes) -> None:
+        """Undoes an `acquire` that was interrupted at any point."""
+        if self._value == value:
+            renewals, self._renewals = self._renewals, None
+            if renewals is not None:
+                renewals.stop()
+            self._held_until = -inf
+        with suppress(ValueError):  # the client is closed
+            with suppress(RingholdError):
+                self._remove(value, CLEANUP_S_MAX)
+            waiter.leave(CLEANUP_S_MAX)
 
     def _renew(self) -> float | None:
         """Returns the time until the next renewal, None if there can be none."""
@@ -162,6 +183,12 @@ class Lock:
     def _remove(self, value: bytes, timeout_s: float | None) -> bool:
         removal = self._client.transact().when(Compare(self.key, value=value)).then(Delete(self.key))
         return (removal.commit(timeout=timeout_s)).succeeded
+
+
+def renew_unless_dropped(method: "WeakMethod[Callable[[], float | None]]") -> float | None:
+    """The reference is weak, so that a lock which nobody can release expires."""
+    renew = method()
+    return None if renew is None else renew()
 
 
 class Election:
