@@ -6,12 +6,12 @@ from ...ring.access import DeleteAllUsers, DeleteRole, DeleteUser, Grant, Revoke
 from .. import deprecated
 from .access import AccessChange, AccessList, AuthenticatedUser, TokenDescription
 from .async_recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
-from .async_view import AsyncView
+from .async_view import AsyncView, AsyncViewTransaction
 from .async_watch import AsyncWatch
 from .asynchronous import AsyncClient, AsyncMatches, AsyncResults, AsyncTransaction
 from .blocking import Client, Matches, Results, Transaction
 from .blocking_recipes import Counter, Election, Lock, RateLimiter
-from .blocking_view import View
+from .blocking_view import View, ViewTransaction
 from .blocking_watch import Watch
 from .cluster_operations import (
     AddNodes,
@@ -75,6 +75,7 @@ __all__ = [
     "AsyncResults",
     "AsyncTransaction",
     "AsyncView",
+    "AsyncViewTransaction",
     "AsyncWatch",
     "AuthenticatedUser",
     "Between",
@@ -143,6 +144,7 @@ __all__ = [
     "UnreachableNode",
     "User",
     "View",
+    "ViewTransaction",
     "Watch",
     "WithPrevious",
     "decode_index_value",

@@ -9,11 +9,14 @@ from collections.abc import Iterable
 from contextlib import suppress
 from datetime import timedelta
 from math import ceil, isnan
+from typing import Any, TypeVar
 
 from ..addresses import InvalidAddress, parse_address
 from ..errors import InvalidRequest
 from ..limits import TTL_MS_MAX
-from .operations import Duration, Text
+from .operations import Duration, NoDefault, Text
+
+Given = TypeVar("Given")
 
 PORT_DEFAULT = 50_051
 SCHEME = re.compile(r"^[A-Za-z][A-Za-z0-9+.-]*:/+")
@@ -66,6 +69,24 @@ def to_ttl_ms(ttl: Duration) -> int:
     if not 0 < seconds * 1000 <= TTL_MS_MAX:
         raise InvalidRequest("TTL_INVALID", f"ttl is {seconds} s, it must be above 0 and at most 100 years, or None")
     return max(1, ceil(round(seconds * 1000, 2)))  # as floats, 2.007 * 1000 is more than 2007
+
+
+def selector(name: str, given: object, *others: object) -> Any:
+    """An argument that narrows an operation, None if it was left out. `others` are its alternatives.
+
+    A None that was passed is mostly a value that is missing in the program, such as the user of a request. It must not
+    select the records of all users, so it is accepted only next to an alternative.
+    """
+    if given is None and all(each is None for each in others):
+        raise TypeError(f"{name} must not be None: to select without it, leave the argument out")
+    return None if isinstance(given, NoDefault) else given
+
+
+def check_updated(value: Given) -> Given:
+    """The result of the function of `update`. One that changes its argument in place must not store a null."""
+    if value is None:
+        raise TypeError("the function of update must return the new value, not None")
+    return value
 
 
 def check_keys(keys: Iterable[Text]) -> Iterable[Text]:

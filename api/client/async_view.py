@@ -1,34 +1,45 @@
 """Namespaces and codecs. See docs/guide/namespaces-and-codecs.md."""
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import Callable, Iterable
+from copy import deepcopy
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, Unpack, cast, overload
 
-from ..errors import InvalidRequest, format_key
+from ..errors import InvalidRequest, RingholdError, format_key
 from ..keys import prefix_end
-from .arguments import check_int, check_keys, to_bytes
+from .arguments import check_keys, check_updated, selector, to_bytes
 from .async_watch import AsyncWatch
 from .operations import (
+    CommitOptions,
+    Compare,
+    Delete,
     DeleteOptions,
     Duration,
     FindOptions,
+    Get,
+    Increment,
     IncrementOptions,
     Indexes,
-    IndexValue,
+    IndexSelection,
+    MatchOptions,
     MutationOptions,
     NoDefault,
     RangeOptions,
     ReadOptions,
     ScanOptions,
+    Set,
     SetOptions,
     Text,
+    Touch,
+    UpdateOptions,
     WatchOptions,
 )
-from .results import Change, Match, Record
+from .results import Change, Match, Record, TransactionResult
 from .value_codecs import Codec, CodecName, Decoded, codec_of
+from .wire import delete_range_request
 
 if TYPE_CHECKING:
-    from .asynchronous import AsyncClient
+    from .asynchronous import AsyncClient, AsyncMatches, AsyncResults
 
 Other = TypeVar("Other")
 
@@ -62,7 +73,7 @@ class AsyncView(Generic[Decoded]):
         return AsyncView(client=self.client, prefix=self.prefix, codec=codec_of(codec))
 
     def key(self, key: Text) -> bytes:
-        """The whole key, for transactions and other methods that only the client has."""
+        """The whole key, for methods that only the client has."""
         return self.prefix + to_bytes("key", key)
 
     @overload
@@ -96,51 +107,123 @@ class AsyncView(Generic[Decoded]):
     async def touch(self, key: Text, ttl: Duration | None, **options: Unpack[MutationOptions]) -> int:
         return await self.client.touch(self.key(key), ttl, **options)
 
-    async def scan(self, **options: Unpack[ScanOptions]) -> AsyncIterator[Record[Decoded]]:
-        refuse_partial(options.get("allow_partial"))
-        self._select(options)
-        async for record in self.client.scan(keys_only=False, **options):
-            yield self._record(record)
+    @overload
+    async def update(
+        self,
+        key: Text,
+        function: Callable[[Decoded], Decoded],
+        *,
+        indexes: Indexes | Callable[[Decoded], Indexes] | None = None,
+        **options: Unpack[UpdateOptions],
+    ) -> Decoded: ...
 
-    async def keys(self, **options: Unpack[ScanOptions]) -> AsyncIterator[bytes]:
-        """A scan that returns only the keys."""
-        refuse_partial(options.get("allow_partial"))
+    @overload
+    async def update(
+        self,
+        key: Text,
+        function: Callable[[Decoded | Other], Decoded],
+        *,
+        default: Other,
+        indexes: Indexes | Callable[[Decoded], Indexes] | None = None,
+        **options: Unpack[UpdateOptions],
+    ) -> Decoded: ...
+
+    async def update(
+        self,
+        key: Text,
+        function: Callable[[Any], Decoded],
+        *,
+        default: Any = NoDefault.NO_DEFAULT,
+        indexes: Indexes | Callable[[Decoded], Indexes] | None = None,
+        **options: Unpack[UpdateOptions],
+    ) -> Decoded:
+        """`function` may change its argument, and return it: each call gets an object of its own."""
+        whole_key = self.key(key)
+        new: Any = None
+
+        def changed(stored: bytes | NoDefault | None) -> bytes:
+            nonlocal new
+            new = function(self._decode(whole_key, stored) if isinstance(stored, bytes) else deepcopy(default))
+            return self.codec.encode(check_updated(new))
+
+        entries = (lambda _: indexes(new)) if callable(indexes) else indexes
+        missing = default if default is NoDefault.NO_DEFAULT else None
+        await self.client.update(whole_key, changed, default=missing, indexes=entries, **options)
+        return cast("Decoded", new)
+
+    async def batch(
+        self,
+        operations: Iterable[Get | Set[Decoded] | Delete | Increment | Touch],
+        *,
+        request_id: bytes | None = None,
+        timeout: Duration | None = None,
+    ) -> list[Record[Decoded] | int | RingholdError]:
+        """A value that can't be decoded gives InvalidRequest as its result, so that the other results are not lost."""
+        whole = [whole_operation(self, each) for each in operations]
+        results: list[Record[Decoded] | int | RingholdError] = []
+        for result in await self.client.batch(whole, request_id=request_id, timeout=timeout):
+            try:
+                results.append(self._record(result) if isinstance(result, Record) else result)
+            except ValueError as error:
+                message = f"the codec can't decode the value: {error}"
+                results.append(InvalidRequest("ARGUMENT_INVALID", message))
+        return results
+
+    def transact(self) -> "AsyncViewTransaction[Decoded]":
+        """The hash tag may be in the prefix, or in the keys."""
+        return AsyncViewTransaction(self, self._record)
+
+    def scan(self, **options: Unpack[ScanOptions]) -> "AsyncResults[Record[Decoded]]":
         self._select(options)
-        async for key in self.client.scan(keys_only=True, **options):
-            yield key.removeprefix(self.prefix)
+        return self.client.scan(keys_only=False, **options).converted(self._record)
+
+    def keys(self, **options: Unpack[ScanOptions]) -> "AsyncResults[bytes]":
+        """A scan that returns only the keys."""
+        self._select(options)
+        return self.client.scan(keys_only=True, **options).converted(lambda key: key.removeprefix(self.prefix))
 
     async def count(self, **options: Unpack[RangeOptions]) -> int:
         self._select(options)
         return await self.client.count(**options)
 
     async def delete_range(self, *, dry_run: bool = False, **options: Unpack[RangeOptions]) -> int:
-        if any(options.get(each) is not None for each in ("prefix", "start", "end")):  # else the client refuses it
-            self._select(options)
+        start, end = options.get("start", NoDefault.NO_DEFAULT), options.get("end", NoDefault.NO_DEFAULT)
+        delete_range_request(options.get("prefix"), start, end, dry_run)  # checks it before the namespace fills it in
+        self._select(options)
+        if options.get("end") is None:
+            options.pop("end", None)
         return await self.client.delete_range(dry_run=dry_run, **options)
 
-    async def find(
-        self, name: str, value: IndexValue | None = None, **options: Unpack[FindOptions]
-    ) -> AsyncIterator[Match[Record[Decoded]]]:
+    def find(
+        self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[FindOptions]
+    ) -> "AsyncMatches[Record[Decoded]]":
         """All namespaces share the indexes. The matches of others are fetched, too, and are left out here."""
-        refuse_partial(options.get("allow_partial"))
-        limit, found = options.get("limit"), 0
-        if limit is not None and check_int("limit", limit) > 0:
-            options["limit"] = None
-        async for match in self.client.find(name, value, with_records=True, **options):
-            if match.key.startswith(self.prefix):
-                record = self._record(match.record)
-                yield Match(record.key, match.index_value, record, match.stale, match.behind_ms)
-                found += 1
-                if found == limit:
-                    return
+        token = options.pop("page_token", None)
+        return self.client.find(name, value, with_records=True, **options).within(self.prefix, token, self._match)
+
+    async def count_matches(
+        self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]
+    ) -> int:
+        """With a prefix, the keys of all matches are fetched, because the nodes would count those of others, too."""
+        if not self.prefix:
+            return await self.client.count_matches(name, value, **options)
+        count = 0
+        async for match in self.client.find(name, value, with_records=False, **options):
+            count += match.key.startswith(self.prefix)
+        return count
 
     async def watch(
-        self, key: Text | None = None, *, prefix: Text | None = None, **options: Unpack[WatchOptions]
+        self,
+        key: Text | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        prefix: Text | None = None,
+        **options: Unpack[WatchOptions],
     ) -> AsyncWatch[Decoded]:
-        if prefix is not None or (key is None and options.get("index") is None):
+        only = selector("key", key, prefix, options.get("index"))
+        if prefix is not None or (only is None and options.get("index") is None):
             prefix = self.key(b"" if prefix is None else prefix)
-        watch = await self.client.watch(None if key is None else self.key(key), prefix=prefix, **options)
-        return watch.converted(self._change)
+        whole_key = NoDefault.NO_DEFAULT if only is None else self.key(only)
+        return (await self.client.watch(whole_key, prefix=prefix, **options)).converted(self._change)
 
     def _select(self, options: RangeOptions) -> None:
         """Turn a selection within the namespace into one of whole keys."""
@@ -151,13 +234,19 @@ class AsyncView(Generic[Decoded]):
             options["start"] = self.key(b"" if start is None else start)
             options["end"] = prefix_end(self.prefix) or None if end is None else self.key(end)
 
-    def _record(self, record: Record[Any]) -> Record[Decoded]:
+    def _decode(self, whole_key: bytes, value: bytes) -> Decoded:
         try:
-            value = self.codec.decode(record.value)
+            return self.codec.decode(value)
         except ValueError as error:
-            error.add_note(f"in the value of {format_key(record.key)}")
+            error.add_note(f"in the value of {format_key(whole_key)}")
             raise
-        return replace(record, key=record.key.removeprefix(self.prefix), value=value)
+
+    def _record(self, record: Record[Any]) -> Record[Decoded]:
+        return replace(record, key=record.key.removeprefix(self.prefix), value=self._decode(record.key, record.value))
+
+    def _match(self, match: Match) -> Match[Record[Decoded]]:
+        record = self._record(match.record)
+        return Match(record.key, match.index_value, record, match.stale, match.behind_ms)
 
     def _change(self, change: Change[Any]) -> Change[Decoded] | None:
         if not change.key.startswith(self.prefix):
@@ -166,7 +255,41 @@ class AsyncView(Generic[Decoded]):
         return replace(change, key=change.key.removeprefix(self.prefix), record=record, previous=previous)
 
 
-def refuse_partial(allow_partial: bool | None) -> None:
-    """The iterators of a view have no `missing_partitions`, and a partial result must be marked (P5)."""
-    if allow_partial:
-        raise InvalidRequest("QUERY_INVALID", "allow_partial is only for the methods of the client itself")
+class AsyncViewTransaction(Generic[Decoded]):
+    """A transaction with the keys and values of a view. The methods are those of `AsyncTransaction`."""
+
+    def __init__(self, view: AsyncView[Decoded], decode: Callable[[Record], Record[Decoded]]) -> None:
+        self._view = view
+        self._decode = decode
+        self._whole = view.client.transact()
+
+    def when(self, *comparisons: Compare[Any]) -> Self:
+        """A value is compared as the bytes that the codec makes of it."""
+        self._whole.when(*[whole_operation(self._view, each) for each in comparisons])
+        return self
+
+    def then(self, *operations: Get | Set[Decoded] | Delete | Increment | Touch) -> Self:
+        self._whole.then(*[whole_operation(self._view, each) for each in operations])
+        return self
+
+    def otherwise(self, *operations: Get | Set[Decoded] | Delete | Increment | Touch) -> Self:
+        self._whole.otherwise(*[whole_operation(self._view, each) for each in operations])
+        return self
+
+    async def commit(self, **options: Unpack[CommitOptions]) -> TransactionResult[Decoded]:
+        done = await self._whole.commit(**options)
+        try:
+            results = [self._decode(each) if isinstance(each, Record) else each for each in done.results]
+        except ValueError as error:
+            error.add_note(f"the transaction has been executed, with succeeded={done.succeeded}")
+            raise
+        return TransactionResult(done.succeeded, tuple(results))
+
+
+def whole_operation(view: AsyncView[Any], operation: Any) -> Any:
+    """An operation or a comparison with its whole key and its encoded value. The client refuses any other object."""
+    if isinstance(operation, Set) or (isinstance(operation, Compare) and operation.value is not None):
+        return replace(operation, key=view.key(operation.key), value=view.codec.encode(operation.value))
+    if isinstance(operation, Get | Delete | Increment | Touch | Compare):
+        return replace(operation, key=view.key(operation.key))
+    return operation

@@ -8,16 +8,17 @@ from types import TracebackType
 from typing import Any, Literal, Self, TypeVar, Unpack, overload
 
 from ...ring.access import AccessOperation
-from ..errors import TRANSIENT_ERRORS, Incomplete, InDoubt, KeyNotFound, RingholdError
-from ..proto.ringhold.v1.kv_pb2 import ListIndexesRequest, TransactRequest
+from ..errors import TRANSIENT_ERRORS, ConditionNotMet, Incomplete, InDoubt, KeyNotFound, RingholdError
+from ..proto.ringhold.v1.kv_pb2 import ListIndexesRequest, TransactRequest, WatchRequest
 from . import wire
 from .access import AccessChange, AccessList, AuthenticatedUser, new_token, token_operation, user_operation
-from .arguments import check_bool, to_bytes, wrong_type
+from .arguments import check_bool, check_updated, selector, to_bytes, wrong_type
 from .async_connections import AsyncConnections
 from .async_recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
 from .async_view import AsyncView
-from .async_watch import AsyncWatch
+from .async_watch import AsyncWatch, PresentPage
 from .calls import Call, Fail, Finish, SendRequest, Sleep, SleepEnded
+from .channels import now_s
 from .cluster_operations import (
     ClusterOperation,
     CordonNode,
@@ -28,8 +29,9 @@ from .cluster_operations import (
     UncordonNode,
 )
 from .config import ClientConfig
+from .conflicts import conflict_pauses
 from .contexts import environment_settings
-from .core import ClientCore, Pages
+from .core import ClientCore
 from .operations import (
     Compare,
     Consistency,
@@ -38,15 +40,18 @@ from .operations import (
     FindOptions,
     IncrementOptions,
     Indexes,
+    IndexSelection,
     IndexValue,
     NoDefault,
     Operation,
     ScanOptions,
     SetOptions,
     Text,
+    UpdateOptions,
     Where,
     condition_of,
 )
+from .pages import Pages
 from .results import (
     ClusterChange,
     ClusterStatus,
@@ -318,6 +323,67 @@ class AsyncClient:
             return await self._run(self._core.mutate_with_previous(request, request_id, anchor, timeout, condition))
         return await self._run(self._core.increment(key, by, request_id, anchor, timeout, condition, ttl))
 
+    @overload
+    async def update(
+        self,
+        key: Text,
+        function: Callable[[bytes], Text],
+        *,
+        indexes: Indexes | Callable[[bytes], Indexes] | None = None,
+        **options: Unpack[UpdateOptions],
+    ) -> bytes: ...
+
+    @overload
+    async def update(
+        self,
+        key: Text,
+        function: Callable[[bytes | Default], Text],
+        *,
+        default: Default,
+        indexes: Indexes | Callable[[bytes], Indexes] | None = None,
+        **options: Unpack[UpdateOptions],
+    ) -> bytes: ...
+
+    async def update(
+        self,
+        key: Text,
+        function: Callable[[Any], Text],
+        *,
+        default: Any = NoDefault.NO_DEFAULT,
+        indexes: Indexes | Callable[[bytes], Indexes] | None = None,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
+    ) -> bytes:
+        """Replaces the value of `key` by `function(value)`, without losing a change of others. Returns the new value.
+
+        The record keeps its TTL. It keeps its index entries, unless `indexes` has others, or is a function that makes
+        them of the new value. If there is no record, `function` gets `default`, and the new one expires after `ttl`.
+        Without `default` that raises KeyNotFound.
+
+        If somebody else changes the record first, `function` is called again. ConditionNotMet is raised if that still
+        happens after `timeout`. After InDoubt, use `resolve`: another `update` might apply the function twice.
+        """
+        if not callable(function):
+            raise wrong_type("function", "a function of the present value", function)
+        checked = wire.set_request(key, b"", None if callable(indexes) else indexes, ttl)
+        deadline, pauses = now_s() + self._core.call_timeout_s(timeout), conflict_pauses()
+        while True:
+            found = await self.get(key, default=default if default is NoDefault.NO_DEFAULT else None, timeout=timeout)
+            record = found if isinstance(found, Record) else None
+            value = to_bytes("the new value", check_updated(function(record.value if record else default)))
+            kept = record.indexes if record and indexes is None else wire.indexes_of(checked.indexes)
+            entries = indexes(value) if callable(indexes) else kept
+            options: SetOptions = {"if_version": record.version} if record else {"if_absent": True, "ttl": ttl}
+            options |= {"keep_ttl": True, "timeout": timeout}
+            try:
+                await self.set(key, value, entries, **options)
+            except ConditionNotMet:
+                if now_s() >= deadline:
+                    raise
+                await asyncio.sleep(next(pauses))
+            else:
+                return value
+
     async def touch(
         self,
         key: Text,
@@ -375,7 +441,7 @@ class AsyncClient:
     def find(
         self,
         name: str,
-        value: IndexValue | None = None,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
         *,
         with_records: Literal[True] = True,
         **query: Unpack[FindOptions],
@@ -383,18 +449,28 @@ class AsyncClient:
 
     @overload
     def find(
-        self, name: str, value: IndexValue | None = None, *, with_records: Literal[False], **query: Unpack[FindOptions]
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        with_records: Literal[False],
+        **query: Unpack[FindOptions],
     ) -> "AsyncMatches[None]": ...
 
     @overload
     def find(
-        self, name: str, value: IndexValue | None = None, *, with_records: bool, **query: Unpack[FindOptions]
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        with_records: bool,
+        **query: Unpack[FindOptions],
     ) -> "AsyncMatches[Record | None]": ...
 
     def find(
         self,
         name: str,
-        value: IndexValue | None = None,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
         *,
         prefix: Text | None = None,
         start: IndexValue | None = None,
@@ -405,11 +481,13 @@ class AsyncClient:
         with_records: bool = True,
         allow_partial: bool = False,
         page_size: int = 200,
+        page_token: str | None = None,
         consistency: Consistency = "linearizable",
         timeout: Duration | None = None,
     ) -> "AsyncMatches[Any]":
         """Finds keys in index `name` by `value`, by `prefix`, or by start <= value < end. Without these, finds all.
 
+        `value` can also be `Between` or `StartsWith`. None raises TypeError, so that a missing value does not find all.
         A range only finds values of the type of its bounds, where int, float and Decimal are one type.
 
         `where` maps the names of further indexes to a value, `Between` or `StartsWith`. All of them must match. Each
@@ -419,12 +497,14 @@ class AsyncClient:
         `timeout`. It raises Incomplete if a partition does not answer. With `allow_partial` it continues without the
         partition and adds it to `missing_partitions`. With consistency="stale" any replica of a partition may answer;
         see `behind_ms` of the iterator.
+
+        `page_token` continues the same query after the `next_page_token` of an iterator, also in another process.
         """
         self._connections.check_usable()
         page_timeout_s = self._core.call_timeout_s(timeout)
         pages = self._core.find(
             name,
-            value,
+            selector("value", value, prefix, start, end),
             prefix=prefix,
             start=start,
             end=end,
@@ -436,6 +516,7 @@ class AsyncClient:
             consistency=consistency,
             where=where,
         )
+        pages.begin(page_token)
         return AsyncMatches(pages, lambda: self._page(pages, page_timeout_s))
 
     @overload
@@ -458,6 +539,7 @@ class AsyncClient:
         limit: int | None = None,
         allow_partial: bool = False,
         page_size: int = 200,
+        page_token: str | None = None,
         consistency: Consistency = "linearizable",
         segment: tuple[int, int] | None = None,
         timeout: Duration | None = None,
@@ -484,6 +566,7 @@ class AsyncClient:
             consistency=consistency,
             segment=segment,
         )
+        pages.begin(page_token)
         return AsyncResults(pages, lambda: self._page(pages, page_timeout_s))
 
     async def count(
@@ -506,7 +589,7 @@ class AsyncClient:
     async def count_matches(
         self,
         name: str,
-        value: IndexValue | None = None,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
         *,
         prefix: Text | None = None,
         start: IndexValue | None = None,
@@ -515,7 +598,7 @@ class AsyncClient:
         timeout: Duration | None = None,
     ) -> int:
         """Returns the number of matches that `find` has. They are counted like the records of `count`."""
-        request = wire.query_request(name, value, prefix, start, end, where)
+        request = wire.query_request(name, selector("value", value, prefix, start, end), prefix, start, end, where)
         request.count_only = True
         return sum([page.count async for page in self._all_pages(request, timeout)])
 
@@ -532,12 +615,14 @@ class AsyncClient:
         self,
         *,
         prefix: Text | None = None,
-        start: Text | None = None,
-        end: Text | None = None,
+        start: Text | NoDefault | None = NoDefault.NO_DEFAULT,
+        end: Text | NoDefault | None = NoDefault.NO_DEFAULT,
         dry_run: bool = False,
         timeout: Duration | None = None,
     ) -> int:
         """Removes the records whose keys have a `prefix`, or start <= key < end. Returns their number.
+
+        For an open range leave out `start` or `end`. None raises TypeError, so that a missing value deletes no more.
 
         With `dry_run` they are only counted. They are removed page by page, each within `timeout`. A record that is
         written in the meantime may be removed or not. Raises Incomplete if only some may be removed: call it again.
@@ -556,12 +641,13 @@ class AsyncClient:
 
     async def watch(
         self,
-        key: Text | None = None,
+        key: Text | NoDefault = NoDefault.NO_DEFAULT,
         *,
         prefix: Text | None = None,
         index: tuple[str, IndexValue] | None = None,
         token: bytes | None = None,
         with_previous: bool = False,
+        with_present: bool = False,
         timeout: Duration | None = None,
     ) -> AsyncWatch:
         """Watches a `key`, the keys with a `prefix`, or the records with an `index` entry. Without these, watches all.
@@ -569,18 +655,25 @@ class AsyncClient:
         The iterator has every change after this call, or after the `token` of an earlier watch with the same selection.
         It continues by itself when nodes fail. With `timeout` it raises an error after that time without an answer.
         All watches of a client share one stream.
+
+        With `with_present` and without a token, it begins with the records that exist, each as a change of kind SET.
         """
         self._connections.check_usable()
         if not isinstance(token, bytes | None):
             raise wrong_type("token", "bytes", token)
-        return await AsyncWatch[bytes](
-            request=wire.watch_request(key, prefix, index, with_previous),
+        request = wire.watch_request(selector("key", key, prefix, index), prefix, index, with_previous)
+        has_present = check_bool("with_present", with_present) and not token
+        watch = await AsyncWatch[bytes](
+            request=request,
             token=token or b"",
             connections=self._connections,
             run_stream=lambda: self._run(self._core.watch_stream(self._connections.watches)),
             timeout_s=self._core.call_timeout_s(timeout),
             outlasts_failures=timeout is None,
         ).started()
+        if has_present:
+            watch.begin_with(self._present_pages(request, timeout))
+        return watch
 
     def namespace(self, prefix: Text) -> AsyncView[bytes]:
         """Returns a view of the keys with a prefix, which it adds to arguments and removes from results."""
@@ -718,6 +811,23 @@ class AsyncClient:
         await self.change_access(token_operation(token, user, expires_in_s, description), timeout=timeout)
         return token
 
+    def _present_pages(self, watched: WatchRequest, timeout: Duration | None) -> Callable[[], Awaitable[PresentPage]]:
+        """The function that reads the next page of the records that a watch selects, also after an error."""
+        if watched.HasField("prefix"):
+            return self.scan(prefix=watched.prefix, timeout=timeout).next_page
+        if watched.HasField("index"):
+            matches = self.find(watched.index.name, watched.index.value, timeout=timeout)
+            return matches.converted(lambda match: match.record).next_page
+        is_read = False
+
+        async def only_page() -> PresentPage:
+            nonlocal is_read
+            record = None if is_read else await self.get(watched.key, default=None, timeout=timeout)
+            is_read = True
+            return None if record is None else [record]
+
+        return only_page
+
     async def _page(self, pages: Pages, timeout_s: float) -> list[Any] | None:
         call = self._core.page(pages, timeout_s)
         if call is None:
@@ -792,10 +902,11 @@ class AsyncTransaction:
 class AsyncResults(AsyncIterator[Item]):
     """An iterator over the results of a query or a scan. It fetches them in pages."""
 
-    def __init__(self, pages: Pages, next_page: Callable[[], Awaitable[list[Item] | None]]) -> None:
+    def __init__(self, pages: Pages, next_page: Callable[[], Awaitable[list[Any] | None]]) -> None:
         self._pages = pages
         self._next_page = next_page
-        self._fetched: deque[Item] = deque()
+        self._fetched: deque[Any] = deque()
+        self._convert: Callable[[Any], Item] | None = None
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._pages}>"
@@ -815,11 +926,27 @@ class AsyncResults(AsyncIterator[Item]):
         """The maximum of `Record.behind_ms` over the pages so far. None if it is unknown for one of them."""
         return self._pages.behind_ms
 
+    @property
+    def next_page_token(self) -> str | None:
+        """The `page_token` that continues after the last result that was returned. None if no result can follow.
+
+        It is text that needs no escapes in a URL. It is not secret: it may reveal the key of a neighbouring record.
+        """
+        return self._pages.token_at(self._fetched[0]) if self._fetched else self._pages.token_after_page()
+
+    def converted(self, convert: Callable[[Any], Any]) -> "AsyncResults[Any]":
+        """From now on returns what `convert` makes of each result. Views use it."""
+        self._convert = convert
+        return self
+
     async def next_page(self) -> list[Item] | None:
         """Returns the next results, with one call at most. The list may be empty. Returns None after the last one."""
         if not self._fetched:
-            return await self._next_page()
-        rest, self._fetched = list(self._fetched), deque()
+            if (page := await self._next_page()) is None:
+                return None
+            self._fetched.extend(page)
+        rest = list(self._fetched if self._convert is None else map(self._convert, self._fetched))
+        self._fetched.clear()
         return rest
 
     async def __anext__(self) -> Item:
@@ -828,7 +955,8 @@ class AsyncResults(AsyncIterator[Item]):
             if page is None:
                 raise StopAsyncIteration
             self._fetched.extend(page)
-        return self._fetched.popleft()
+        result: Item = self._fetched.popleft()
+        return result if self._convert is None else self._convert(result)
 
 
 class AsyncMatches(AsyncResults[Match[Found]]):
@@ -838,3 +966,9 @@ class AsyncMatches(AsyncResults[Match[Found]]):
     def examined(self) -> int:
         """The number of index entries that the nodes have read so far."""
         return self._pages.examined
+
+    def within(self, prefix: bytes, page_token: str | None, convert: Callable[[Any], Any]) -> "AsyncMatches[Any]":
+        """Restricts a new query to the keys of a view, which also its tokens then belong to."""
+        self._pages.begin(page_token, prefix)
+        self._convert = convert
+        return self

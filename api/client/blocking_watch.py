@@ -2,22 +2,27 @@
 """The iterator of a watch. See docs/guide/watches.md."""
 
 import time
+from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
 from math import inf
-from typing import Any, Generic, Self
+from typing import Any, Generic, Self, TypeAlias
 
-from ..errors import TRANSIENT_ERRORS, Overloaded, RingholdError
+from ..errors import TRANSIENT_ERRORS, RingholdError
 from ..proto.ringhold.v1.kv_pb2 import WatchRequest
 from .arguments import check_seconds
 from .blocking_connections import BlockingConnections, BlockingSignal
 from .channels import now_s
 from .operations import Duration
-from .results import Change, Value
+from .present_records import PresentRecords
+from .results import Change, Record, Value
 from .watch_stream import WatchMultiplexer, WatchState
 from .wire import change_of
 
-OVERLOADED_PAUSE_S = 1.0
+RETRY_PAUSE_S = 1.0
+
+PresentPage: TypeAlias = list[Record] | None
+"""None follows the last one."""
 
 
 class Watch(Iterator[Change[Value]], Generic[Value]):
@@ -44,6 +49,9 @@ class Watch(Iterator[Change[Value]], Generic[Value]):
         self._timeout_s = timeout_s
         self._outlasts_failures = outlasts_failures
         self._convert: Callable[[Change], Change[Any] | None] = lambda change: change
+        self._present: PresentRecords | None = None
+        self._read_present: Callable[[], PresentPage] | None = None
+        self._unread_present: deque[Record] = deque()
 
     def __repr__(self) -> str:
         state = self._state
@@ -54,8 +62,13 @@ class Watch(Iterator[Change[Value]], Generic[Value]):
 
     @property
     def token(self) -> bytes:
-        """The position after the last change that was returned. A new watch with it continues exactly there."""
-        return self._connections.watches.token_of(self._state)
+        """The position after the last change that was returned. A new watch with it continues exactly there.
+
+        With `with_present` it is empty until the watch has passed the present records. They can only be read again.
+        """
+        token = self._connections.watches.token_of(self._state)
+        is_exact = self._present is None or (self._read_present is None and self._present.are_before(token))
+        return token if is_exact else b""
 
     def started(self) -> Self:
         """Returns when the watch has a position. The client calls it."""
@@ -65,6 +78,10 @@ class Watch(Iterator[Change[Value]], Generic[Value]):
         finally:
             self._state.is_closed = not self._state.token
         return self
+
+    def begin_with(self, read_present: Callable[[], PresentPage]) -> None:
+        """Returns the records of these pages first. The client calls it after `started`."""
+        self._present, self._read_present = PresentRecords(self.token), read_present
 
     def converted(self, convert: Callable[[Change], Change[Any] | None]) -> "Watch[Any]":
         """From now on returns what `convert` makes of each change, unless that is None. Views use it."""
@@ -83,7 +100,7 @@ class Watch(Iterator[Change[Value]], Generic[Value]):
         self.close()
 
     def poll(self, wait: Duration = 0) -> Change[Value] | None:
-        """Returns the next change, or None if none arrives within `wait`.
+        """Returns the next change, or None if none arrives within `wait`. Never None before a present record.
 
         Raises Unavailable, Incomplete or Overloaded if the cluster does not answer in time. The watch stays usable.
         """
@@ -94,20 +111,37 @@ class Watch(Iterator[Change[Value]], Generic[Value]):
             try:
                 if (change := self._read(inf, inf if self._outlasts_failures else self._timeout_s)) is not None:
                     return change
-            except Overloaded:  # the node has too many watches; the token is unchanged, so nothing is lost
+            except TRANSIENT_ERRORS:  # the node has too many watches, or a present page has failed; nothing is lost
                 if not self._outlasts_failures:
                     raise
-                time.sleep(OVERLOADED_PAUSE_S)
+                time.sleep(RETRY_PAUSE_S)
         raise StopIteration
 
     def _read(self, deadline: float, timeout_s: float) -> Change[Value] | None:
+        while found := self._next_present() or self._next_change(deadline, timeout_s):
+            if (change := self._convert(found)) is not None:
+                return change
+        return None
+
+    def _next_present(self) -> Change | None:
+        while self._present is not None and self._read_present is not None and not self._state.is_closed:
+            if self._unread_present:
+                return self._present.change_of(self._unread_present.popleft())
+            if (page := self._read_present()) is None:
+                self._read_present = None
+            else:
+                self._unread_present += page
+        return None
+
+    def _next_change(self, deadline: float, timeout_s: float) -> Change | None:
         state = self._state
         while True:
             if not state.unread:
                 self._wait(deadline, timeout_s)
             if state.is_closed or not state.unread:
                 return None
-            if (change := self._convert(change_of(state.unread.popleft()))) is not None:
+            change = change_of(state.unread.popleft())
+            if self._present is None or not self._present.include(change):
                 return change
 
     def _wait(self, deadline: float, timeout_s: float) -> None:

@@ -56,11 +56,13 @@ from .operations import (
     Duration,
     Get,
     Indexes,
+    IndexSelection,
     IndexValue,
     Operation,
     Text,
     Where,
 )
+from .pages import Pages
 from .results import (
     ClusterChange,
     ClusterStatus,
@@ -83,60 +85,6 @@ GETS_IN_BATCH_MAX = 500
 
 PAGE_SIZE_MAX = 2**32 - 1
 """The largest value of the `limit` field. Nodes accept less, and their error names the limit."""
-
-
-class Pages:
-    """The state of one query: the next page token, the number of items left, and the missing partitions.
-
-    `items_of` returns the items of a page: matches, records or keys. `behind_ms` is the maximum
-    over the pages so far. It is None if it is unknown for one of them.
-    """
-
-    def __init__(
-        self,
-        *,
-        query: wire.PageRequest,
-        items_of: Callable[[Any], list[Any]],
-        limit: int | None = None,
-        page_size: int = 0,
-    ) -> None:
-        self._query = query
-        self._items_of = items_of
-        self._left = limit
-        self._page_size = page_size
-        self._is_complete = limit == 0
-        self.missing_partitions: tuple[int, ...] = ()
-        self.stale = False
-        self.behind_ms: int | None = 0
-        self.examined = 0
-        self._fetched = 0
-
-    def __str__(self) -> str:
-        state = "complete" if self._is_complete else "not yet complete"
-        what = f"index {self._query.index!r}" if isinstance(self._query, kv_pb2.GetByIndexRequest) else "a scan"
-        return f"of {what}: {self._fetched} fetched, {state}"
-
-    def next_request(self) -> wire.PageRequest | None:
-        """The request for the next page. None if there is none."""
-        if self._is_complete:
-            return None
-        self._query.limit = self._page_size if self._left is None else min(self._page_size, self._left)
-        return self._query
-
-    def accept(self, page: wire.PageResponse) -> list[Any]:
-        """Records a page and returns its items."""
-        items = self._items_of(page)
-        self._fetched += len(items)
-        self.examined += getattr(page, "examined", 0)
-        self.stale = self.stale or page.stale
-        behind_ms = wire.behind_ms_of(page)
-        is_known = self.behind_ms is not None and behind_ms is not None
-        self.behind_ms = max(self.behind_ms or 0, behind_ms or 0) if is_known else None
-        self._query.page_token = page.next_page_token
-        self._left = None if self._left is None else self._left - len(items)
-        self._is_complete = not page.next_page_token or self._left == 0
-        self.missing_partitions = tuple(sorted({*self.missing_partitions, *page.missing_partitions}))
-        return items
 
 
 class ClientCore:
@@ -304,7 +252,7 @@ class ClientCore:
     def find(
         self,
         name: str,
-        value: IndexValue | None = None,
+        value: IndexSelection | None = None,
         *,
         prefix: Text | None = None,
         start: IndexValue | None = None,

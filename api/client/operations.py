@@ -11,14 +11,19 @@ from dataclasses import KW_ONLY, dataclass, field
 from datetime import date, timedelta
 from decimal import Decimal
 from enum import Enum, auto
-from typing import Literal, TypeAlias, TypedDict
+from typing import Generic, Literal, TypeAlias, TypedDict
 from uuid import UUID
+
+from typing_extensions import TypeVar
 
 Text: TypeAlias = bytes | str
 IndexValue: TypeAlias = Text | int | float | Decimal | date | UUID
 """It can also be a bool, which is an int, or a datetime, which is a date."""
 
 Indexes: TypeAlias = Mapping[str, IndexValue | Iterable[IndexValue]]
+
+Written_co = TypeVar("Written_co", default=Text, covariant=True)
+"""The type of a value in an operation: bytes or str, unless a view encodes it."""
 
 Duration: TypeAlias = float | timedelta
 """A number is in seconds."""
@@ -55,7 +60,7 @@ def condition_of(if_absent: bool, if_present: bool, if_version: int | None) -> C
 
 
 @dataclass(frozen=True, slots=True)
-class Set(Conditional):
+class Set(Conditional, Generic[Written_co]):
     """Creates a record, or replaces its value and all index entries. The result is the new version.
 
     `request_id` and `anchor` are needed only to retry a mutation that failed with InDoubt. Without them the mutation
@@ -63,7 +68,7 @@ class Set(Conditional):
     """
 
     key: Text
-    value: Text
+    value: Written_co
     indexes: Indexes = field(default_factory=dict)
     request_id: bytes | None = None
     anchor: int | None = None
@@ -102,14 +107,14 @@ class Touch(Conditional):
 
 
 @dataclass(frozen=True, slots=True)
-class Compare:
+class Compare(Generic[Written_co]):
     """What a transaction expects of a record: whether it `exists`, or its `version`, or its `value`."""
 
     key: Text
     _: KW_ONLY
     exists: bool | None = None
     version: int | None = None
-    value: Text | None = None
+    value: Written_co | None = None
 
 
 Mutation: TypeAlias = Set | Delete | Increment | Touch
@@ -118,20 +123,22 @@ Operation: TypeAlias = Get | Mutation
 
 @dataclass(frozen=True, slots=True)
 class Between:
-    """Selects the index values with start <= value < end, in `where`. None means unbounded."""
+    """Selects the index values with start <= value < end, or <= end with `include_end`. None means unbounded."""
 
     start: IndexValue | None = None
     end: IndexValue | None = None
+    include_end: bool = field(default=False, kw_only=True)
 
 
 @dataclass(frozen=True, slots=True)
 class StartsWith:
-    """Selects the index values with a prefix, in `where`."""
+    """Selects the index values with a prefix."""
 
     prefix: Text
 
 
-Where: TypeAlias = Mapping[str, IndexValue | Between | StartsWith]
+IndexSelection: TypeAlias = IndexValue | Between | StartsWith
+Where: TypeAlias = Mapping[str, IndexSelection]
 """Further conditions of a query, by the name of their index. A record must have a matching entry in each."""
 
 
@@ -169,6 +176,21 @@ class SetOptions(IncrementOptions, total=False):
     keep_ttl: bool
 
 
+class UpdateOptions(TypedDict, total=False):
+    """The options of `Client.update` that do not depend on the type of the value."""
+
+    ttl: Duration | None
+    timeout: Duration | None
+
+
+class CommitOptions(TypedDict, total=False):
+    """The options of `Transaction.commit`."""
+
+    request_id: bytes | None
+    anchor: int | None
+    timeout: Duration | None
+
+
 class ReadOptions(TypedDict, total=False):
     """The options of a read of single keys."""
 
@@ -191,6 +213,7 @@ class WatchOptions(TypedDict, total=False):
     index: tuple[str, IndexValue] | None
     token: bytes | None
     with_previous: bool
+    with_present: bool
     timeout: Duration | None
 
 
@@ -203,18 +226,25 @@ class ScanOptions(RangeOptions, total=False):
     page_size: int
     consistency: Consistency
     segment: tuple[int, int] | None
+    page_token: str | None
 
 
-class FindOptions(TypedDict, total=False):
-    """The options of `Client.find` that do not determine the type of its result."""
+class MatchOptions(TypedDict, total=False):
+    """The options of `Client.count_matches`."""
 
     prefix: Text | None
     start: IndexValue | None
     end: IndexValue | None
     where: Where | None
+    timeout: Duration | None
+
+
+class FindOptions(MatchOptions, total=False):
+    """The options of `Client.find` that do not determine the type of its result."""
+
     limit: int | None
     descending: bool
     allow_partial: bool
     page_size: int
+    page_token: str | None
     consistency: Consistency
-    timeout: Duration | None

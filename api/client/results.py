@@ -161,14 +161,14 @@ class Resolution:
 
 
 @dataclass(frozen=True, slots=True)
-class TransactionResult:
+class TransactionResult(Generic[Value]):
     """Whether all comparisons held, and the result of each operation that was executed.
 
     That of a Get is a Record or None, that of an Increment the new number, that of other mutations a version.
     """
 
     succeeded: bool
-    results: tuple[Record | int | None, ...]
+    results: tuple[Record[Value] | int | None, ...]
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ from .arguments import (
     check_int,
     check_request_id,
     check_str,
+    selector,
     to_bytes,
     to_ttl_ms,
     wrong_type,
@@ -34,7 +35,9 @@ from .operations import (
     Get,
     Increment,
     Indexes,
+    IndexSelection,
     IndexValue,
+    NoDefault,
     Operation,
     Set,
     StartsWith,
@@ -353,7 +356,7 @@ def error_in(result: kv_pb2.OperationResult) -> RingholdError:
 
 def query_request(
     name: str,
-    value: IndexValue | None,
+    value: IndexSelection | None,
     prefix: Text | None,
     start: IndexValue | None,
     end: IndexValue | None,
@@ -364,31 +367,38 @@ def query_request(
         raise InvalidRequest("QUERY_INVALID", "a query takes only one of: a value; prefix=; start= and end=")
     query = kv_pb2.GetByIndexRequest(index=check_index_name(name))
     if value is not None:
-        query.equals = encode_index_value(value, "value")
+        select_values(query, value, "value")
     else:
         select(query, prefix, *encode_index_range(start, end))
     if not isinstance(where, Mapping | None):
         raise wrong_type("where", 'a mapping like {"city": "Paris"}', where)
     for other, wanted in (where or {}).items():
-        added = query.where.add(index=check_index_name(other))
-        match wanted:
-            case Between():
-                select(added, None, *encode_index_range(wanted.start, wanted.end))
-            case StartsWith():
-                added.prefix = to_bytes("prefix", wanted.prefix)
-            case _:
-                added.equals = encode_index_value(wanted, f"where[{other!r}]")
+        select_values(query.where.add(index=check_index_name(other)), wanted, f"where[{other!r}]")
     return query
 
 
+def select_values(query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, wanted: IndexSelection, name: str) -> None:
+    """Sets the match of a query or of a further condition. Errors call it `name`."""
+    match wanted:
+        case Between():
+            start, end = encode_index_range(wanted.start, wanted.end)
+            if check_bool("include_end", wanted.include_end) and wanted.end is not None and end is not None:
+                end += b"\x00"  # the next sequence of bytes
+            select(query, None, start, end)
+        case StartsWith():
+            query.prefix = to_bytes("prefix", wanted.prefix)
+        case _:
+            query.equals = encode_index_value(wanted, name)
+
+
 def delete_range_request(
-    prefix: Text | None, start: Text | None, end: Text | None, dry_run: bool
+    prefix: Text | None, start: Text | NoDefault | None, end: Text | NoDefault | None, dry_run: bool
 ) -> kv_pb2.DeleteRangeRequest:
     """Raises InvalidRequest without a selection, so that no forgotten argument deletes everything."""
     request = kv_pb2.DeleteRangeRequest(dry_run=check_bool("dry_run", dry_run))
-    if (prefix is None) == (start is None and end is None):
+    if (prefix is None) == all(isinstance(each, NoDefault | None) for each in (start, end)):
         raise InvalidRequest("QUERY_INVALID", 'delete_range takes either prefix=, or start= and end=; prefix="" is all')
-    select(request, prefix, start, end)
+    select(request, prefix, selector("start", start, prefix), selector("end", end, prefix))
     return request
 
 

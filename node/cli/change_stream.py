@@ -67,7 +67,7 @@ def formatted_change(form: OutputFormat, change: Change, token: bytes) -> bytes:
         case OutputFormat.TABLE:
             return f"{change_line(change)}\n".encode()
         case OutputFormat.JSON:
-            return json_line({**change_json(change), "token": token_text(token)})
+            return json_line({**change_json(change), "token": token_text(token) or None})
         case OutputFormat.PLAIN:
             return change_plain(change)
 
@@ -85,7 +85,7 @@ def stored_token(file: Path | None) -> bytes | None:
 
 
 def save_token(file: Path | None, token: bytes) -> None:
-    if file is None:
+    if file is None or not token:  # a watch has none until it has passed the present records
         return
     try:
         write_durably(file, f"{token_text(token)}\n".encode())

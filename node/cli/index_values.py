@@ -36,7 +36,7 @@ def conditions_of(terms: Iterable[str], typed_terms: Iterable[str]) -> "Where":
     """The conditions of `--where` and `--typed-where`. Raises CommandFailed.
 
     >>> conditions_of(["city=Paris"], ["age>=number:18", "age<number:65"])
-    {'city': b'Paris', 'age': Between(start=Decimal('18'), end=Decimal('65'))}
+    {'city': b'Paris', 'age': Between(start=Decimal('18'), end=Decimal('65'), include_end=False)}
     """
     from ...api.client.operations import Between, StartsWith
 
@@ -53,8 +53,10 @@ def conditions_of(terms: Iterable[str], typed_terms: Iterable[str]) -> "Where":
                 conditions[name] = StartsWith(prefix)
             case ["<"] | [">="] | ["<", ">="]:
                 conditions[name] = Between(values.get(">="), values.get("<"))
+            case ["<="] | ["<=", ">="]:
+                conditions[name] = Between(values.get(">="), values["<="], include_end=True)
             case _:
-                message = f"--where: {name} can have one `=`, one `^=` with a text, or a range of `>=` and `<`"
+                message = f"--where: {name} can have one `=`, one `^=` with a text, or a range of `>=` and `<` or `<=`"
                 raise CommandFailed(message, ExitCode.USAGE)
     return conditions
 

@@ -16,8 +16,11 @@ from ringhold import (
     AsyncClient,
     Client,
     Compare,
+    ConditionNotMet,
     Conflict,
+    Delete,
     Get,
+    Increment,
     InvalidRequest,
     KeyNotFound,
     Record,
@@ -91,6 +94,78 @@ def test_a_view_stays_in_its_namespace(codec: Any, value: Any, shared_three: Seq
         assert (view.count(), view.delete_range(start=""), client.count(prefix="ns")) == (2, 2, 2)
         with pytest.raises(InvalidRequest, match="not 'pickle'"):
             client.with_codec(pickle)
+
+
+async def test_concurrent_updates_lose_nothing(shared_three: Sequence[NodeProcess]) -> None:
+    """One of them creates the record. The others keep its TTL and its index entries."""
+    async with AsyncClient(shared_three[0].grpc, timeout=120) as client:
+        lists = client.with_codec("json")
+        await lists.update("list", lambda old: old, default=[], ttl=3_600, indexes={"owner": [7, "ada"]})
+        await asyncio.gather(*(lists.update("list", lambda old, new=new: [*old, new], ttl=1) for new in range(12)))
+        record = await lists.get("list")
+        assert (sorted(record.value), record.decoded_indexes) == (list(range(12)), {"owner": [7, "ada"]})
+        assert record.ttl_s == pytest.approx(3_600, abs=300)
+        await asyncio.gather(*(client.update("new", lambda old: old + b"x", default=b"") for _ in range(4)))
+        assert (await client.get("new")).value == b"xxxx"
+
+
+def test_an_update_meets_other_writers(shared_three: Sequence[NodeProcess]) -> None:
+    """It keeps a TTL that was given after its read, fails without a change, and ends although it always conflicts."""
+    with Client(shared_three[0].grpc, timeout=60) as client:
+        view = client.namespace("update/").with_codec("json")
+        view.set("k", {"n": 1}, {"n": 1})
+        new = view.update("k", lambda old: {"n": old["n"] + bool(view.touch("k", 3_600))}, indexes=lambda new: new)
+        assert (new, view.get("k").decoded_indexes) == ({"n": 2}, {"n": [2]})
+        assert view.get("k").ttl_s is not None
+        with pytest.raises(TypeError, match="must return the new value"):
+            view.update("k", lambda old: old.clear())
+        with pytest.raises(KeyNotFound):
+            view.update("absent", lambda old: old)
+        assert [(each.key, each.value) for each in view.scan()] == [(b"k", new)]
+
+
+@pytest.mark.long
+def test_an_update_that_always_conflicts_ends(shared_three: Sequence[NodeProcess]) -> None:
+    """Its function writes the key itself."""
+    with Client(shared_three[0].grpc) as client, pytest.raises(ConditionNotMet):
+        client.update("endless", lambda _: str(client.set("endless", "")), default=None, timeout=5)
+
+
+def test_a_view_has_batches_transactions_and_counts(shared_three: Sequence[NodeProcess]) -> None:
+    """Keys and values are converted in both directions, and the matches of other namespaces are not counted."""
+    with Client(shared_three[0].grpc, timeout=60) as client:
+        view = client.namespace("{shop}/").with_codec("json")
+        client.batch([Set("outside", "", {"shop": 1}), Set("{shop}/garbage", b"{")])
+        view.batch([Set("a", {"n": 1}, {"shop": 1}, ttl=3_600), Set("b", [2], {"shop": 1}), Increment("n", ttl=3_600)])
+        view.batch([Set("a", {"n": 2}, {"shop": 1}, keep_ttl=True), Delete("b")])
+        a, b, garbage, n = view.batch([Get("a"), Get("b"), Get("garbage"), Get("n")])
+        assert (a.key, a.value, n.value, type(b), type(garbage)) == (b"a", {"n": 2}, 1, KeyNotFound, InvalidRequest)
+        assert None not in (a.ttl_s, n.ttl_s)
+        assert (view.count_matches("shop", 1), client.with_codec("json").count_matches("shop", 1)) == (1, 2)
+        swap = view.transact().when(Compare("a", value={"n": 2}), Compare("b", exists=False))
+        swap.then(Set("a", None, keep_ttl=True)).otherwise(Get("a"), Get("b"))
+        first, second = swap.commit(), swap.commit()
+        a, b = second.results
+        assert (first.succeeded, second.succeeded, a.key, a.value, b) == (True, False, b"a", None, None)
+        assert a.ttl_s is not None
+
+
+@pytest.mark.parametrize("selection", [{"prefix": ""}, {"index": ("present", 1)}, {"key": "a"}], ids=str)
+def test_a_watch_begins_with_the_present_records(shared_three: Sequence[NodeProcess], selection: Any) -> None:
+    """A key that changes before they are read never goes back, and the token is empty until it is exact."""
+    with Client(shared_three[0].grpc, timeout=60) as client:
+        view = client.namespace(f"present {list(selection)}/").with_codec("json")
+        view.batch([Set(key, 0, {"present": 1}) for key in "abc"])
+        watch = view.watch(**selection, with_present=True)
+        view.batch([Set("a", 1, {"present": 1}), Set("a", 2, {"present": 1})])
+        assert watch.token == b""
+        expected = [(b"a", 2), (b"b", 0), (b"c", 0)][: 1 if "key" in selection else 3]
+        assert [(each.key, each.record.value) for each in iter(watch.poll, None)] == expected
+        view.delete("a")
+        deleted = next(watch)
+        assert (deleted.kind, deleted.key) == ("delete", b"a")
+        version = view.set("a", 3, {"present": 1})
+        assert next(view.watch(**selection, token=watch.token, with_present=True)).version == version
 
 
 def test_a_mapping_behaves_like_a_dictionary(shared_three: Sequence[NodeProcess]) -> None:

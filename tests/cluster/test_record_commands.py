@@ -167,3 +167,29 @@ def test_a_watch_of_an_index_entry(ringhold: RunCommand, tmp_path: Path) -> None
     ringhold("set", "i2", "v", "--typed-index", "level=number:5", "--ttl", "10ms")
     changes = objects(ringhold(*watch, "--limit", "2", "-o", "json"))
     assert [(change["kind"], change["key"]) for change in changes] == [("set", "i2"), ("expire", "i2")]
+
+
+def test_a_watch_can_begin_with_the_present(ringhold: RunCommand, tmp_path: Path) -> None:
+    """No position is stored before all present records are printed."""
+    ringhold("set", "present/1", "a")
+    ringhold("set", "present/2", "b")
+    watch = ["watch", "--prefix", "present/", "--present", "--resume-file", str(tmp_path / "position"), "-o", "json"]
+    (first,) = objects(ringhold(*watch, "--limit", "1"))
+    assert (first["kind"], first["key"], first["token"]) == ("set", "present/1", None)
+    assert [each["record"]["value"] for each in objects(ringhold(*watch, "--limit", "2"))] == ["a", "b"]
+
+
+@pytest.mark.parametrize("query", ["find paged --desc", "scan --prefix paged/ --desc"])
+def test_a_limit_gives_a_page_token(ringhold: RunCommand, query: str) -> None:
+    """It is in the last line of JSON, and on stderr for the other formats. `find` needs no value."""
+    for number in range(5):
+        ringhold("set", f"paged/{number}", "v", "--typed-index", f"paged=number:{number}")
+    *_, last = first = objects(ringhold(*query.split(), "--limit", "3", "-o", "json"))
+    rest = objects(ringhold(*query.split(), "--limit", "2", "-o", "json", "--page-token", last["next_page_token"]))
+    assert [each["key"] for each in first + rest] == [f"paged/{number}" for number in (4, 3, 2, 1, 0)]
+    assert "next_page_token" not in rest[-1]
+    for form in ("plain", "table"):
+        note = ringhold(*query.split(), "--limit", "3", "-o", form, "--page-token", "").err
+        assert note.split()[-1] == last["next_page_token"]
+    assert ringhold("scan", "--page-token", last["next_page_token"]).code == 2
+    assert ringhold("count", "--index", "paged", "--typed-where", "paged<=number:2", "-o", "plain").out == b"3\n"

@@ -23,8 +23,13 @@ STUBS["distributed_storage_engine"] = distributed_storage_engine_pb2
 
 each_release = pytest.mark.parametrize("commit", RELEASES)
 
+NONE_SELECTED_ALL = r"call \w+\.((find|count_matches): value|watch: key|delete_range: (start|end))=None"
+"""These can still be left out. A None that was passed selected the records of all users; see docs/deprecated.md."""
+
 EXCUSED = {
+    "8549a2d": (NONE_SELECTED_ALL,),
     "21e0793": (
+        NONE_SELECTED_ALL,
         # They contradict 8549a2d; see docs/deprecated.md.
         r"setting partitions: default=64",
         r"call ClientConfig: 1\d:\w+",

@@ -16,6 +16,7 @@ from .records import PANEL, KeyEnd, KeyPrefix, KeyStart, Stale, consistency_of, 
 
 if TYPE_CHECKING:
     from ....api.client import Results
+    from ....api.client.operations import IndexValue, NoDefault
     from ..views.records import ListView
 
 Item = TypeVar("Item")
@@ -35,7 +36,7 @@ Conditions = Annotated[
     typer.Option(
         "--where",
         metavar="NAME=VALUE",
-        help="A condition on a further index, with `=`, `^=` (starts with), `>=` or `<`. Repeatable.",
+        help="A condition on a further index, with `=`, `^=` (starts with), `>=`, `<` or `<=`. Repeatable.",
     ),
 ]
 TypedConditions = Annotated[
@@ -43,6 +44,12 @@ TypedConditions = Annotated[
     typer.Option("--typed-where", metavar="NAME=TYPE:VALUE", help="The same for a value that is not a text."),
 ]
 Limit = Annotated[int | None, typer.Option("--limit", metavar="N", min=1, help="Return at most N results.")]
+PageToken = Annotated[
+    str | None,
+    typer.Option(
+        "--page-token", metavar="TOKEN", help="Continue where `--limit` has ended the command. `''` is the first page."
+    ),
+]
 Descending = Annotated[bool, typer.Option("--desc", help="Sort in descending order.")]
 AllowPartial = Annotated[
     bool, typer.Option("--allow-partial", help="Leave out partitions that do not answer, and name them on stderr.")
@@ -69,6 +76,7 @@ def scan_records(
     end: KeyEnd = None,
     keys_only: Annotated[bool, typer.Option("--keys-only", help="Show only the keys.")] = False,
     limit: Limit = None,
+    page_token: PageToken = None,
     descending: Descending = False,
     stale: Stale = False,
     allow_partial: AllowPartial = False,
@@ -84,12 +92,13 @@ def scan_records(
         results = client.scan(
             **selection,
             keys_only=keys_only,
+            page_token=page_token,
             limit=limit,
             descending=descending,
             allow_partial=allow_partial,
             consistency=consistency_of(stale),
         )
-        show_results(options.output, results, scan_view(results), "records")
+        show_results(options.output, results, scan_view(results), "records", limit, page_token)
 
 
 @app.command(
@@ -136,7 +145,7 @@ def count_records(
     conditions = conditions_of(where or [], typed_where or [])
     with options.connect() as client:
         count = client.count_matches(
-            index, wanted, prefix=optional_bytes(prefix), start=first, end=last, where=conditions
+            index, selected(wanted), prefix=optional_bytes(prefix), start=first, end=last, where=conditions
         )
     options.show(count_view(count, "match"))
 
@@ -149,6 +158,7 @@ def count_records(
         "ringhold find city Paris",
         "ringhold find city --prefix P --values",
         "ringhold find born --from 1980 --to 1990 --desc --limit 10",
+        "ringhold find born --desc --limit 3",
         "ringhold find age --type number --from 18",
         "ringhold find city Paris --where tag=new --typed-where 'age>=number:18'",
     ),
@@ -166,13 +176,15 @@ def find_records(
     typed_where: TypedConditions = None,
     values: Annotated[bool, typer.Option("--values", help="Also show the values of the records.")] = False,
     limit: Limit = None,
+    page_token: PageToken = None,
     descending: Descending = False,
     stale: Stale = False,
     allow_partial: AllowPartial = False,
 ) -> None:
     """Find records by an index.
 
-    Give a VALUE, a prefix or a range. Matches are sorted by index value, then by key.
+    Give a VALUE, a prefix or a range. If omitted, finds the whole index. Matches are sorted by index value, then by
+    key.
     """
     from ..views.records import matches_view
 
@@ -182,7 +194,7 @@ def find_records(
     with options.connect() as client:
         matches = client.find(
             name,
-            wanted,
+            selected(wanted),
             prefix=optional_bytes(prefix),
             start=first,
             end=last,
@@ -190,22 +202,41 @@ def find_records(
             limit=limit,
             descending=descending,
             with_records=values,
+            page_token=page_token,
             allow_partial=allow_partial,
             consistency=consistency_of(stale),
         )
-        show_results(options.output, matches, matches_view(), "matches")
+        show_results(options.output, matches, matches_view(), "matches", limit, page_token)
+
+
+def selected(value: "IndexValue | None") -> "IndexValue | NoDefault":
+    """An optional argument for the client, which refuses None."""
+    from ....api.client.operations import NoDefault
+
+    return NoDefault.NO_DEFAULT if value is None else value
 
 
 def check_index_query(
     value: str | None, prefix: str | None, start: str | None, end: str | None, kind: TypeName | None
 ) -> None:
-    if [value is not None, prefix is not None, start is not None or end is not None].count(True) != 1:
+    if [value is not None, prefix is not None, start is not None or end is not None].count(True) > 1:
         raise CommandFailed("give either a VALUE, or --prefix, or --from and --to", ExitCode.USAGE)
     if kind is not None and prefix is not None:
         raise CommandFailed("--prefix is for texts only, so it can't have a --type", ExitCode.USAGE)
 
 
-def show_results(output: OutputFormat, results: "Results[Item]", view: "ListView[Item]", plural: str) -> None:
+def show_results(
+    output: OutputFormat,
+    results: "Results[Item]",
+    view: "ListView[Item]",
+    plural: str,
+    limit: int | None,
+    page_token: str | None,
+) -> None:
+    """If more may follow the `limit`, their token is in the last line of JSON, or on stderr.
+
+    A script that only limits the results gets no note.
+    """
     from ..views.records import age_line
 
     if output is OutputFormat.TABLE:
@@ -213,12 +244,21 @@ def show_results(output: OutputFormat, results: "Results[Item]", view: "ListView
         show_table(view.table(rows))
         if results.stale:
             show_table(age_line(results.behind_ms))
+        token = results.next_page_token
         if len(rows) == TABLE_ROWS_MAX and next(results, None) is not None:
             print_note(f"showing the first {TABLE_ROWS_MAX} {plural}; use -o plain or -o json for all")
     else:
-        for result in results:
-            write_stdout(json_line(view.json(result)) if output is OutputFormat.JSON else view.plain(result))
+        for number, result in enumerate(results, 1):
+            if output is OutputFormat.PLAIN:
+                write_stdout(view.plain(result))
+            elif number == limit and results.next_page_token:
+                write_stdout(json_line({**view.json(result), "next_page_token": results.next_page_token}))
+            else:
+                write_stdout(json_line(view.json(result)))
         sys.stdout.flush()
+        token = results.next_page_token if output is OutputFormat.PLAIN else None
+    if token is not None and (page_token is not None or sys.stderr.isatty()):
+        print_note(f"for the next page add --page-token {token}")
     if results.missing_partitions:
         print_note(f"incomplete: these partitions did not answer: {', '.join(map(str, results.missing_partitions))}")
 

@@ -222,7 +222,12 @@ def check_key_range(prefix: str | None, start: str | None, end: str | None) -> N
 def key_range(prefix: str | None, start: str | None, end: str | None) -> "RangeOptions":
     """The selection as arguments for the client. Raises CommandFailed if there are two."""
     check_key_range(prefix, start, end)
-    return {"prefix": optional_bytes(prefix), "start": optional_bytes(start), "end": optional_bytes(end)}
+    selection: RangeOptions = {"prefix": optional_bytes(prefix)}
+    if start is not None:
+        selection["start"] = as_bytes(start)
+    if end is not None:
+        selection["end"] = as_bytes(end)
+    return selection
 
 
 def is_deletion_confirmed(count: int) -> bool:

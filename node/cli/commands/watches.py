@@ -7,7 +7,7 @@ import typer
 
 from ..errors import CommandFailed, ExitCode
 from ..index_values import query_value
-from ..options import ClientOptions, examples, optional_bytes, with_client_options
+from ..options import ClientOptions, as_bytes, examples, optional_bytes, with_client_options
 from .queries import ValueType
 from .records import PANEL, KeyPrefix
 
@@ -20,6 +20,7 @@ app = typer.Typer()
     epilog=examples(
         "ringhold watch greeting",
         "ringhold watch --prefix config/ --previous -o json",
+        "ringhold watch --prefix config/ --present",
         "ringhold watch --index state queued --limit 1",
         "ringhold watch --prefix orders/ --resume-file orders.position",
     ),
@@ -35,6 +36,7 @@ def watch_records(
     ] = None,
     kind: ValueType = None,
     previous: Annotated[bool, typer.Option("--previous", help="Also show the record before each change.")] = False,
+    present: Annotated[bool, typer.Option("--present", help="Begin with the records that exist.")] = False,
     limit: Annotated[int | None, typer.Option(metavar="N", min=0, help="Exit after N changes.")] = None,
     resume: Annotated[
         str | None, typer.Option(metavar="TOKEN", help="Continue after the change with this token in `-o json`.")
@@ -48,6 +50,7 @@ def watch_records(
     Give a KEY, a prefix or an index entry. If omitted, watches all records. The changes of a key are in order. The
     watch continues by itself when nodes fail.
     """
+    from ....api.client.operations import NoDefault
     from ..change_stream import parse_watch_token, print_changes, stored_token
 
     if (key, prefix, index).count(None) < 2:
@@ -62,7 +65,12 @@ def watch_records(
     with (
         options.connect() as client,
         client.watch(
-            optional_bytes(key), prefix=optional_bytes(prefix), index=entry, token=token, with_previous=previous
+            NoDefault.NO_DEFAULT if key is None else as_bytes(key),
+            prefix=optional_bytes(prefix),
+            index=entry,
+            token=token,
+            with_previous=previous,
+            with_present=present,
         ) as watch,
     ):
         print_changes(watch, options.output, limit, resume_file)

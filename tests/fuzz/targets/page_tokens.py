@@ -3,9 +3,11 @@
 from contextlib import suppress
 
 from fuzz.choices import Choices
-from xxhash import xxh3_64_digest
+from xxhash import xxh3_64_digest, xxh32_digest
 
+from ringhold.api.client import pages
 from ringhold.api.errors import InvalidRequest
+from ringhold.api.json_forms import token_text
 from ringhold.node.gateway import page_token
 from ringhold.node.gateway.counts import decode_count_position
 from ringhold.node.storage.keyspace import bounds_after, make_pair, prefix_bounds, split_pair
@@ -15,8 +17,18 @@ BOUNDS = prefix_bounds(b"a")
 CHECKSUM = page_token.query_checksum("index", "prefix", BOUNDS, descending=False)
 
 
+def check_token_of_client(data: bytes) -> None:
+    """Any text is refused with InvalidRequest, and any content with the right checksums is a position."""
+    with suppress(InvalidRequest):
+        pages.decode_token(data.decode(errors="surrogateescape"), b"1234")
+    body = pages.FORMAT + b"1234" + data
+    decoded = pages.decode_token(token_text(body + xxh32_digest(body)), b"1234")
+    assert pages.decode_token(pages.encode_token(b"1234", *decoded), b"1234") == decoded
+
+
 def check(data: bytes) -> None:
     """A token is refused with InvalidRequest, or the next page stays within the bounds of the query."""
+    check_token_of_client(data)
     choices = Choices(data)
     if choices.byte() % 4 == 3:
         token = choices.rest()

@@ -33,6 +33,7 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
     "set": {"key": "k", "value": "v"},
     "delete": {"key": "k"},
     "increment": {"key": "k"},
+    "update": {"key": "k", "function": bytes.upper},
     "touch": {"key": "k", "ttl": 1},
     "transact": {},
     "resolve": {"request_id": b"id", "anchor": 1, "key": "k"},
@@ -88,6 +89,7 @@ def methods() -> dict[str, Any]:
 def named_arguments() -> list[tuple[str, str]]:
     found = [(name, parameter) for name, method in methods().items() for parameter in parameters_of(method)]
     found.remove(("get", "default"))  # can be any object
+    found.remove(("update", "default"))
     assert len(found) > 50
     return found
 
