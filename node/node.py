@@ -306,14 +306,10 @@ class RunningNode:
             supervisor=self.supervisor,
             publish=self._handle_event,
         )
+        queues = ExchangeConfig(unsent_reply_bytes_max=self.settings.memory.unsent_reply_bytes)
         self.peering = PeerSessions(
             transport=self.transport,
-            requests=Exchange(
-                server=service,
-                links=self._links,
-                supervisor=self.supervisor,
-                config=ExchangeConfig(unsent_reply_bytes_max=self.settings.memory.unsent_reply_bytes),
-            ),
+            requests=Exchange(server=service, links=self._links, supervisor=self.supervisor, config=queues),
             raft=self._raft_exchange,
             links=self._links,
         )
