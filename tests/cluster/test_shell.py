@@ -92,7 +92,7 @@ def test_ctrl_c_and_a_transaction(shared_one: NodeProcess, client: Client, tmp_p
         terminal.type(UP)
         terminal.wait_for_end(*transaction, " failure>")
         terminal.type("\r")
-        terminal.wait_for_end("FAILURE", PROMPT)
+        terminal.wait_for_end("FAILURE", "skipped incr {t}: a comparison failed", PROMPT)
         terminal.type("help\r")
         shown = terminal.wait_for(lambda shown: shown[-2].startswith("exit ") and shown[-1] == PROMPT)
         assert shown[-3].startswith("help ")
