@@ -16,7 +16,7 @@ from simulation.loop import simulate
 from support.groups_cluster import NODES, GroupsCluster, groups_cluster
 from support.rows import set_of
 from support.single_node_groups import propose, rows_of
-from support.virtual_time import pass_time
+from support.virtual_time import eventually, pass_time
 
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
@@ -268,6 +268,30 @@ def test_a_faulty_member_stops_no_node(seeds: range) -> None:
         simulate(lost_writes(seed, bugs_of(seed), nothing))
 
 
+async def writes_lost_by_a_false_promise() -> set[bytes]:
+    def send(source: str, message: RaftMessage) -> RaftMessage:
+        if source == FAULTY and message.kind == APPEND_RESPONSE:
+            message.index, message.rejected = longest_log(nodes), False
+        elif message.kind == APPEND:
+            del message.entries[:]
+            message.last_index = message.index
+        return message
+
+    async with groups_cluster(GROUP) as nodes:
+        for node in nodes.nodes.values():
+            node.groups.set_preferred_leaders({GROUP: "n1"})
+        await eventually(lambda: nodes.leader_of(GROUP) == "n1" and nodes.is_settled())
+        run, nodes.network.on_message = Run(nodes, random.Random(0)), send
+        await run.work(1)
+        acknowledged = set(run.acknowledged)
+        nodes.crash("n1")
+        nodes.network.on_message = lambda _, message: message
+        await run.work(5)
+        stored = rows_of(nodes["n2"].engine, GROUP).keys()
+        assert stored, "the others have gone on"
+        return acknowledged - stored
+
+
 def test_a_false_promise_loses_a_write() -> None:
-    """A follower acknowledges more than it has synced. So the exception is needed, and the workload notices a loss."""
-    assert any(simulate(lost_writes(seed, [BUGS["index higher"]], nothing)) for seed in range(30))
+    """A follower acknowledges entries that it lacks, and the leader crashes. So the exception is needed."""
+    assert simulate(writes_lost_by_a_false_promise())
