@@ -13,7 +13,8 @@ from support.small_cluster import small_cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.limits import Limits
-from ringhold.node.server.http_connections import HttpConnection
+from ringhold.node.memory_budget import MemoryBudget
+from ringhold.node.server.http_connections import HttpConnection, UncheckedBytes
 from ringhold.node.server.rest.parsing import ParameterParser
 from ringhold.node.server.rest.routes import ROUTES
 
@@ -104,9 +105,9 @@ async def check(data: bytes) -> None:
             with cluster.supervisor.report_unexpected("request"):
                 return await node.api.handle(request)
 
-        server = web.Server(handle)
+        server, unchecked = web.Server(handle), UncheckedBytes(MemoryBudget().unfinished_http_bytes)
         while choices.has_more:
-            connection = HttpConnection(server)
+            connection = HttpConnection(server, unchecked)
             connection.connection_made(DiscardingTransport())
             connection.data_received(any_request(choices) + choices.take(32 * (choices.byte() == 255)))
             await pass_time(0.02)
