@@ -615,14 +615,12 @@ class Client:
         self,
         *,
         prefix: Text | None = None,
-        start: Text | NoDefault | None = NoDefault.NO_DEFAULT,
-        end: Text | NoDefault | None = NoDefault.NO_DEFAULT,
+        start: Text | None = None,
+        end: Text | None = None,
         dry_run: bool = False,
         timeout: Duration | None = None,
     ) -> int:
         """Removes the records whose keys have a `prefix`, or start <= key < end. Returns their number.
-
-        For an open range leave out `start` or `end`. None raises TypeError, so that a missing value deletes no more.
 
         With `dry_run` they are only counted. They are removed page by page, each within `timeout`. A record that is
         written in the meantime may be removed or not. Raises Incomplete if only some may be removed: call it again.

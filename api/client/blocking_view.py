@@ -186,11 +186,9 @@ class View(Generic[Decoded]):
         return self.client.count(**options)
 
     def delete_range(self, *, dry_run: bool = False, **options: Unpack[RangeOptions]) -> int:
-        start, end = options.get("start", NoDefault.NO_DEFAULT), options.get("end", NoDefault.NO_DEFAULT)
+        start, end = options.get("start"), options.get("end")
         delete_range_request(options.get("prefix"), start, end, dry_run)  # checks it before the namespace fills it in
         self._select(options)
-        if options.get("end") is None:
-            options.pop("end", None)
         return self.client.delete_range(dry_run=dry_run, **options)
 
     def find(

@@ -18,7 +18,6 @@ from .arguments import (
     check_int,
     check_request_id,
     check_str,
-    selector,
     to_bytes,
     to_ttl_ms,
     wrong_type,
@@ -37,7 +36,6 @@ from .operations import (
     Indexes,
     IndexSelection,
     IndexValue,
-    NoDefault,
     Operation,
     Set,
     StartsWith,
@@ -392,13 +390,13 @@ def select_values(query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, wanted: 
 
 
 def delete_range_request(
-    prefix: Text | None, start: Text | NoDefault | None, end: Text | NoDefault | None, dry_run: bool
+    prefix: Text | None, start: Text | None, end: Text | None, dry_run: bool
 ) -> kv_pb2.DeleteRangeRequest:
     """Raises InvalidRequest without a selection, so that no forgotten argument deletes everything."""
     request = kv_pb2.DeleteRangeRequest(dry_run=check_bool("dry_run", dry_run))
-    if (prefix is None) == all(isinstance(each, NoDefault | None) for each in (start, end)):
+    if (prefix is None) == (start is None and end is None):
         raise InvalidRequest("QUERY_INVALID", 'delete_range takes either prefix=, or start= and end=; prefix="" is all')
-    select(request, prefix, selector("start", start, prefix), selector("end", end, prefix))
+    select(request, prefix, start, end)
     return request
 
 

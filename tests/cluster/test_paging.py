@@ -115,11 +115,11 @@ def test_none_selects_nothing_more(client: Client) -> None:
             (target.count_matches, ("n", missing), {}),
             (target.watch, (missing,), {}),
             (target.watch, (), {"index": ("n", missing)}),
-            (target.delete_range, (), {"start": "0", "end": missing}),
-            (target.delete_range, (), {"start": missing, "end": "z"}),
         ):
             with pytest.raises(TypeError, match="None"):
                 method(*arguments, **options)
         assert target.count_matches("n", missing, start=10) * 2 == target.count_matches("n") > 0
-        assert target.delete_range(prefix="none", start=None, end=None) == target.delete_range(start="zzz") == 0
+        assert (
+            target.delete_range(prefix="none", start=None, end=None) == target.delete_range(start="zzz", end=None) == 0
+        )
         target.watch(missing, prefix="a").close()

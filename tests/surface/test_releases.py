@@ -23,7 +23,7 @@ STUBS["distributed_storage_engine"] = distributed_storage_engine_pb2
 
 each_release = pytest.mark.parametrize("commit", RELEASES)
 
-NONE_SELECTED_ALL = r"call \w+\.((find|count_matches): value|watch: key|delete_range: (start|end))=None"
+NONE_SELECTED_ALL = r"call \w+\.((find|count_matches): value|watch: key)=None"
 """These can still be left out. A None that was passed selected the records of all users; see docs/deprecated.md."""
 
 EXCUSED = {
