@@ -25,9 +25,9 @@ NUMBER = re.compile(r"[-+]?[0-9]{1,20}")
 
 USAGES = {
     "get": "get KEY",
-    "set": "set KEY VALUE [--ttl TIME] [--index NAME=VALUE] [--typed-index NAME=TYPE:VALUE]",
+    "set": "set KEY VALUE [--ttl TIME] [--keep-ttl] [--index NAME=VALUE] [--typed-index NAME=TYPE:VALUE]",
     "delete": "delete KEY",
-    "incr": "incr KEY [BY]",
+    "incr": "incr KEY [BY] [--ttl TIME]",
     "touch": "touch KEY --ttl TIME",
 }
 ETCDCTL_VERBS = {"put": "set", "del": "delete"}
@@ -99,20 +99,21 @@ def parse_operation(words: Sequence[str]) -> Operation:
     if verb not in USAGES:
         raise invalid_line(f"expected one of {', '.join(USAGES)}")
     arguments, options = split_options(words[1:])
-    if any(f"{name} " not in re.findall(r"--\S+ ", USAGES[verb]) for name in options):
+    if options.keys() - re.findall(r"--[a-z-]+", USAGES[verb]) or any(options.get("--keep-ttl", ())):
         raise invalid_line(f"expected {USAGES[verb]}")
     ttl = parse_ttl(options.get("--ttl", [NEVER])[-1])
     match verb, list(map(os.fsencode, arguments)):
         case "get", [key]:
             return Get(key)
         case "set", [key, value]:
-            return Set(key, value, indexes_of(options.get("--index", []), options.get("--typed-index", [])), ttl=ttl)
+            indexes = indexes_of(options.get("--index", []), options.get("--typed-index", []))
+            return Set(key, value, indexes, ttl=ttl, keep_ttl="--keep-ttl" in options)
         case "delete", [key]:
             return Delete(key)
         case "incr", [key]:
-            return Increment(key)
+            return Increment(key, ttl=ttl)
         case "incr", [key, _]:
-            return Increment(key, parse_number(arguments[1]))
+            return Increment(key, parse_number(arguments[1]), ttl=ttl)
         case "touch", [key] if options:
             return Touch(key, ttl)
         case _:
@@ -120,7 +121,7 @@ def parse_operation(words: Sequence[str]) -> Operation:
 
 
 def split_options(words: Sequence[str]) -> tuple[list[str], dict[str, list[str]]]:
-    """The arguments, and the values of each option. All options have a value.
+    """The arguments, and the values of each option. All options but `--keep-ttl` have a value.
 
     >>> split_options(["k", "--ttl=2s", "--index", "a=b", "--", "--v"])
     (['k', '--v'], {'--ttl': ['2s'], '--index': ['a=b']})
@@ -133,7 +134,7 @@ def split_options(words: Sequence[str]) -> tuple[list[str], dict[str, list[str]]
             arguments += rest
         elif word.startswith("--"):
             name, sign, value = word.partition("=")
-            options.setdefault(name, []).append(value if sign else next(rest, ""))
+            options.setdefault(name, []).append(value if sign or name == "--keep-ttl" else next(rest, ""))
         else:
             arguments.append(word)
     return arguments, options

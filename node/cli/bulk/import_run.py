@@ -123,7 +123,7 @@ class ImportRun:
             task = {
                 "the cluster": topology.cluster_id,
                 "the size or the time of the file": f"{status.st_size} {status.st_mtime_ns}",
-                "one of the options": repr(layout),
+                "the release or one of the options": repr(layout),
             }
             path = Path(os.path.realpath(file) + CHECKPOINT_SUFFIX)
             self._checkpoint = CheckpointFile(path=path, task=task, kind=ImportPosition)

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from ringhold import Compare, Delete, Get, Increment, Set, Touch
 from ringhold.node.cli.errors import CommandFailed, ExitCode, shell_quote
-from ringhold.node.cli.transaction_format import TransactionParts, parse_transaction
+from ringhold.node.cli.transaction_format import TransactionParts, parse_operation, parse_transaction
 from ringhold.node.cli.words import quoted_word, split_words
 
 
@@ -107,3 +107,11 @@ def test_any_bytes_can_be_typed(word: bytes) -> None:
     """The quotes of a completion and those of an error message both give the same bytes again."""
     line = f"{quoted_word(word)} {shell_quote(word)}"
     assert list(map(os.fsencode, split_words(line))) == [word, word]
+
+
+def test_operations_keep_or_begin_a_ttl():
+    """`--keep-ttl` takes no value, so the next word is an argument."""
+    assert parse_operation(["set", "--keep-ttl", "k", "v"]) == Set(b"k", b"v", {}, keep_ttl=True)
+    assert parse_operation(["incr", "k", "2", "--ttl", "1m"]) == Increment(b"k", 2, ttl=timedelta(minutes=1))
+    with pytest.raises(CommandFailed, match="expected set"):
+        parse_operation(["set", "k", "v", "--keep-ttl=no"])
