@@ -41,6 +41,10 @@ HOLDING_LOCKS = (
 )
 """The functions in which a thread may hold a lock."""
 
+SIGNAL_DELAY_S_MAX = 0.5
+"""A signal that one of gRPC's threads receives, or that comes just before a wait, does not end the main thread's wait.
+Its handler runs only after it."""
+
 
 class BlockingChannel(NamedTuple):
     channel: grpc.Channel
@@ -280,7 +284,7 @@ class BlockingSignal:
                 "a signal handler that has interrupted a call can't wait for a watch or a lock: "
                 "let it set a flag, and wait outside of it"
             )
-        self.sleep(seconds)
+        self.sleep(min(seconds, SIGNAL_DELAY_S_MAX))
 
     def sleep(self, seconds: float) -> bool:
         """Returns whether it is set. May return early."""
