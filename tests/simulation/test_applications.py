@@ -24,7 +24,7 @@ from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind
 
 SEEDS_FOR_A_BUG = APPLICATION_SEEDS[:16]
-LIKELY_SEEDS = {"condition_read_before_log_order": 34}
+LIKELY_SEEDS = {"range_deleted_again_by_retry": 24}
 """The seed that found a rare bug the last time. It is tried first, which saves a minute."""
 
 
