@@ -36,8 +36,8 @@ class CachedLeader(msgspec.Struct, frozen=True):
         """Estimate the group's log time at `now`, assuming that it had a leader all the time; 0 if it is unknown.
 
         The estimate is used as an anchor. An anchor that is too old is useless, because the outcome of the mutation
-        could not be determined later. An anchor that is ahead of the log time works, unless it is more than a day
-        ahead.
+        could not be determined later. An anchor that is ahead of the log time works. If it is too far ahead, the
+        leader rejects it and names its log time.
 
         >>> CachedLeader("a", 1, 5_000, received_at=10.0).log_time_at(21.0)
         15000
