@@ -116,12 +116,13 @@ async def test_a_busy_engine_is_left_alone(tmp_path, monkeypatch):
     with closing(filled(tmp_path, replace(CONFIG, idle_s=30))) as engine:
         engine.write(REMOVALS["deletes"])
         steps = []
+        # The result of `maintain` would not do: it is False after the last step too, and their number varies.
+        monkeypatch.setattr(engine._reclaimer, "step", lambda: steps.append(now))
         for written_bytes in [2 * MIB] * 9 + [100] * 4:
             now += 10
             engine.write(WriteBatch({b"other": bytes(written_bytes)}))
-            steps.append(await engine.maintain())
-        assert not any(steps[:9])
-        assert steps[-1]
+            await engine.maintain()
+        assert steps == [120, 130]
 
 
 @pytest.mark.parametrize(("deleted", "fits"), [(KEYS[400:], True), (KEYS[::2], False)])
