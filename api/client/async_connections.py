@@ -155,6 +155,11 @@ class LoopConnections:
         self.watches = WatchMultiplexer()
         self.background: AsyncRepeater | None = None
         FORKS.loops.add(self)
+        FORKS.loop_threads.add(threading.get_ident())
+        if len(FORKS.loop_threads) > 1:
+            # When its last channel is freed, grpc.aio closes a socket that the loop of another thread may be reading,
+            # which then prints a traceback. This reference is never given back.
+            grpc.aio.init_grpc_aio()
         # A loop announces its end only to asynchronous generators, by calling their `aclose`. It holds them weakly.
         if (add_generator := sys.get_asyncgen_hooks().firstiter) is not None:
             add_generator(cast("AsyncGenerator[None, None]", self))

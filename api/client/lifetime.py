@@ -50,6 +50,8 @@ class ForkGuard:
         self.pid = os.getpid()
         self.channels: WeakSet[object] = WeakSet()
         self.loops: WeakSet[AsyncCalls] = WeakSet()
+        self.loop_threads: set[int] = set()
+        """The threads in which an AsyncClient has been used."""
         self.has_garbage = False
         """Set when channels of grpc.aio were dropped. Its thread ends only when the last one is freed."""
         self._attempts: list[Attempt] = []
@@ -116,7 +118,7 @@ class ForkGuard:
         if self._has_async_thread or has_async_thread():
             self._async_problem = "its parent had an AsyncClient connected. Close that before the fork, use Client here"
         self._attempts, self._forking, self._is_idle = [], set(), False
-        self.loops = WeakSet()
+        self.loops, self.loop_threads = WeakSet(), set()
         self.pid = os.getpid()
 
     def _prepare(self) -> None:
