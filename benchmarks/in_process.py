@@ -42,7 +42,7 @@ from ringhold.node.peers.transport import (
 )
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.server.access_control import AccessControl
+from ringhold.node.server.access.access_control import AccessControl
 from ringhold.node.server.calls import GrpcCalls
 from ringhold.node.server.services import KV
 from ringhold.node.storage.cache import CachedEngine

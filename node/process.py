@@ -64,18 +64,18 @@ from .runtime.log_limit import LogRateLimit
 from .runtime.reclaiming import limit_arenas, reclaim_memory
 from .runtime.signals import stop_signals
 from .runtime.supervisor import ErrorHandler, Supervisor
-from .server.access_control import AccessControl
+from .server.access.access_control import AccessControl
 from .server.calls import GrpcCalls
-from .server.grpc_choice import aio_server, fastest_server
+from .server.grpc.grpc_choice import aio_server, fastest_server
+from .server.grpc.reception import Reception
+from .server.grpc.standard_services import HealthService, add_standard_services
 from .server.http import ClusterChecks, application
 from .server.http_connections import serving_http
 from .server.listeners import AddressUnavailable, bind
 from .server.metrics import NodeCollector, registry
-from .server.reception import Reception
 from .server.rest.api import RestApi
 from .server.rest.browsers import BrowserPolicy
 from .server.services import handlers
-from .server.standard_services import HealthService, add_standard_services
 from .shutdown.kubernetes import KubernetesPolicy, ServiceAccount, StatefulSetApi
 from .shutdown.policy import StopAction, parse_pod_name
 from .shutdown.shutdown import (

@@ -56,7 +56,7 @@ POSITIONAL_CONSTRUCTORS = {
     "api/client/calls.py: MutationCall",
     "api/client/calls.py: ReadCall",
     "api/client/retry_state.py: MutationRetryState",
-    "node/server/queue_call.py: QueueCall",
+    "node/server/grpc/queue_call.py: QueueCall",
 }
 """Programs write `Client("host:port")`. The others are created for each request, where names cost time."""
 TEXT_SUFFIXES = {".py", ".md", ".proto", ".yaml", ".toml", ".cfg", ".txt", ""}
@@ -116,7 +116,7 @@ class Ban:
     unless: tuple[str, ...] = ()
 
 
-SUPERVISORS = ("node/runtime/supervisor.py", "gossip/agent.py", "node/server/queue_call.py")
+SUPERVISORS = ("node/runtime/supervisor.py", "gossip/agent.py", "node/server/grpc/queue_call.py")
 """These catch every exception and report it. Gossip has its own, because it may not import the node's. A gRPC call
 reports an exception of its handler to the client and the log, as grpc.aio does."""
 
@@ -129,7 +129,7 @@ CALLBACKS = ("api/client/tokens.py",)
 TASK_OWNERS = (
     *SUPERVISORS,
     "node/cli/",
-    "node/server/reception.py",
+    "node/server/grpc/reception.py",
     "node/peers/network_transport.py",
     "api/client/async_connections.py",
 )
@@ -174,7 +174,7 @@ IN_PRODUCT = [
     Ban(
         r"\btime\.(time|monotonic|perf_counter)\(",
         "Clock.now (P7)",
-        ("node/runtime/clock.py", "node/cli/", "api/client/", "node/server/completion_queue.py"),
+        ("node/runtime/clock.py", "node/cli/", "api/client/", "node/server/grpc/completion_queue.py"),
     ),
     Ban(r"\bdatetime\.(now|utcnow|today)\(", "Clock.now (P7)", ("node/logs.py", "node/tls/credentials.py")),
     Ban(r"\brandom\.(random|randint|randrange|choice|choices|sample|shuffle|uniform)\(", "the `rng` that was injected"),
@@ -395,7 +395,7 @@ INTERNALS = {
     "node/storage/sqlite_connections.py": "sqlitedict",
 }
 """Files that rely on private or undocumented parts of a dependency."""
-SELF_TESTED = {"node/server/completion_queue.py", "node/server/queue_self_test.py"}
+SELF_TESTED = {"node/server/grpc/completion_queue.py", "node/server/grpc/queue_self_test.py"}
 
 
 def test_internals_of_dependencies_are_bounded() -> None:

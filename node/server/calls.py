@@ -23,13 +23,13 @@ from ..gateway.watches import Watches
 from ..runtime.clock import Clock
 from ..runtime.event_loop import idle_s
 from ..runtime.supervisor import Supervisor
-from .access_control import CHANGE_METHODS, AccessControl
+from .access.access_control import CHANGE_METHODS, AccessControl
 from .admission import Admission, Lane
 from .fair_share import FairShare, overloaded
-from .reception import CallerCheck, ClientMethod
+from .grpc.reception import CallerCheck, ClientMethod
+from .grpc.watch_call import WatchCall
 from .request_limits import REQUEST_LIMITS, check_field_count
 from .unread_answers import CALL_BYTES, SMALL_ANSWER_BYTES_MAX, UnreadAnswers
-from .watch_call import WatchCall
 
 RESPONSE_MARGIN_S = 0.1
 RESPONSE_MARGIN_RATIO = 0.1

@@ -25,7 +25,7 @@ from ..runtime.clock import LoopClock
 from ..tls.credentials import uris_in
 from ..tls.node_tls import NodeTls
 from ..tls.subject import Subject
-from .access_control import AccessControl
+from .access.access_control import AccessControl
 from .metrics_page import MetricsPage
 
 Endpoint: TypeAlias = Callable[[web.Request], Awaitable[web.StreamResponse]]

@@ -16,7 +16,7 @@ from ...ring.access import ACCESS_BYTES_MAX
 from ..gateway.gateway import check_batch
 from ..gateway.index_query import filters_of
 from ..gateway.transactions import check_transaction_size
-from .field_count import fields_max, has_more_fields
+from .grpc.field_count import fields_max, has_more_fields
 
 CHANGE_BYTES_MAX = MIB
 """Twice as much as the most operations need, each with the longest name of a node."""

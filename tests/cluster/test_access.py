@@ -14,7 +14,7 @@ from support.nodes import NodeProcess, node_processes, running_nodes
 from ringhold import AccessDenied, ChangeRefused, Client, DeleteUser, Get, Grant, RevokeToken, Right, Role, Set, User
 from ringhold.api.proto.api import distributed_storage_engine_pb2
 from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
-from ringhold.node.server.rights import CHECKS
+from ringhold.node.server.access.rights import CHECKS
 
 SERVICES = {
     service.full_name: service

@@ -23,7 +23,7 @@ from ringhold.node.rebalance.cluster_upgrade import ClusterUpgrade
 from ringhold.node.rebalance.rebalancer import CollectedPlacements
 from ringhold.node.rebalance.topology_changes import run_inline
 from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.server.access_control import AccessControl
+from ringhold.node.server.access.access_control import AccessControl
 from ringhold.node.server.calls import GrpcCalls
 from ringhold.node.server.services import handlers
 from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User

@@ -8,7 +8,7 @@ from typing import Any, TypeAlias
 import grpc
 
 from ringhold.api.channels import Options
-from ringhold.node.server.queue_server import CompletionQueueServer
+from ringhold.node.server.grpc.queue_server import CompletionQueueServer
 
 SERVICE = "test.Conformance"
 

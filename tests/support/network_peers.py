@@ -33,7 +33,7 @@ from ringhold.node.peers.raft_websocket import RAFT_PATH, raft_route
 from ringhold.node.peers.streams import NoHello
 from ringhold.node.peers.transport import Chunks, FrameKind, PeerAddress, PeerHandlers, Session, SnapshotServer
 from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.server.queue_server import CompletionQueueServer
+from ringhold.node.server.grpc.queue_server import CompletionQueueServer
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.synced_position import NO_POSITION, EnginePosition
 

@@ -14,7 +14,7 @@ from multidict import CIMultiDict
 from ringhold.api.limits import Limits
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.server.access_control import AccessControl
+from ringhold.node.server.access.access_control import AccessControl
 from ringhold.node.server.calls import GrpcCalls
 from ringhold.node.server.http_connections import serving_http
 from ringhold.node.server.rest.api import RestApi

@@ -5,8 +5,8 @@ from hashlib import sha256
 from fuzz.choices import Choices
 
 from ringhold.api.errors import AccessDenied
-from ringhold.node.server.authentication import Authentication
-from ringhold.node.server.client_certificates import user_of_certificate
+from ringhold.node.server.access.authentication import Authentication
+from ringhold.node.server.access.client_certificates import user_of_certificate
 from ringhold.node.tls.node_tls import subject_of_caller
 from ringhold.ring.access import AccessRules, Token, User
 

@@ -13,7 +13,7 @@ from ringhold.api.errors import InvalidRequest
 from ringhold.gossip.cluster_secrets import ClusterSecrets, is_proof, prove
 from ringhold.node.cli.settings import settings_in_file
 from ringhold.node.datadir.cluster_secret import read_cluster_secrets
-from ringhold.node.server.token_cipher import decrypt_token, encrypt_token
+from ringhold.node.server.access.token_cipher import decrypt_token, encrypt_token
 
 Saved = Callable[[str], Path]
 SECRET, NEW_SECRET = "a" * 64, "b" * 64

@@ -11,7 +11,7 @@ from ringhold.api.errors import CLASS_BY_REASON
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway import change_feed, delete_range, watches
-from ringhold.node.server import watch_call
+from ringhold.node.server.grpc import watch_call
 from ringhold.node.statemachine import dedupe, history, queries, records
 
 PAGE = (Path(__file__).parents[3] / "docs/reference/data-api.md").read_text()

@@ -15,7 +15,7 @@ from ringhold.api.client.wire import set_request
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway import page_token, peer_service, visible_matches
-from ringhold.node.server.rights import keep_allowed
+from ringhold.node.server.access.rights import keep_allowed
 from ringhold.node.storage.keyspace import make_pair, split_pair
 from ringhold.ring.access import Grant, Right, permissions_of
 

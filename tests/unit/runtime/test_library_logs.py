@@ -23,8 +23,8 @@ from ringhold.node.logs import configure_logs, get_logger
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.runtime.library_logs import LibraryLogFilter
 from ringhold.node.runtime.log_limit import INTERVAL_S_MAX, KEYS_MAX, LogRateLimit
-from ringhold.node.server.queue_server import CompletionQueueServer
-from ringhold.node.server.standard_services import add_standard_services
+from ringhold.node.server.grpc.queue_server import CompletionQueueServer
+from ringhold.node.server.grpc.standard_services import add_standard_services
 
 CHUNKED = b"POST /gossip/v1/ping HTTP/1.1\r\nHost: x\r\nRinghold-Cluster: c\r\nTransfer-Encoding: chunked\r\n\r\n"
 UPGRADE = (

@@ -13,9 +13,9 @@ from ringhold.api.errors import AccessDenied, InvalidRequest, RingholdError, Una
 from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.runtime.clock import BootClock
-from ringhold.node.server.access_control import AccessControl
-from ringhold.node.server.authentication import Authentication
-from ringhold.node.server.rights import CHECKS, run_batch, run_query
+from ringhold.node.server.access.access_control import AccessControl
+from ringhold.node.server.access.authentication import Authentication
+from ringhold.node.server.access.rights import CHECKS, run_batch, run_query
 from ringhold.node.tls.subject import Subject
 from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User
 

@@ -4,7 +4,7 @@ import asyncio
 
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.node.server.arrivals import WAITING_MAX, Arrivals
+from ringhold.node.server.grpc.arrivals import WAITING_MAX, Arrivals
 
 COUNT, YOUNG_S = 8, 0.05
 

@@ -8,7 +8,7 @@ import pytest
 from support.grpc_servers import SERVERS, Context, MakeServer, add_service
 from support.node_certificates import certificates, tls_of
 
-from ringhold.node.server.client_certificates import certificate_user
+from ringhold.node.server.access.client_certificates import certificate_user
 
 
 @pytest.mark.parametrize("make_server", SERVERS.values(), ids=SERVERS)

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.server.field_count import has_more_fields
+from ringhold.node.server.grpc.field_count import has_more_fields
 from ringhold.node.server.request_limits import check_field_count
 
 EMPTY_ENTRIES = kv_pb2.SetRequest.FromString(b"\x1a\x00" * 100_000)

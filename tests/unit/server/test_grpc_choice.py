@@ -8,9 +8,9 @@ import pytest
 from structlog.testing import capture_logs
 from support.grpc_servers import echo, serving
 
-from ringhold.node.server import grpc_choice
-from ringhold.node.server.grpc_choice import fastest_server, self_test_failure
-from ringhold.node.server.queue_server import CompletionQueueServer
+from ringhold.node.server.grpc import grpc_choice
+from ringhold.node.server.grpc.grpc_choice import fastest_server, self_test_failure
+from ringhold.node.server.grpc.queue_server import CompletionQueueServer
 
 
 @pytest.fixture(autouse=True)

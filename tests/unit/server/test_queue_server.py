@@ -11,8 +11,8 @@ import pytest
 from support.grpc_servers import Context, echo, serving
 
 from ringhold.node.runtime.library_logs import classify
-from ringhold.node.server.queue_server import CompletionQueueServer
-from ringhold.node.server.standard_services import add_standard_services
+from ringhold.node.server.grpc.queue_server import CompletionQueueServer
+from ringhold.node.server.grpc.standard_services import add_standard_services
 
 ROOT = Path(__file__).resolve().parents[3]
 
@@ -97,8 +97,8 @@ async def test_what_the_context_does_not_offer() -> None:
 
 PROGRAM = """
 import asyncio, grpc
-from ringhold.node.server.completion_queue import CallEnded, CompletionQueue, receive_close, send_metadata, send_status
-from ringhold.node.server.queue_poller import ignore
+from ringhold.node.server.grpc.completion_queue import CallEnded, CompletionQueue, receive_close, send_metadata, send_status
+from ringhold.node.server.grpc.queue_poller import ignore
 
 queue = CompletionQueue((("grpc.so_reuseport", 0),))
 port = queue.add_port("127.0.0.1:0")
@@ -142,8 +142,8 @@ def test_uses_that_would_end_the_process(use: str) -> None:
 FAILING_THREAD = """
 import asyncio
 from ringhold.node.runtime.event_loop import NodeEventLoop
-from ringhold.node.server.completion_queue import CompletionQueue
-from ringhold.node.server.queue_server import CompletionQueueServer
+from ringhold.node.server.grpc.completion_queue import CompletionQueue
+from ringhold.node.server.grpc.queue_server import CompletionQueueServer
 
 def fail(queue):
     raise ValueError("an event that cannot be read")
@@ -177,7 +177,7 @@ ENDING = """
 import asyncio, grpc
 from support.grpc_servers import add_service
 from ringhold.node.runtime.event_loop import NodeEventLoop
-from ringhold.node.server.queue_server import CompletionQueueServer
+from ringhold.node.server.grpc.queue_server import CompletionQueueServer
 
 async def wait(request, context):
     await asyncio.Event().wait()

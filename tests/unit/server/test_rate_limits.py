@@ -9,7 +9,7 @@ from ringhold import Grant, RateLimited, Right, Role, User
 from ringhold.api.access import message_of, operation_of
 from ringhold.api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ringhold.api.proto.ringhold.v1 import auth_pb2, kv_pb2
-from ringhold.node.server.rate_limits import RateLimits, cost_of
+from ringhold.node.server.access.rate_limits import RateLimits, cost_of
 from ringhold.node.statemachine.topology import decode_change, encode_change
 from ringhold.ring.access import AccessRules, DeleteUser, InvalidAccessRules
 from ringhold.ring.changes import TopologyChange, change_access

@@ -18,9 +18,9 @@ from ringhold.api.status import from_rpc_error
 from ringhold.node.memory_budget import MemoryBudget
 from ringhold.node.peers.peer_methods import PeerMethod, peer_service
 from ringhold.node.process import make_grpc_server
-from ringhold.node.server import reception
+from ringhold.node.server.grpc import reception
+from ringhold.node.server.grpc.standard_services import add_standard_services
 from ringhold.node.server.http_connections import serving_http
-from ringhold.node.server.standard_services import add_standard_services
 from ringhold.ring.access import AccessRules, Token, User
 
 RULES = AccessRules().changed([User("root", ("admin",)), Token(sha256(b"t").digest(), "root")])

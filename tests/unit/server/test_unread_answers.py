@@ -14,7 +14,7 @@ from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.config import GrpcImplementation
 from ringhold.node.gateway.watchers import Selection
-from ringhold.node.server import queue_call, watch_call
+from ringhold.node.server.grpc import queue_call, watch_call
 
 REQUEST = kv_pb2.GetRequest(key=b"k").SerializeToString()
 LIMITS = Limits(unread_answer_bytes_max=4 * MIB)

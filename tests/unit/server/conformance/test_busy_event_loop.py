@@ -9,9 +9,9 @@ import grpc
 import pytest
 from support.grpc_servers import SERVICE, Context, MakeServer, Served, serving
 
-from ringhold.node.server.completion_queue import QueueEvent
-from ringhold.node.server.queue_poller import QueuePoller
-from ringhold.node.server.queue_server import CompletionQueueServer
+from ringhold.node.server.grpc.completion_queue import QueueEvent
+from ringhold.node.server.grpc.queue_poller import QueuePoller
+from ringhold.node.server.grpc.queue_server import CompletionQueueServer
 
 CALLS = 200
 

@@ -10,7 +10,7 @@ import grpc
 import pytest
 from support.grpc_servers import Context, MakeServer, echo, echo_all, serving
 
-from ringhold.node.server.standard_services import add_standard_services
+from ringhold.node.server.grpc.standard_services import add_standard_services
 
 CLIENTS = Path(__file__).with_name("clients")
 GRPC_GO = "google.golang.org/grpc@v1.86.0"

@@ -12,9 +12,9 @@ from ringhold.api.errors import CLASS_BY_REASON, error_for
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.server import http_connections
+from ringhold.node.server.access.rights import CHECKS
 from ringhold.node.server.rest.problems import STATUS_BY_REASON, problem_json
 from ringhold.node.server.rest.routes import ROUTES
-from ringhold.node.server.rights import CHECKS
 from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User
 
 GRANTS = (*(Grant(right, b"a/") for right in (Right.READ, Right.WRITE, Right.WATCH)), Grant(Right.QUERY, b"city"))

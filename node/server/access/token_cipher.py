@@ -8,8 +8,8 @@ which saves its memory on nodes without users.
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from ...gossip.cluster_secrets import ClusterSecrets, prove
-from ..gateway.page_token import invalid_token
+from ....gossip.cluster_secrets import ClusterSecrets, prove
+from ...gateway.page_token import invalid_token
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESSIV

@@ -11,12 +11,12 @@ from typing import Final, NamedTuple
 
 from google.protobuf.message import Message
 
-from ...api.errors import RateLimited
-from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
-from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.access import AccessRules, Permissions
-from ..gateway.mutations import MutationRequest
-from ..runtime.clock import Clock
+from ....api.errors import RateLimited
+from ....api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
+from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.access import AccessRules, Permissions
+from ...gateway.mutations import MutationRequest
+from ...runtime.clock import Clock
 
 LIMITED_METHODS: Final = ("ringhold.v1.KV/", "api.DistributedStorageEngine/", "ringhold.v1.Cluster/Explain")
 """How the names of the limited methods begin. Clients need the topology, and administrators must be able to undo."""

@@ -11,7 +11,7 @@ import asyncio
 from collections import Counter, deque
 from typing import Protocol
 
-from ...api.errors import Overloaded
+from ....api.errors import Overloaded
 
 WAITING_MAX = 1_024
 """Messages that have not been asked for. gRPC may hold one window of each."""

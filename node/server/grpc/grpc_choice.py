@@ -10,8 +10,8 @@ from functools import cache
 
 import grpc
 
-from ...api.channels import Options
-from ..logs import get_logger
+from ....api.channels import Options
+from ...logs import get_logger
 from .reception import Reception
 
 TESTED_VERSIONS = ("1.86",)

@@ -5,13 +5,13 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable
 from typing import Any, TypeAlias
 
-from ...api.errors import AccessDenied, InvalidRequest, Overloaded
-from ...api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
-from ...ring.access import Permissions, Right
-from ..gateway.watches import WatchStream
-from ..runtime.event_loop import next_slice
-from .rights import keep_allowed
-from .unread_answers import UnreadAnswers
+from ....api.errors import AccessDenied, InvalidRequest, Overloaded
+from ....api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
+from ....ring.access import Permissions, Right
+from ...gateway.watches import WatchStream
+from ...runtime.event_loop import next_slice
+from ..access.rights import keep_allowed
+from ..unread_answers import UnreadAnswers
 
 WATCH_UNREAD_S_MAX = 30.0
 """A stream ends if its client accepts no message for this long. The client continues from its last tokens."""

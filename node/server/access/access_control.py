@@ -6,17 +6,17 @@ from typing import Any, Final
 from google.protobuf.message import Message
 from google.protobuf.text_format import MessageToString
 
-from ...api.addresses import is_loopback
-from ...api.errors import AccessDenied, RingholdError, Unavailable, error_for
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
-from ...api.proto.ringhold.v1 import auth_pb2
-from ...gossip.cluster_secrets import ClusterSecrets
-from ...ring.access import AccessRules, Permissions
-from ..peers.refused_callers import host_of
-from ..runtime.clock import Clock
-from ..runtime.events import EventLog
-from ..runtime.log_limit import LogRateLimit
-from ..tls.subject import Subject
+from ....api.addresses import is_loopback
+from ....api.errors import AccessDenied, RingholdError, Unavailable, error_for
+from ....api.proto.ringhold.internal.v1.peer_pb2 import Author
+from ....api.proto.ringhold.v1 import auth_pb2
+from ....gossip.cluster_secrets import ClusterSecrets
+from ....ring.access import AccessRules, Permissions
+from ...peers.refused_callers import host_of
+from ...runtime.clock import Clock
+from ...runtime.events import EventLog
+from ...runtime.log_limit import LogRateLimit
+from ...tls.subject import Subject
 from .authentication import Authentication, token_id
 from .client_certificates import certificate_user, user_of_certificate
 from .rate_limits import RateLimits

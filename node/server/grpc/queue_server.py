@@ -12,14 +12,7 @@ from typing import Any
 
 import grpc
 
-from .completion_queue import (
-    CallEvent,
-    CompletionQueue,
-    QueueEvent,
-    receive_close,
-    send_metadata,
-    send_status,
-)
+from .completion_queue import CallEvent, CompletionQueue, QueueEvent, receive_close, send_metadata, send_status
 from .queue_call import QueueCall, RunningCalls, ServedMethod, method_of
 from .queue_poller import QueuePoller, ignore
 from .reception import Reception

@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 
-from ..tls.node_tls import subject_of_caller
-from ..tls.subject import Subject
+from ...tls.node_tls import subject_of_caller
+from ...tls.subject import Subject
 
 
 class AuthenticatedCall(Protocol):

@@ -9,7 +9,7 @@ import asyncio
 import threading
 from queue import SimpleQueue
 
-from ..runtime.event_loop import NodeEventLoop
+from ...runtime.event_loop import NodeEventLoop
 from .completion_queue import CompletionQueue, QueueEvent
 
 EVENTS_PER_ITERATION_MAX = 64

@@ -9,7 +9,7 @@ from functools import cache
 
 from google.protobuf.descriptor import Descriptor
 
-from ...api.limits import Limits
+from ....api.limits import Limits
 
 FIELD_BYTES_MIN = 2
 FIELDS_PER_OPERATION = 32

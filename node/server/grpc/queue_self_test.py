@@ -18,10 +18,10 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from ...api.channels import ChannelTls, open_async_channel
-from ..runtime.event_loop import NodeEventLoop
-from ..tls.creation import new_certificate
-from ..tls.credentials import current_time
+from ....api.channels import ChannelTls, open_async_channel
+from ...runtime.event_loop import NodeEventLoop
+from ...tls.creation import new_certificate
+from ...tls.credentials import current_time
 from .completion_queue import cancel_unread
 from .queue_call import QueueCall
 from .queue_server import ACCEPTED_AT_ONCE, CompletionQueueServer

@@ -4,8 +4,8 @@ from collections.abc import Callable, Iterable, Mapping
 from hashlib import sha256
 from time import time
 
-from ...api.errors import error_for
-from ...ring.access import TOKEN_ID_CHARACTERS, AccessRules, Permissions
+from ....api.errors import error_for
+from ....ring.access import TOKEN_ID_CHARACTERS, AccessRules, Permissions
 
 SCHEME = "bearer "
 CREDENTIALS_MAX = 10_000

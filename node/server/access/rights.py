@@ -12,15 +12,15 @@ from typing import Any, Final, TypeAlias
 
 from google.protobuf.message import Message
 
-from ...api.access import grant_messages
-from ...api.errors import RingholdError, error_for, format_key
-from ...api.proto.ringhold.v1 import auth_pb2, kv_pb2
-from ...api.status import to_operation_error
-from ...api.transactions import keys_of_transaction
-from ...gossip.cluster_secrets import ClusterSecrets
-from ...ring.access import Grant, Permissions, Right
-from ..gateway.scan import RangeRequest, selected_keys
-from ..storage.keyspace import keys_with_prefix
+from ....api.access import grant_messages
+from ....api.errors import RingholdError, error_for, format_key
+from ....api.proto.ringhold.v1 import auth_pb2, kv_pb2
+from ....api.status import to_operation_error
+from ....api.transactions import keys_of_transaction
+from ....gossip.cluster_secrets import ClusterSecrets
+from ....ring.access import Grant, Permissions, Right
+from ...gateway.scan import RangeRequest, selected_keys
+from ...storage.keyspace import keys_with_prefix
 from .token_cipher import decrypt_token, encrypt_token
 
 Check: TypeAlias = Callable[[Permissions, Any], None]

@@ -13,12 +13,12 @@ from typing import Any, NoReturn, TypeAlias
 
 import grpc
 
-from ...api.errors import Overloaded, RingholdError
-from ...api.limits import Limits
-from ...api.status import to_grpc_status
-from ..memory_budget import MemoryBudget
-from ..peers.peer_methods import SERVICE as PEER_SERVICE
-from ..peers.refused_callers import host_of
+from ....api.errors import Overloaded, RingholdError
+from ....api.limits import Limits
+from ....api.status import to_grpc_status
+from ...memory_budget import MemoryBudget
+from ...peers.peer_methods import SERVICE as PEER_SERVICE
+from ...peers.refused_callers import host_of
 from .arrivals import Arrivals
 
 CLIENT_YOUNG_S = 0.05
