@@ -27,17 +27,17 @@ from .admin.node_description import ConnectionSecurity, describe_node
 from .admin.status import ClusterStatusCollector, DescriptionCollector
 from .datadir.disk_space import Device, DiskSpaceChanged, DiskSpaceMonitor
 from .datadir.folder import format_of_level
-from .gateway.change_feed import ChangeFeed
 from .gateway.gateway import Gateway
-from .gateway.index_query import IndexQueries
-from .gateway.leader_cache import LeaderCache
-from .gateway.local_history import LocalHistory
-from .gateway.local_query import LocalQueries
-from .gateway.ordered_commands import OrderedCommands
-from .gateway.peer_service import PeerRequestReceived, PeerService
-from .gateway.retries import RetryConfig, RetryPolicy
-from .gateway.router import Router
-from .gateway.watches import Watches
+from .gateway.leader.local_history import LocalHistory
+from .gateway.leader.local_query import LocalQueries
+from .gateway.leader.peer_service import PeerRequestReceived, PeerService
+from .gateway.queries.index_query import IndexQueries
+from .gateway.routing.leader_cache import LeaderCache
+from .gateway.routing.ordered_commands import OrderedCommands
+from .gateway.routing.retries import RetryConfig, RetryPolicy
+from .gateway.routing.router import Router
+from .gateway.watch.change_feed import ChangeFeed
+from .gateway.watch.streams import Watches
 from .local.known_members import KnownMembers, load_known_members
 from .local.reported_positions import ReportedPosition, ReportedPositions
 from .local.starts import ProcessIncarnation, load_starts, save_start

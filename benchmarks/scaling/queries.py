@@ -24,11 +24,11 @@ from rich.table import Table
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryReply, Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.index_query import IndexQueries, node_limit
-from ringhold.node.gateway.leader_cache import LeaderCache
-from ringhold.node.gateway.local_query import LocalQueries, NodeAnswer
-from ringhold.node.gateway.retries import RetryConfig, RetryPolicy
-from ringhold.node.gateway.router import Router
+from ringhold.node.gateway.leader.local_query import LocalQueries, NodeAnswer
+from ringhold.node.gateway.queries.index_query import IndexQueries, node_limit
+from ringhold.node.gateway.routing.leader_cache import LeaderCache
+from ringhold.node.gateway.routing.retries import RetryConfig, RetryPolicy
+from ringhold.node.gateway.routing.router import Router
 from ringhold.node.peers.exchange import Exchange
 from ringhold.node.replication.groups import Groups
 from ringhold.node.runtime.clock import BootClock

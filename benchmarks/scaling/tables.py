@@ -13,7 +13,7 @@ from rich.table import Table
 from ringhold.gossip.core.member import Member, MemberUpdate
 from ringhold.gossip.core.table import MemberTable
 from ringhold.gossip.core.wire import decode, encode
-from ringhold.node.gateway.leader_cache import LeaderCache
+from ringhold.node.gateway.routing.leader_cache import LeaderCache
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import TOPOLOGY_BYTES_MAX, Topology, group_of_partition
 

@@ -21,7 +21,7 @@ from ...gossip.core.member import Member
 from ...ring import changes
 from ...ring.access import AccessOperation, Right, Role
 from ...ring.topology import ROLE_LIMITS_LEVEL, SYSTEM_GROUP, NodeState, Topology
-from ..gateway.router import Router, to_failure
+from ..gateway.routing.router import Router, to_failure
 from ..membership.topology_follower import wait_until_adopted
 from ..peers.exchange import Respond
 from ..rebalance.authors import check_author

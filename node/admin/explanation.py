@@ -4,8 +4,8 @@ from ...api.limits import Limits
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...ring.hashing import key_hash, partition_of
 from ...ring.topology import group_of_partition
-from ..gateway.leader_cache import LeaderCache
-from ..gateway.router import Router
+from ..gateway.routing.leader_cache import LeaderCache
+from ..gateway.routing.router import Router
 from ..local.topology_store import TopologyStore
 from ..statemachine.encoding import StoredRecord, decode_row
 from .status import node_name

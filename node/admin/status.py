@@ -9,8 +9,8 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, group_of_partition, partition_of_group
-from ..gateway.leader_cache import LeaderCache
-from ..gateway.router import Router
+from ..gateway.routing.leader_cache import LeaderCache
+from ..gateway.routing.router import Router
 from ..local.topology_store import TopologyStore
 from ..peers.exchange import RequestLost, RequestNotSent
 from ..rebalance.moves import describe_moves, voters_of_moving_groups

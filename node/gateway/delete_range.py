@@ -21,10 +21,10 @@ from ..statemachine.encoding import DELETE_RANGE, Command, encode_operation
 from ..statemachine.levels import owner_at
 from ..statemachine.records import RANGE_KEYS_MAX
 from ..storage.keyspace import Bounds
-from . import page_token
 from .outcomes import applied_outcome
-from .router import Router
-from .scan import NO_INDEX, check_selection, selected_keys
+from .queries import page_token
+from .queries.scan import NO_INDEX, check_selection, selected_keys
+from .routing.router import Router
 
 PARTITIONS_PER_PAGE = 8
 """Raising it deletes faster, and lets replicas apply more commands without a pause (P8)."""

@@ -39,17 +39,17 @@ from ..statemachine.encoding import (
     parse_operations,
 )
 from ..statemachine.levels import check_enabled, owner_at
-from .counts import Counts
 from .delete_range import RangeDeletes
 from .gathering import Gathering, GatheringRoom
-from .index_query import IndexQueries, fill_record, is_stale
 from .mutations import MutationRequest, fill_result, mutation_result, operation_of, previous_not_allowed, refusal_of
-from .ordered_commands import OrderedCommands
 from .outcomes import applied_outcome, check_answered, read_outcome, unreadable
-from .router import Router
-from .scan import scan_page
+from .queries.counts import Counts
+from .queries.index_query import IndexQueries, fill_record, is_stale
+from .queries.scan import scan_page
+from .routing.ordered_commands import OrderedCommands
+from .routing.router import Router
 from .transactions import only_partition, operations_of
-from .watches import Watches
+from .watch.streams import Watches
 
 OPERATIONS_PER_SLICE = 128
 

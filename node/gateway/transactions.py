@@ -8,8 +8,8 @@ from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.hashing import partition_of
 from ..statemachine.encoding import CHECK, CHECK_VALUE, READ, encode_operation
-from .index_query import is_stale
 from .mutations import MutationRequest, condition_of, operation_of, previous_not_allowed
+from .queries.index_query import is_stale
 
 
 def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list[bytes], list[bytes], list[bytes]]:

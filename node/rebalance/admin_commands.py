@@ -24,7 +24,7 @@ from ...ring import changes
 from ...ring.access import Right
 from ...ring.plans import TopologyPlan, plan_change, with_added_nodes
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, partition_of_group
-from ..gateway.router import Router, to_failure
+from ..gateway.routing.router import Router, to_failure
 from ..peers.exchange import Respond
 from ..replication.pending import NotLeader
 from .authors import check_author

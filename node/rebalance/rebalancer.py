@@ -21,7 +21,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
 )
 from ...ring.changes import complete_moves
 from ...ring.topology import InvalidTopology, NodeState, Topology
-from ..gateway.router import Router
+from ..gateway.routing.router import Router
 from ..peers.exchange import RequestLost, RequestNotSent
 from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
 from ..runtime.clock import Clock

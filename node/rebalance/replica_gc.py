@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from ...api.errors import RingholdError
 from ...api.proto.ringhold.internal.v1.peer_pb2 import MembershipRequest, Request
 from ...ring.topology import NodeState
-from ..gateway.router import Router
+from ..gateway.routing.router import Router
 from ..local.topology_store import TopologyStore
 from ..peers.exchange import RequestLost, RequestNotSent
 from ..replication.groups import Groups

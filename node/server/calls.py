@@ -19,7 +19,7 @@ from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_grpc_status
 from ...ring.access import Permissions
 from ..gateway.mutations import MutationRequest
-from ..gateway.watches import Watches
+from ..gateway.watch.streams import Watches
 from ..runtime.clock import Clock
 from ..runtime.event_loop import idle_s
 from ..runtime.supervisor import Supervisor

@@ -14,7 +14,7 @@ from ...api.limits import MIB, Limits, too_large
 from ...api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ...ring.access import ACCESS_BYTES_MAX
 from ..gateway.gateway import check_batch
-from ..gateway.index_query import filters_of
+from ..gateway.queries.index_query import filters_of
 from ..gateway.transactions import check_transaction_size
 from .grpc.field_count import fields_max, has_more_fields
 

@@ -16,7 +16,7 @@ from ringhold.api.limits import Limits
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.admin.access_commands import AccessCommands
 from ringhold.node.admin.explanation import KeyExplainer
-from ringhold.node.gateway.watches import Watches
+from ringhold.node.gateway.watch.streams import Watches
 from ringhold.node.membership.feature_levels import FeatureLevels
 from ringhold.node.rebalance.admin_commands import AdminCommands
 from ringhold.node.rebalance.cluster_upgrade import ClusterUpgrade

@@ -4,7 +4,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.rows import DictEngine, query
 
-from ringhold.node.gateway import page_token
+from ringhold.node.gateway.queries import page_token
 from ringhold.node.statemachine.merge import NodeMatches, Page, merge_page
 from ringhold.node.statemachine.queries import QuerySpec
 from ringhold.node.storage import keyspace

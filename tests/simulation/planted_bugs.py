@@ -6,9 +6,9 @@ from contextlib import AbstractContextManager, contextmanager
 from heapq import merge
 from typing import Any, TypeAlias
 
-from ringhold.node.gateway.local_query import LocalQueries, NodeAnswer
-from ringhold.node.gateway.retries import Attempts
-from ringhold.node.gateway.router import Router
+from ringhold.node.gateway.leader.local_query import LocalQueries, NodeAnswer
+from ringhold.node.gateway.routing.retries import Attempts
+from ringhold.node.gateway.routing.router import Router
 from ringhold.node.peers.exchange import RequestLost, RequestNotSent
 from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.pending import ReadAnswer

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
-from ringhold.node.gateway.index_query import IndexQueries
-from ringhold.node.gateway.retries import Attempts
+from ringhold.node.gateway.queries.index_query import IndexQueries
+from ringhold.node.gateway.routing.retries import Attempts
 from ringhold.node.peers.exchange import RequestLost, RequestNotSent
 from ringhold.node.replication.pending import AnchorOutOfRange, NotLeader
 from ringhold.node.statemachine.dedupe import DedupeTable

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from ringhold.gossip.core.member import MemberState
-from ringhold.node.gateway.leader_cache import LeaderCache
+from ringhold.node.gateway.routing.leader_cache import LeaderCache
 from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
 from ringhold.node.raft.replica import Replica
 from ringhold.node.rebalance import rebalancer, steps

@@ -24,7 +24,7 @@ from ringhold.api.status import from_status, to_status
 from ringhold.gossip.config import BODY_BYTES_MAX
 from ringhold.gossip.core.wire import WireError
 from ringhold.gossip.ports import GossipRequestFailed
-from ringhold.node.gateway.watches import WatchStream
+from ringhold.node.gateway.watch.streams import WatchStream
 from ringhold.node.node import RunningNode
 
 from .loop import Process

@@ -13,16 +13,19 @@ from typing import Any
 
 from ringhold.api.client import watch_stream
 from ringhold.node.datadir import verification
-from ringhold.node.gateway import change_feed, index_query, page_token, peer_service, router
-from ringhold.node.gateway.change_feed import ChangeFeed
 from ringhold.node.gateway.delete_range import RangeDeletes
-from ringhold.node.gateway.index_query import IndexQueries
-from ringhold.node.gateway.leader_cache import LeaderCache
-from ringhold.node.gateway.local_query import LocalQueries
-from ringhold.node.gateway.retries import Attempts
-from ringhold.node.gateway.router import Router, propose_locally
-from ringhold.node.gateway.watchers import Watcher
-from ringhold.node.gateway.watches import WatchStream
+from ringhold.node.gateway.leader import peer_service
+from ringhold.node.gateway.leader.local_query import LocalQueries
+from ringhold.node.gateway.queries import index_query, page_token
+from ringhold.node.gateway.queries.index_query import IndexQueries
+from ringhold.node.gateway.routing import router
+from ringhold.node.gateway.routing.leader_cache import LeaderCache
+from ringhold.node.gateway.routing.retries import Attempts
+from ringhold.node.gateway.routing.router import Router, propose_locally
+from ringhold.node.gateway.watch import change_feed
+from ringhold.node.gateway.watch.change_feed import ChangeFeed
+from ringhold.node.gateway.watch.selections import Watcher
+from ringhold.node.gateway.watch.streams import WatchStream
 from ringhold.node.local.topology_store import TopologyStore
 from ringhold.node.peers import links
 from ringhold.node.peers.incarnations import Incarnations

@@ -17,17 +17,17 @@ from ringhold.api.errors import RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.change_feed import ChangeFeed
 from ringhold.node.gateway.gateway import Gateway
-from ringhold.node.gateway.index_query import IndexQueries
-from ringhold.node.gateway.leader_cache import LeaderCache
-from ringhold.node.gateway.local_history import LocalHistory
-from ringhold.node.gateway.local_query import LocalQueries
-from ringhold.node.gateway.ordered_commands import OrderedCommands
-from ringhold.node.gateway.peer_service import PeerRequestReceived, PeerService
-from ringhold.node.gateway.retries import RetryConfig, RetryPolicy
-from ringhold.node.gateway.router import Router
-from ringhold.node.gateway.watches import Watches
+from ringhold.node.gateway.leader.local_history import LocalHistory
+from ringhold.node.gateway.leader.local_query import LocalQueries
+from ringhold.node.gateway.leader.peer_service import PeerRequestReceived, PeerService
+from ringhold.node.gateway.queries.index_query import IndexQueries
+from ringhold.node.gateway.routing.leader_cache import LeaderCache
+from ringhold.node.gateway.routing.ordered_commands import OrderedCommands
+from ringhold.node.gateway.routing.retries import RetryConfig, RetryPolicy
+from ringhold.node.gateway.routing.router import Router
+from ringhold.node.gateway.watch.change_feed import ChangeFeed
+from ringhold.node.gateway.watch.streams import Watches
 from ringhold.node.peers.exchange import Exchange, RequestLost, RequestNotSent, request_failed
 from ringhold.node.replication.events import GroupsEvent, LeaderChanged
 from ringhold.node.replication.groups import Groups, NodeProcess

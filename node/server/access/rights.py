@@ -19,7 +19,7 @@ from ....api.status import to_operation_error
 from ....api.transactions import keys_of_transaction
 from ....gossip.cluster_secrets import ClusterSecrets
 from ....ring.access import Grant, Permissions, Right
-from ...gateway.scan import RangeRequest, selected_keys
+from ...gateway.queries.scan import RangeRequest, selected_keys
 from ...storage.keyspace import keys_with_prefix
 from .token_cipher import decrypt_token, encrypt_token
 

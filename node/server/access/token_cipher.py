@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from ....gossip.cluster_secrets import ClusterSecrets, prove
-from ...gateway.page_token import invalid_token
+from ...gateway.queries.page_token import invalid_token
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESSIV

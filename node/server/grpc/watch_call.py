@@ -8,7 +8,7 @@ from typing import Any, TypeAlias
 from ....api.errors import AccessDenied, InvalidRequest, Overloaded
 from ....api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
 from ....ring.access import Permissions, Right
-from ...gateway.watches import WatchStream
+from ...gateway.watch.streams import WatchStream
 from ...runtime.event_loop import next_slice
 from ..access.rights import keep_allowed
 from ..unread_answers import UnreadAnswers

@@ -8,8 +8,8 @@ from xxhash import xxh3_64_digest, xxh32_digest
 from ringhold.api.client import pages
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.json_forms import token_text
-from ringhold.node.gateway import page_token
-from ringhold.node.gateway.counts import decode_count_position
+from ringhold.node.gateway.queries import page_token
+from ringhold.node.gateway.queries.counts import decode_count_position
 from ringhold.node.storage.keyspace import bounds_after, make_pair, prefix_bounds, split_pair
 
 GROUPS = range(1, 33)

@@ -13,7 +13,7 @@ from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.watch_token import WatchToken, decode_watch_token
-from ringhold.node.gateway import page_token
+from ringhold.node.gateway.queries import page_token
 from ringhold.node.peers.exchange import Respond
 from ringhold.node.statemachine.encoding import StoredRecord
 from ringhold.node.storage.keyspace import keys_with_prefix

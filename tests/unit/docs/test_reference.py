@@ -10,7 +10,9 @@ from ringhold.api.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import CLASS_BY_REASON
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway import change_feed, delete_range, watches
+from ringhold.node.gateway import delete_range
+from ringhold.node.gateway.watch import change_feed
+from ringhold.node.gateway.watch import streams as watches
 from ringhold.node.server.grpc import watch_call
 from ringhold.node.statemachine import dedupe, history, queries, records
 

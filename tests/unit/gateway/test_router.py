@@ -11,8 +11,8 @@ from support.virtual_time import eventually, pass_time, run_ready_tasks, virtual
 from ringhold.api.errors import Incomplete, InDoubt, InvalidRequest, Overloaded, RingholdError, Unavailable
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Failure, ReadRequest, RelayRequest, Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.retries import RetryConfig
-from ringhold.node.gateway.router import applied_in, from_failure, to_failure
+from ringhold.node.gateway.routing.retries import RetryConfig
+from ringhold.node.gateway.routing.router import applied_in, from_failure, to_failure
 from ringhold.node.peers.exchange import RequestLost, RequestNotSent
 from ringhold.node.replication.pending import AnchorOutOfRange, NotLeader
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS

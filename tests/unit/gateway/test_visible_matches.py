@@ -14,7 +14,8 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold.api.client.wire import set_request
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway import page_token, peer_service, visible_matches
+from ringhold.node.gateway.leader import peer_service
+from ringhold.node.gateway.queries import page_token, visible_matches
 from ringhold.node.server.access.rights import keep_allowed
 from ringhold.node.storage.keyspace import make_pair, split_pair
 from ringhold.ring.access import Grant, Right, permissions_of

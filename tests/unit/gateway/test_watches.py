@@ -17,8 +17,8 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.kv_pb2 import CHANGE_KIND_DELETE, CHANGE_KIND_EXPIRE, CHANGE_KIND_SET, SetRequest
 from ringhold.api.watch_token import decode_watch_token
-from ringhold.node.gateway import local_history
-from ringhold.node.gateway.watches import WatchStream
+from ringhold.node.gateway.leader import local_history
+from ringhold.node.gateway.watch.streams import WatchStream
 from ringhold.node.statemachine import history
 from ringhold.node.storage.keyspace import Kind, history_key
 from ringhold.ring.hashing import partition_of

@@ -13,7 +13,7 @@ from ringhold.api.errors import InDoubt, Overloaded
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.config import GrpcImplementation
-from ringhold.node.gateway.watchers import Selection
+from ringhold.node.gateway.watch.selections import Selection
 from ringhold.node.server.grpc import queue_call, watch_call
 
 REQUEST = kv_pb2.GetRequest(key=b"k").SerializeToString()

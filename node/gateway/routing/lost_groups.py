@@ -5,9 +5,9 @@ docs/protocols/errors.md describes the error that the client receives.
 
 from collections.abc import Sequence
 
-from ...api.errors import DataLoss
-from ...ring.topology import SYSTEM_GROUP, partition_of_group
-from ..runtime.clock import Clock
+from ....api.errors import DataLoss
+from ....ring.topology import SYSTEM_GROUP, partition_of_group
+from ...runtime.clock import Clock
 from .leader_cache import LeaderCache
 
 LOST_REPORT_S_MAX = 3.0

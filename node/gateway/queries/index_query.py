@@ -16,28 +16,28 @@ from functools import cache, lru_cache, partial
 from math import ceil, exp, lgamma, log, log1p, sqrt
 from typing import TypeAlias
 
-from ...api.errors import Incomplete, InvalidRequest, RingholdError
-from ...api.limits import Limits
-from ...api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryReply, QueryRequest, Request
-from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.access import Permissions, Right
-from ...ring.topology import Topology, group_of_partition, partition_of_group
-from ..peers.exchange import RequestLost, RequestNotSent
-from ..replication.pending import NotLeader
-from ..runtime.clock import Clock
-from ..runtime.event_loop import next_slice
-from ..statemachine.encoding import StoredRecord, decode_row
-from ..statemachine.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
-from ..statemachine.queries import FILTERS_MAX, GroupCount, IndexCount, QuerySpec
-from ..storage import keyspace
-from ..storage.keyspace import Bounds
+from ....api.errors import Incomplete, InvalidRequest, RingholdError
+from ....api.limits import Limits
+from ....api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryReply, QueryRequest, Request
+from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.access import Permissions, Right
+from ....ring.topology import Topology, group_of_partition, partition_of_group
+from ...peers.exchange import RequestLost, RequestNotSent
+from ...replication.pending import NotLeader
+from ...runtime.clock import Clock
+from ...runtime.event_loop import next_slice
+from ...statemachine.encoding import StoredRecord, decode_row
+from ...statemachine.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
+from ...statemachine.queries import FILTERS_MAX, GroupCount, IndexCount, QuerySpec
+from ...storage import keyspace
+from ...storage.keyspace import Bounds
+from ..gathering import Gathering, GatheringRoom
+from ..leader.local_query import MATCHES_PER_SLICE, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms
+from ..routing.leader_cache import LeaderCache
+from ..routing.lost_groups import LostReplicas, no_healthy_replica
+from ..routing.retries import RetryPolicy
+from ..routing.router import Router
 from . import page_token
-from .gathering import Gathering, GatheringRoom
-from .leader_cache import LeaderCache
-from .local_query import MATCHES_PER_SLICE, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms
-from .lost_groups import LostReplicas, no_healthy_replica
-from .retries import RetryPolicy
-from .router import Router
 from .visible_matches import bounds_of_keys, visible_page
 
 PAGE_ITEMS_DEFAULT = 100

@@ -13,8 +13,8 @@ from struct import pack
 
 from xxhash import xxh3_64_digest
 
-from ...api.errors import InvalidRequest
-from ..storage.keyspace import Bounds, split_pair
+from ....api.errors import InvalidRequest
+from ...storage.keyspace import Bounds, split_pair
 
 FORMAT = 1
 HEADER_BYTES = 9

@@ -8,11 +8,11 @@ that takes too long, the page ends early. See docs/guide/access.md.
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 
-from ...api.keys import prefix_end
-from ..runtime.clock import Clock
-from ..statemachine.merge import Match, Page, response_bytes, truncate_to_bytes
-from ..statemachine.queries import QuerySpec, has_key_prefix
-from ..storage.keyspace import END, Bounds, bounds_after, make_pair, split_pair
+from ....api.keys import prefix_end
+from ...runtime.clock import Clock
+from ...statemachine.merge import Match, Page, response_bytes, truncate_to_bytes
+from ...statemachine.queries import QuerySpec, has_key_prefix
+from ...storage.keyspace import END, Bounds, bounds_after, make_pair, split_pair
 
 SKIPPING_S_MAX = 1.0
 """Then a page ends, full or not (P12). Lowering it lets users see smaller numbers of hidden entries as short pages."""

@@ -10,16 +10,16 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import NamedTuple
 
-from ...api.limits import MIB
-from ...api.proto.ringhold.internal.v1.peer_pb2 import GroupHistory, HistoryReply, HistoryRequest, Request
-from ..runtime.clock import Clock
-from ..runtime.event_loop import next_slice
-from ..runtime.supervisor import Supervisor
-from ..statemachine.history import StoredChange, decode_change
-from .local_history import WAIT_S, LocalHistory
-from .retries import RetryPolicy
-from .router import ATTEMPT_ERRORS, Router
-from .watchers import Watcher, WatcherIndex
+from ....api.limits import MIB
+from ....api.proto.ringhold.internal.v1.peer_pb2 import GroupHistory, HistoryReply, HistoryRequest, Request
+from ...runtime.clock import Clock
+from ...runtime.event_loop import next_slice
+from ...runtime.supervisor import Supervisor
+from ...statemachine.history import StoredChange, decode_change
+from ..leader.local_history import WAIT_S, LocalHistory
+from ..routing.retries import RetryPolicy
+from ..routing.router import ATTEMPT_ERRORS, Router
+from .selections import Watcher, WatcherIndex
 
 ROUND_INTERVAL_S = 0.05
 """The pause between two requests for a group. Lowering it shortens the delay of changes, and costs throughput."""

@@ -12,13 +12,13 @@ import asyncio
 from collections.abc import Sequence
 from typing import TypeAlias, TypeGuard
 
-from ...api.commands import MUTATIONS_PER_COMMAND_MAX
-from ...api.errors import InDoubt, RingholdError, in_doubt
-from ...api.proto.ringhold.internal.v1.peer_pb2 import ProposeRequest, Reply, Request
-from ..peers.exchange import RequestLost, RequestNotSent
-from ..replication.groups import Groups
-from ..replication.pending import AnchorOutOfRange, Applied, NotLeader
-from ..statemachine.encoding import Command, Verdict, changed_keys
+from ....api.commands import MUTATIONS_PER_COMMAND_MAX
+from ....api.errors import InDoubt, RingholdError, in_doubt
+from ....api.proto.ringhold.internal.v1.peer_pb2 import ProposeRequest, Reply, Request
+from ...peers.exchange import RequestLost, RequestNotSent
+from ...replication.groups import Groups
+from ...replication.pending import AnchorOutOfRange, Applied, NotLeader
+from ...statemachine.encoding import Command, Verdict, changed_keys
 from .retries import RetryPolicy
 from .router import Router, applied_in, propose_locally
 

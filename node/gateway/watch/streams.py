@@ -13,21 +13,21 @@ from itertools import islice
 from math import ceil
 from typing import TypeAlias, cast
 
-from ...api.errors import Compacted, InvalidRequest, Overloaded, RingholdError, Unavailable
-from ...api.limits import KIB, MIB, Limits
-from ...api.proto.ringhold.v1 import kv_pb2
-from ...api.status import to_operation_error
-from ...api.watch_token import WatchToken, decode_watch_token, token_bytes
-from ...ring.hashing import partition_of
-from ...ring.topology import Topology, group_of_partition, partition_of_group
-from ..runtime.clock import Clock
-from ..runtime.event_loop import next_slice
-from ..statemachine.history import StoredChange
+from ....api.errors import Compacted, InvalidRequest, Overloaded, RingholdError, Unavailable
+from ....api.limits import KIB, MIB, Limits
+from ....api.proto.ringhold.v1 import kv_pb2
+from ....api.status import to_operation_error
+from ....api.watch_token import WatchToken, decode_watch_token, token_bytes
+from ....ring.hashing import partition_of
+from ....ring.topology import Topology, group_of_partition, partition_of_group
+from ...runtime.clock import Clock
+from ...runtime.event_loop import next_slice
+from ...statemachine.history import StoredChange
+from ..gathering import GatheringRoom
+from ..queries.index_query import fill_record, incomplete_error
+from ..routing.retries import isolated_error
 from .change_feed import UNANSWERED_S_MAX, ChangeFeed, GroupChanges
-from .gathering import GatheringRoom
-from .index_query import fill_record, incomplete_error
-from .retries import isolated_error
-from .watchers import Selection, Watcher, selection_of
+from .selections import Selection, Watcher, selection_of
 
 PROGRESS_INTERVAL_S = 0.9
 """Clients are promised a token in every second."""

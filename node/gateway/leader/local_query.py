@@ -6,14 +6,14 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple, TypeAlias
 
-from ...api.errors import Overloaded
-from ..replication.groups import Groups
-from ..replication.pending import NotLeader
-from ..runtime.backlog_limit import BacklogLimit
-from ..runtime.event_loop import next_slice
-from ..statemachine.merge import NodeMatches
-from ..statemachine.queries import GroupCount, QuerySpec, RowsDamaged, count_in_slices, query_in_slices
-from ..storage.engine import ViewClosed
+from ....api.errors import Overloaded
+from ...replication.groups import Groups
+from ...replication.pending import NotLeader
+from ...runtime.backlog_limit import BacklogLimit
+from ...runtime.event_loop import next_slice
+from ...statemachine.merge import NodeMatches
+from ...statemachine.queries import GroupCount, QuerySpec, RowsDamaged, count_in_slices, query_in_slices
+from ...storage.engine import ViewClosed
 
 QUERIES_AT_ONCE_MAX = 32
 """Each query keeps an engine view open, and the engine closes the oldest one if there are too many. Others wait."""

@@ -7,15 +7,15 @@ A scan is a query whose pairs are keys. Nodes are queried, and their answers mer
 from collections.abc import Sequence
 from typing import TypeAlias
 
-from ...api.errors import InvalidRequest
-from ...api.limits import Limits, too_large
-from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.topology import Topology, group_of_partition
-from ..runtime.event_loop import next_slice
-from ..statemachine.encoding import decode_row
-from ..statemachine.merge import Page
-from ..statemachine.queries import QuerySpec
-from ..storage.keyspace import Bounds, bounds_after, keys_between, keys_with_prefix
+from ....api.errors import InvalidRequest
+from ....api.limits import Limits, too_large
+from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.topology import Topology, group_of_partition
+from ...runtime.event_loop import next_slice
+from ...statemachine.encoding import decode_row
+from ...statemachine.merge import Page
+from ...statemachine.queries import QuerySpec
+from ...storage.keyspace import Bounds, bounds_after, keys_between, keys_with_prefix
 from . import page_token
 from .index_query import (
     IndexQueries,

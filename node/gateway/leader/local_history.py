@@ -4,19 +4,19 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
-from ...api.errors import Overloaded, Unavailable
-from ...api.limits import KIB
-from ...api.proto.ringhold.internal.v1.peer_pb2 import HistoryReply, HistoryRequest
-from ...ring.topology import SYSTEM_GROUP
-from ..replication.groups import Groups
-from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
-from ..runtime.clock import Clock
-from ..statemachine.encoding import KEEP_ELASTIC_HISTORY, KEEP_HISTORY, Command, encode_operation
-from ..statemachine.history import HISTORY_KEPT_MS, size_of
-from ..statemachine.levels import OPERATION_LEVELS
-from ..statemachine.records import RecordStateMachine
-from ..storage.checksums import Damaged
-from ..storage.engine import Engine
+from ....api.errors import Overloaded, Unavailable
+from ....api.limits import KIB
+from ....api.proto.ringhold.internal.v1.peer_pb2 import HistoryReply, HistoryRequest
+from ....ring.topology import SYSTEM_GROUP
+from ...replication.groups import Groups
+from ...replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
+from ...runtime.clock import Clock
+from ...statemachine.encoding import KEEP_ELASTIC_HISTORY, KEEP_HISTORY, Command, encode_operation
+from ...statemachine.history import HISTORY_KEPT_MS, size_of
+from ...statemachine.levels import OPERATION_LEVELS
+from ...statemachine.records import RecordStateMachine
+from ...storage.checksums import Damaged
+from ...storage.engine import Engine
 from .local_query import LocalQueries
 
 WAIT_S = 1.0

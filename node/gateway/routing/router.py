@@ -13,17 +13,17 @@ from typing import Any, TypeAlias, TypeVar
 
 import msgspec
 
-from ...api.errors import DataLoss, RingholdError, Unavailable, error_for, number_in
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Failure, ReadRequest, RelayRequest, Reply, Request
-from ..peers.exchange import Exchange, RequestLost, RequestNotSent, Respond
-from ..replication.groups import ANCHOR_AHEAD_MS_MAX, Groups
-from ..replication.pending import AnchorOutOfRange, Applied, LeadershipLost, NotLeader, ReadAnswer
-from ..runtime.clock import Clock
-from ..statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
-from ..statemachine.encoding import Command, ParsedCommand, Verdict
+from ....api.errors import DataLoss, RingholdError, Unavailable, error_for, number_in
+from ....api.proto.ringhold.internal.v1.peer_pb2 import Failure, ReadRequest, RelayRequest, Reply, Request
+from ...peers.exchange import Exchange, RequestLost, RequestNotSent, Respond
+from ...replication.groups import ANCHOR_AHEAD_MS_MAX, Groups
+from ...replication.pending import AnchorOutOfRange, Applied, LeadershipLost, NotLeader, ReadAnswer
+from ...runtime.clock import Clock
+from ...statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
+from ...statemachine.encoding import Command, ParsedCommand, Verdict
+from ..outcomes import check_room
 from .leader_cache import IsReachable, LeaderCache
 from .lost_groups import no_healthy_replica
-from .outcomes import check_room
 from .retries import Attempts, RetryPolicy, isolated_error
 
 COMMANDS_PER_REQUEST_MAX = 64

@@ -8,11 +8,11 @@ from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from ...api.limits import Limits
-from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.topology import Topology
-from ..statemachine.queries import GroupCount, QuerySpec, sum_indexes
-from ..storage.keyspace import Bounds, bounds_after
+from ....api.limits import Limits
+from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.topology import Topology
+from ...statemachine.queries import GroupCount, QuerySpec, sum_indexes
+from ...storage.keyspace import Bounds, bounds_after
 from . import page_token
 from .index_query import (
     GatheredPage,

@@ -5,9 +5,9 @@ from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ...api.errors import RingholdError
-from ...api.limits import MIB, Limits
-from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+from ....api.errors import RingholdError
+from ....api.limits import MIB, Limits
+from ....api.proto.ringhold.internal.v1.peer_pb2 import (
     HistoryRequest,
     IndexCount,
     ProposeRequest,
@@ -17,13 +17,13 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Reply,
     Request,
 )
-from ...ring.topology import SYSTEM_GROUP
-from ..peers.exchange import RequestLost, Respond, request_failed
-from ..replication.groups import Groups
-from ..replication.pending import AnchorOutOfRange, Applied, LeadershipLost, NotLeader, ReadAnswer
-from ..runtime.supervisor import Supervisor
-from ..statemachine.contract import UnknownCommand
-from ..statemachine.encoding import (
+from ....ring.topology import SYSTEM_GROUP
+from ...peers.exchange import RequestLost, Respond, request_failed
+from ...replication.groups import Groups
+from ...replication.pending import AnchorOutOfRange, Applied, LeadershipLost, NotLeader, ReadAnswer
+from ...runtime.supervisor import Supervisor
+from ...statemachine.contract import UnknownCommand
+from ...statemachine.encoding import (
     NO_INDEXES,
     SET,
     ParsedCommand,
@@ -32,11 +32,11 @@ from ..statemachine.encoding import (
     record_content,
     value_of,
 )
-from ..statemachine.queries import FILTERS_MAX
-from .index_query import query_spec
+from ...statemachine.queries import FILTERS_MAX
+from ..queries.index_query import query_spec
+from ..routing.router import call_when_done, propose_locally, time_out, to_failure
 from .local_history import LocalHistory
 from .local_query import LocalQueries
-from .router import call_when_done, propose_locally, time_out, to_failure
 
 MATCHES_MAX = 100_000
 BYTES_MAX = 64 * MIB

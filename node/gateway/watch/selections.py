@@ -9,12 +9,12 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from ...api.errors import InvalidRequest
-from ...api.limits import Limits
-from ...api.proto.ringhold.v1 import kv_pb2
-from ..statemachine.history import StoredChange
-from ..storage.keyspace import Bounds
-from .page_token import query_checksum
+from ....api.errors import InvalidRequest
+from ....api.limits import Limits
+from ....api.proto.ringhold.v1 import kv_pb2
+from ...statemachine.history import StoredChange
+from ...storage.keyspace import Bounds
+from ..queries.page_token import query_checksum
 
 INDEXED_PREFIX_BYTES_MAX = 64
 """Longer prefixes are indexed by their beginning. It limits the lookups for one change (P8)."""

@@ -3,13 +3,13 @@
 import random
 from dataclasses import dataclass
 
-from ...api.backoff import longest_pause_s
-from ...api.errors import InDoubt, InvalidRequest, Overloaded, RingholdError, Unavailable, in_doubt
-from ...ring.topology import SYSTEM_GROUP, partition_of_group
-from ..peers.exchange import RequestLost, RequestNotSent
-from ..replication.pending import AnchorOutOfRange, NotLeader
-from ..runtime.clock import Clock
-from ..statemachine.encoding import Command, changed_keys
+from ....api.backoff import longest_pause_s
+from ....api.errors import InDoubt, InvalidRequest, Overloaded, RingholdError, Unavailable, in_doubt
+from ....ring.topology import SYSTEM_GROUP, partition_of_group
+from ...peers.exchange import RequestLost, RequestNotSent
+from ...replication.pending import AnchorOutOfRange, NotLeader
+from ...runtime.clock import Clock
+from ...statemachine.encoding import Command, changed_keys
 from .leader_cache import IsReachable, LeaderCache
 from .lost_groups import LostReplicas, group_name, no_healthy_replica
 
