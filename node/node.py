@@ -38,18 +38,18 @@ from .gateway.routing.retries import RetryConfig, RetryPolicy
 from .gateway.routing.router import Router
 from .gateway.watch.change_feed import ChangeFeed
 from .gateway.watch.streams import Watches
-from .local.known_members import KnownMembers, load_known_members
-from .local.reported_positions import ReportedPosition, ReportedPositions
-from .local.starts import ProcessIncarnation, load_starts, save_start
-from .local.topology_store import SaveCluster, TopologyReplaced, TopologyStore
 from .membership.bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE, Bootstrap
 from .membership.disk_reports import GossipedPositions, decode_report
 from .membership.feature_levels import PIN_ROUTE, FeatureLevels, PinLevel
+from .membership.gossip_refusal_log import RefusalLog
 from .membership.identity import NodeSettings, own_member
 from .membership.identity_conflict import conflict_with_member, conflict_with_reported_position
-from .membership.refusal_log import RefusalLog
 from .membership.topology_contact import TopologyContact
 from .membership.topology_follower import TopologyFollower
+from .own_records.known_members import KnownMembers, load_known_members
+from .own_records.reported_positions import ReportedPosition, ReportedPositions
+from .own_records.starts import ProcessIncarnation, load_starts, save_start
+from .own_records.topology_store import SaveCluster, TopologyReplaced, TopologyStore
 from .peers.dial_log import DialLog
 from .peers.exchange import Exchange, ExchangeConfig, request_failed
 from .peers.incarnations import NONCE_BITS, Incarnations, OldDiskReported, nonce_with_checksum

@@ -43,18 +43,18 @@ from .datadir.folder import DataFolder, Identity
 from .datadir.folder_reuse import reuse_folder
 from .datadir.maintenance import maintain_engine
 from .datadir.verification import EngineOpener, write_damage_note
-from .local.topology_store import FORMED_KEY, TOPOLOGY_KEY, stored_topology
 from .logs import event_log, get_logger
 from .membership.identity import NodeSettings
 from .membership.identity_conflict import GenerationTooLow
 from .memory_budget import MemoryBudget
 from .node import NodeParts, RunningNode
+from .own_records.topology_store import FORMED_KEY, TOPOLOGY_KEY, stored_topology
 from .peers.authentication import Authenticator
 from .peers.dial_log import DialLog
 from .peers.incarnations import Incarnations
 from .peers.network_transport import NetworkTransport
-from .peers.refused_callers import RefusedCallers
 from .peers.transport import Transport
+from .peers.unauthenticated_callers import RefusedCallers
 from .rebalance.topology_changes import run_in_thread
 from .runtime.clock import BootClock, Clock
 from .runtime.descriptors import DescriptorGuard, limit_descriptors

@@ -6,7 +6,7 @@ from ...ring.hashing import key_hash, partition_of
 from ...ring.topology import group_of_partition
 from ..gateway.routing.leader_cache import LeaderCache
 from ..gateway.routing.router import Router
-from ..local.topology_store import TopologyStore
+from ..own_records.topology_store import TopologyStore
 from ..statemachine.encoding import StoredRecord, decode_row
 from .status import node_name
 

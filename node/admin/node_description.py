@@ -8,8 +8,8 @@ from typing import NamedTuple
 from ... import __version__
 from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, ScrubState, UnreachablePeer
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
-from ..local.topology_store import TopologyStore
 from ..membership.identity import NodeSettings
+from ..own_records.topology_store import TopologyStore
 from ..peers.transport import Transport
 from ..replication.groups import Groups
 from ..scrub.scrubber import Scrubber

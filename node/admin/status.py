@@ -11,7 +11,7 @@ from ...gossip.core.member import Member
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, group_of_partition, partition_of_group
 from ..gateway.routing.leader_cache import LeaderCache
 from ..gateway.routing.router import Router
-from ..local.topology_store import TopologyStore
+from ..own_records.topology_store import TopologyStore
 from ..peers.exchange import RequestLost, RequestNotSent
 from ..rebalance.moves import describe_moves, voters_of_moving_groups
 from ..rebalance.rebalancer import CollectedPlacements, PlacementCollector

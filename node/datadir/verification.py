@@ -15,11 +15,11 @@ from ...api.keys import prefix_end
 from ...gossip.core.member import Member
 from ...gossip.core.wire import decode
 from ...ring.topology import InvalidTopology, Topology
-from ..local.known_members import MEMBER_PREFIX, MEMBERS_PER_SCAN, load_known_members
-from ..local.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine, load_rebuilt_engine
-from ..local.reported_positions import REPORTED_POSITION_PREFIX, ReportedPosition, load_reported_positions
-from ..local.starts import START_PREFIX, decode_start, load_starts
-from ..local.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
+from ..own_records.known_members import MEMBER_PREFIX, MEMBERS_PER_SCAN, load_known_members
+from ..own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine, load_rebuilt_engine
+from ..own_records.reported_positions import REPORTED_POSITION_PREFIX, ReportedPosition, load_reported_positions
+from ..own_records.starts import START_PREFIX, decode_start, load_starts
+from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
 from ..runtime.events import EventLog
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.durable_files import FolderError, folder_error, make_folder, sync_folder, write_durably

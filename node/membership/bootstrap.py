@@ -12,7 +12,7 @@ from ...gossip.core.wire import WireError, decode
 from ...gossip.ports import GossipRequestFailed, GossipTransport, OtherCluster
 from ...ring.placement import initial_topology
 from ...ring.topology import TOPOLOGY_BYTES_MAX, InvalidTopology, NodeState, Topology
-from ..local.topology_store import TopologyStore
+from ..own_records.topology_store import TopologyStore
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from ..runtime.log_limit import LogRateLimit

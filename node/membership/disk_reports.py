@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from ...gossip.core.member import Member
-from ..local.reported_positions import ReportedPosition, ReportedPositions
-from ..local.starts import ProcessIncarnation, earlier_start
+from ..own_records.reported_positions import ReportedPosition, ReportedPositions
+from ..own_records.starts import ProcessIncarnation, earlier_start
 from ..peers.incarnations import lacks_reported
 from ..storage.checksums import Damaged
 from ..storage.sequenced import EngineProgress

@@ -7,9 +7,9 @@ from ...gossip.config import GossipConfig
 from ...gossip.core.member import Member, MemberState
 from ...ring.node import NodeDescriptor
 from ...ring.topology import FEATURE_LEVEL
-from ..local.starts import ProcessIncarnation
-from ..local.topology_store import TopologyStore
 from ..memory_budget import MemoryBudget
+from ..own_records.starts import ProcessIncarnation
+from ..own_records.topology_store import TopologyStore
 from .formation import FormationState, hash_of_seeds
 
 

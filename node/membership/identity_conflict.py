@@ -5,8 +5,8 @@ other process already refuse this one (see `Incarnations`).
 """
 
 from ...gossip.core.member import Member, MemberState
-from ..local.reported_positions import ReportedPosition
-from ..local.starts import ProcessIncarnation
+from ..own_records.reported_positions import ReportedPosition
+from ..own_records.starts import ProcessIncarnation
 
 OLD_DISK_HELP = (
     "The data directory is a copy or an old state of the disk, perhaps a restored backup, or a copy of it has run in "

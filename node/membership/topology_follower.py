@@ -5,7 +5,7 @@ import math
 from collections.abc import Callable, Sequence
 
 from ...gossip.core.member import Member
-from ..local.topology_store import TopologyStore
+from ..own_records.topology_store import TopologyStore
 from ..runtime.clock import Clock
 from .bootstrap import Bootstrap
 

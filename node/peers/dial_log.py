@@ -6,7 +6,7 @@ from operator import itemgetter
 
 from ..runtime.events import EventLog
 from ..runtime.log_limit import LogRateLimit
-from .refusals import ERROR_LENGTH_MAX, Refusals
+from .faulty_peers import ERROR_LENGTH_MAX, Refusals
 from .transport import Unreachable
 
 WARN_AFTER_S = 3.0

@@ -14,8 +14,8 @@ from xxhash import xxh3_64_intdigest
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, Hello
 from ...gossip.core.member import GENERATION_MAX
-from ..local.reported_positions import ReportedPosition, ReportedPositions
-from ..local.starts import UNKNOWN_NONCE, EarlierStart, ProcessIncarnation, earlier_start
+from ..own_records.reported_positions import ReportedPosition, ReportedPositions
+from ..own_records.starts import UNKNOWN_NONCE, EarlierStart, ProcessIncarnation, earlier_start
 from ..raft.validation import InvalidMessage
 from ..storage.sequenced import EngineProgress
 from ..storage.synced_position import NO_POSITION, EnginePosition

@@ -13,7 +13,7 @@ from google.protobuf.message import DecodeError
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, RaftFrame
 from ...gossip.cluster_secrets import NotAuthenticated
-from ..local.starts import ProcessIncarnation
+from ..own_records.starts import ProcessIncarnation
 from ..raft.validation import InvalidMessage
 from .transport import FrameKind, SessionEnded
 

@@ -10,8 +10,8 @@ from dataclasses import replace
 from ...api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ...ring.topology import SYSTEM_GROUP, Topology
 from ..datadir.verification import accept_engine, stage_accepted_position
-from ..local.rebuilt_engine import REBUILT_ENGINE_KEY, load_rebuilt_engine
-from ..local.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY
+from ..own_records.rebuilt_engine import REBUILT_ENGINE_KEY, load_rebuilt_engine
+from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY
 from ..raft.log import decode_entry
 from ..replication.raft_storage import scan_entries
 from ..snapshots.chunks import snapshot_ranges

@@ -9,7 +9,7 @@ from ...api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ...ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
 from ..datadir.folder import IDENTITY_FILE, DataFolder, Identity
 from ..datadir.verification import find_engine_loss, read_damage_note, read_folder_position
-from ..local.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
+from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
 from ..replication.raft_storage import RaftStateLost, load_replica
 from ..statemachine.topology import load_topology
 from ..storage import keyspace

@@ -12,9 +12,9 @@ from ...gossip.core.member import Member
 from ...ring.changes import TopologyChangeRefused, with_feature_level
 from ...ring.node import NodeDescriptor
 from ...ring.topology import NodeState, Topology
-from ..local.topology_store import TopologyStore
 from ..membership.feature_levels import FeatureLevels
 from ..membership.topology_follower import wait_until_adopted
+from ..own_records.topology_store import TopologyStore
 from ..runtime.clock import Clock
 from .topology_changes import TopologyChanges
 

@@ -9,8 +9,8 @@ from ...api.errors import RingholdError
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member
 from ...ring.topology import NodeState
-from ..local.topology_store import TopologyStore
 from ..membership.bootstrap import Bootstrap
+from ..own_records.topology_store import TopologyStore
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from .admin_commands import AdminCommands

@@ -18,7 +18,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Reply,
     Request,
 )
-from ..local.topology_store import TopologyStore
+from ..own_records.topology_store import TopologyStore
 from ..replication.groups import Groups
 from ..replication.membership_change import LedGroup, MembershipChangeRefused
 from ..snapshots.installer import InstallCounts

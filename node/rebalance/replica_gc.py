@@ -11,7 +11,7 @@ from ...api.errors import RingholdError
 from ...api.proto.ringhold.internal.v1.peer_pb2 import MembershipRequest, Request
 from ...ring.topology import NodeState
 from ..gateway.routing.router import Router
-from ..local.topology_store import TopologyStore
+from ..own_records.topology_store import TopologyStore
 from ..peers.exchange import RequestLost, RequestNotSent
 from ..replication.groups import Groups
 from ..replication.pending import NotLeader

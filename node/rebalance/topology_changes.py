@@ -14,7 +14,7 @@ from ...api.errors import Unavailable, error_for
 from ...ring.access import InvalidAccessRules
 from ...ring.changes import TopologyChange, TopologyChangeRefused
 from ...ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
-from ..local.topology_store import TopologyStore
+from ..own_records.topology_store import TopologyStore
 from ..replication.groups import Groups
 from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
 from ..statemachine.topology import TopologyOutcome, TopologyStateMachine, TopologyVerdict, encode_change

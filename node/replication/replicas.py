@@ -13,7 +13,7 @@ from typing import TypeAlias
 from ...api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, ReplicaRecord
 from ...ring.topology import SYSTEM_GROUP
-from ..local.rebuilt_engine import load_rebuilt_engine
+from ..own_records.rebuilt_engine import load_rebuilt_engine
 from ..raft import messages
 from ..raft.configuration import Configuration
 from ..raft.messages import SNAPSHOT_OFFER

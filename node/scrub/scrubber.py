@@ -14,7 +14,7 @@ from ...api.errors import Conflict, Unavailable
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
-from ..local.topology_store import TopologyStore
+from ..own_records.topology_store import TopologyStore
 from ..replication.groups import Groups
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog

@@ -17,10 +17,10 @@ from ...gossip.core.wire import ROUTES
 from ...gossip.http import PATH_PREFIX, ClusterGuard, routes
 from ..membership.bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE
 from ..membership.feature_levels import PIN_ROUTE
-from ..membership.refusal_log import RefusalLog
+from ..membership.gossip_refusal_log import RefusalLog
 from ..node import RunningNode
 from ..peers.raft_websocket import RAFT_PATH, RaftWebSocket, raft_route
-from ..peers.refused_callers import RefusedCallers
+from ..peers.unauthenticated_callers import RefusedCallers
 from ..runtime.clock import LoopClock
 from ..tls.credentials import uris_in
 from ..tls.node_tls import NodeTls

@@ -12,7 +12,7 @@ from prometheus_client.registry import Collector
 
 from ..memory_budget import resident_bytes
 from ..node import RunningNode
-from ..peers.refused_callers import RefusedCallers
+from ..peers.unauthenticated_callers import RefusedCallers
 from ..runtime.clock import Clock
 from ..runtime.event_loop import idle_s
 from ..storage.engine import Engine

@@ -14,7 +14,6 @@ from ..storage.engine import WriteBatch
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, prefix, row_ranges
 from .contract import advance, stage_state
 from .dedupe import DEDUPE_BYTES_MAX, DEDUPE_RECORDS_MAX, DedupeTable
-from .dependent import Refused, to_plain_operation
 from .encoding import (
     BRANCH_SIZES,
     CHANGED,
@@ -58,6 +57,7 @@ from .encoding import (
     without_rows,
 )
 from .entry_progress import EntryProgress
+from .evaluation import Refused, to_plain_operation
 from .expiry import ExpiryIndex, ReadTime
 from .history import NO_EXPIRIES, Expiries, History
 from .staged import StagedBatch

@@ -12,8 +12,8 @@ from ...ring.node import NodeDescriptor
 from ..datadir.cluster_secret import SECRET_FILE
 from ..datadir.folder import FORMAT
 from ..datadir.verification import find_engine_loss
-from ..local.known_members import member_key
-from ..local.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY
+from ..own_records.known_members import member_key
+from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY
 from ..statemachine.contract import initial_state, load_state
 from ..statemachine.topology import stage_initial_system_group
 from ..storage.checksums import add_checksum

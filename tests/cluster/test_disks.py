@@ -11,7 +11,7 @@ from support.ports import free_ports
 
 from ringhold import Client
 from ringhold.node.datadir.folder import IDENTITY_FILE, DataFolder, parse_identity
-from ringhold.node.local.reported_positions import ReportedPosition, ReportedPositions
+from ringhold.node.own_records.reported_positions import ReportedPosition, ReportedPositions
 from ringhold.node.quorum_recovery.inspection import open_stopped_node
 from ringhold.node.storage.synced_position import EnginePosition, new_engine_id
 

@@ -11,7 +11,7 @@ from support.forked_processes import fork_server
 
 from ringhold import Record
 from ringhold.node.cli.app import main
-from ringhold.node.local.topology_store import TOPOLOGY_KEY, stored_topology
+from ringhold.node.own_records.topology_store import TOPOLOGY_KEY, stored_topology
 from ringhold.node.statemachine.encoding import decode_row
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import verify_checksum

@@ -13,10 +13,10 @@ from functools import partial
 from typing import Any
 
 from ringhold.api.keys import prefix_end
-from ringhold.node.local.known_members import load_known_members
-from ringhold.node.local.rebuilt_engine import REBUILT_ENGINE_KEY
 from ringhold.node.membership.identity_conflict import GenerationTooLow, IdentityConflict
 from ringhold.node.node import RunningNode
+from ringhold.node.own_records.known_members import load_known_members
+from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.storage.checksums import Damaged
 from ringhold.node.storage.engine import Row

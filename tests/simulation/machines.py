@@ -13,10 +13,10 @@ from ringhold.gossip.config import local
 from ringhold.node.config import REPLICATION_FACTOR_DEFAULT
 from ringhold.node.datadir.disk_space import FakeDevice
 from ringhold.node.datadir.verification import EngineLoss, find_engine_loss, read_salvageable, stage_accepted_position
-from ringhold.node.local.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
 from ringhold.node.membership.identity import NodeSettings
 from ringhold.node.membership.identity_conflict import IdentityConflict
 from ringhold.node.node import NodeParts, RunningNode
+from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
 from ringhold.node.peers.dial_log import DialLog
 from ringhold.node.peers.incarnations import Incarnations
 from ringhold.node.peers.transport import Transport

@@ -26,7 +26,7 @@ from ringhold.node.gateway.watch import change_feed
 from ringhold.node.gateway.watch.change_feed import ChangeFeed
 from ringhold.node.gateway.watch.selections import Watcher
 from ringhold.node.gateway.watch.streams import WatchStream
-from ringhold.node.local.topology_store import TopologyStore
+from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.peers import links
 from ringhold.node.peers.incarnations import Incarnations
 from ringhold.node.raft import log
@@ -56,8 +56,8 @@ from ringhold.node.snapshots.installer import SnapshotInstaller
 from ringhold.node.snapshots.source import SnapshotSource
 from ringhold.node.statemachine import history, merge, queries, records
 from ringhold.node.statemachine.dedupe import DedupeTable
-from ringhold.node.statemachine.dependent import to_plain_operation
 from ringhold.node.statemachine.encoding import Condition
+from ringhold.node.statemachine.evaluation import to_plain_operation
 from ringhold.node.statemachine.expiry import ExpiryIndex
 from ringhold.node.statemachine.history import History
 from ringhold.node.statemachine.merge import merge_page

@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState, ReplicaRecord
-from ringhold.node.local.topology_store import TopologyStore
+from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.raft.messages import LEADER_KINDS
 from ringhold.node.raft.replica import Replica
 from ringhold.node.replication import raft_storage

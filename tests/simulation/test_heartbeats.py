@@ -15,7 +15,7 @@ from support.manual_sessions import NoSnapshots
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ringhold.node.local.reported_positions import ReportedPositions
+from ringhold.node.own_records.reported_positions import ReportedPositions
 from ringhold.node.peers.incarnations import Incarnations, ProcessIncarnation
 from ringhold.node.peers.transport import PeerAddress, PeerHandlers, Session
 from ringhold.node.runtime.supervisor import Supervisor

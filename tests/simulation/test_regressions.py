@@ -16,8 +16,8 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMess
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, ReplicaRecord
 from ringhold.node.gateway.leader.local_query import LocalQueries
 from ringhold.node.gateway.routing.router import check_anchor
-from ringhold.node.local.topology_store import TopologyStore
 from ringhold.node.membership.formation import CreateCluster, FormationState, decide, hash_of_seeds
+from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.raft.configuration import initial_configuration
 from ringhold.node.raft.messages import (
     APPEND,

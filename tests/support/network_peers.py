@@ -23,7 +23,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     SnapshotRequest,
 )
 from ringhold.gossip.cluster_secrets import NotAuthenticated
-from ringhold.node.local.reported_positions import ReportedPositions
+from ringhold.node.own_records.reported_positions import ReportedPositions
 from ringhold.node.peers.authentication import Authenticator
 from ringhold.node.peers.dial_log import DialLog
 from ringhold.node.peers.incarnations import Incarnations, OldDiskReported, ProcessIncarnation

@@ -12,7 +12,7 @@ from ....api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ....api.proto.ringhold.v1 import auth_pb2
 from ....gossip.cluster_secrets import ClusterSecrets
 from ....ring.access import AccessRules, Permissions
-from ...peers.refused_callers import host_of
+from ...peers.unauthenticated_callers import host_of
 from ...runtime.clock import Clock
 from ...runtime.events import EventLog
 from ...runtime.log_limit import LogRateLimit

@@ -18,7 +18,7 @@ from ....api.limits import Limits
 from ....api.status import to_grpc_status
 from ...memory_budget import MemoryBudget
 from ...peers.peer_methods import SERVICE as PEER_SERVICE
-from ...peers.refused_callers import host_of
+from ...peers.unauthenticated_callers import host_of
 from .arrivals import Arrivals
 
 CLIENT_YOUNG_S = 0.05

@@ -15,7 +15,7 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello, RaftFrame
 from ringhold.gossip.cluster_secrets import prove
-from ringhold.node.local.reported_positions import ReportedPositions
+from ringhold.node.own_records.reported_positions import ReportedPositions
 from ringhold.node.peers.authentication import CHALLENGE_BYTES, OPENING
 from ringhold.node.peers.dial_log import DialLog
 from ringhold.node.peers.exchange import Exchange

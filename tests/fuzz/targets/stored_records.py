@@ -9,9 +9,9 @@ from xxhash import xxh3_64_hexdigest
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, LogEntry, ReplicaRecord
 from ringhold.node.datadir.folder import Identity, format_identity, parse_identity
-from ringhold.node.local.rebuilt_engine import RebuiltEngine
-from ringhold.node.local.reported_positions import ReportedPosition
-from ringhold.node.local.starts import decode_start
+from ringhold.node.own_records.rebuilt_engine import RebuiltEngine
+from ringhold.node.own_records.reported_positions import ReportedPosition
+from ringhold.node.own_records.starts import decode_start
 from ringhold.node.replication.raft_storage import RaftStateLost, load_hard_state, load_log
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.encoding import decode_outcome, decode_row

@@ -15,7 +15,7 @@ from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.gossip.core.member import Member, MemberState
 from ringhold.node.admin.explanation import KeyExplainer
 from ringhold.node.admin.status import ClusterStatusCollector, DescriptionCollector
-from ringhold.node.local.topology_store import TopologyStore
+from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.rebalance.placements import PlacementService
 from ringhold.node.rebalance.rebalancer import PlacementCollector
 from ringhold.node.snapshots.installer import InstallCounts

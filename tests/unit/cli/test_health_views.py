@@ -14,7 +14,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.admin.status import ClusterStatusCollector, DescriptionCollector, find_unhealthy_replicas
 from ringhold.node.cli.views.cluster import health_lines, unreachable_lines
-from ringhold.node.local.topology_store import TopologyStore
+from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.rebalance.placements import PlacementService
 from ringhold.node.rebalance.rebalancer import PlacementCollector
 from ringhold.node.snapshots.installer import InstallCounts

@@ -33,7 +33,7 @@ from ringhold.node.datadir.disk_space import (
     reserve_in_bytes,
 )
 from ringhold.node.node import RunningNode
-from ringhold.node.peers.refused_callers import RefusedCallers
+from ringhold.node.peers.unauthenticated_callers import RefusedCallers
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.event_loop import idle_s
 from ringhold.node.server.admission import Admission

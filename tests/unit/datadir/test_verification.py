@@ -21,9 +21,9 @@ from ringhold.node.datadir.verification import (
     stage_accepted_position,
     write_damage_note,
 )
-from ringhold.node.local.known_members import MEMBER_PREFIX, load_known_members, member_key
-from ringhold.node.local.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine, load_rebuilt_engine
-from ringhold.node.local.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY
+from ringhold.node.own_records.known_members import MEMBER_PREFIX, load_known_members, member_key
+from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine, load_rebuilt_engine
+from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY
 from ringhold.node.process import complete_adoption
 from ringhold.node.storage.cache import CachedEngine
 from ringhold.node.storage.checksums import add_checksum

@@ -14,7 +14,7 @@ from ringhold.api.errors import DataLoss, Incomplete, InDoubt, Unavailable
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.routing.lost_groups import LOST_REPORT_S_MAX
 from ringhold.node.gateway.routing.router import from_failure, to_failure
-from ringhold.node.local.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
+from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
 from ringhold.node.replication.pending import NotLeader
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.engine import WriteBatch

@@ -5,7 +5,7 @@ import json
 from support.gossip import member
 
 from ringhold.gossip.core.wire import encode
-from ringhold.node.local.known_members import load_known_members, member_key
+from ringhold.node.own_records.known_members import load_known_members, member_key
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine

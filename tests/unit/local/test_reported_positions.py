@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringhold.node.local.reported_positions import ReportedPosition, ReportedPositions, reported_position_key
+from ringhold.node.own_records.reported_positions import ReportedPosition, ReportedPositions, reported_position_key
 from ringhold.node.peers.incarnations import ProcessIncarnation, is_below_reported
 from ringhold.node.storage.checksums import Damaged, add_checksum
 from ringhold.node.storage.engine import WriteBatch

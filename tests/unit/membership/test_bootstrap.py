@@ -18,9 +18,9 @@ from ringhold.gossip.config import BODY_BYTES_MAX
 from ringhold.gossip.core.wire import encode
 from ringhold.gossip.http import ClusterGuard
 from ringhold.gossip.ports import OtherCluster
-from ringhold.node.local.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
-from ringhold.node.local.topology_store import ForeignTopology, TopologyStore
 from ringhold.node.membership.bootstrap import FORMATION_ROUTE, REQUEST_FIRST, TOPOLOGY_ROUTE, Bootstrap
+from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
+from ringhold.node.own_records.topology_store import ForeignTopology, TopologyStore
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine

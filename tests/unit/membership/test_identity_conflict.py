@@ -5,7 +5,6 @@ from dataclasses import replace
 from support.gossip import member
 
 from ringhold.gossip.core.member import Member, MemberState
-from ringhold.node.local.reported_positions import ReportedPosition
 from ringhold.node.membership.identity_conflict import (
     DiskCopied,
     GenerationTooLow,
@@ -14,6 +13,7 @@ from ringhold.node.membership.identity_conflict import (
     conflict_with_member,
     conflict_with_reported_position,
 )
+from ringhold.node.own_records.reported_positions import ReportedPosition
 from ringhold.node.peers.incarnations import ProcessIncarnation
 from ringhold.node.storage.synced_position import EnginePosition, new_engine_id
 

@@ -24,7 +24,7 @@ from ringhold.gossip.cluster_secrets import NotAuthenticated
 from ringhold.node.peers.authentication import CHALLENGE_BYTES, HELLO_BYTES_MAX, PROOF_BYTES
 from ringhold.node.peers.peer_methods import PeerMethod, call_peer
 from ringhold.node.peers.raft_websocket import OPENING_BYTES_MAX, RAFT_PATH
-from ringhold.node.peers.refused_callers import RefusedCallers
+from ringhold.node.peers.unauthenticated_callers import RefusedCallers
 from ringhold.node.runtime.clock import BootClock
 
 A_TO_B = Hello(cluster_id="c1", node_id="a", target_node_id="b", generation=1, nonce=7)

@@ -28,7 +28,7 @@ from support.network_peers import (
 from support.polling import poll_until
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello, RaftFrame
-from ringhold.node.local.reported_positions import ReportedPositions
+from ringhold.node.own_records.reported_positions import ReportedPositions
 from ringhold.node.peers import network_transport, raft_websocket
 from ringhold.node.peers.incarnations import Incarnations, ProcessIncarnation
 from ringhold.node.peers.peer_methods import PeerMethod, call_peer, peer_service

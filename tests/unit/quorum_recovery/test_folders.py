@@ -11,7 +11,7 @@ from support.stopped_nodes import ENTRIES, GROUP, NEW, OLD, change, entry_at, kn
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ringhold.node.datadir.folder import DataFolder
-from ringhold.node.local.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
+from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
 from ringhold.node.quorum_recovery.application import apply_plan
 from ringhold.node.quorum_recovery.inspection import StoppedNode, UnusableFolder, inspect_node, open_stopped_node
 from ringhold.node.quorum_recovery.planning import plan_recovery

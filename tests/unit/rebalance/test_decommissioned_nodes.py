@@ -8,8 +8,8 @@ from support.events import ignore
 from support.ring_nodes import node_record
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.node.local.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
-from ringhold.node.local.topology_store import TopologyStore
+from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
+from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.changes import remove

@@ -16,7 +16,7 @@ from support.virtual_time import eventually, pass_time, run_ready_tasks, virtual
 
 from ringhold.api.errors import InDoubt, Overloaded, Unavailable
 from ringhold.gossip.core.member import Member, MemberState
-from ringhold.node.local.topology_store import TopologyStore
+from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.rebalance.node_admission import NodeAdmission
 from ringhold.node.rebalance.rebalancer import CollectedPlacements
 from ringhold.node.rebalance.steps import Placement

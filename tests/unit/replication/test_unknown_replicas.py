@@ -12,7 +12,7 @@ from support.virtual_time import end_tasks, eventually, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftKind, RaftMessage
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
-from ringhold.node.local.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
+from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
 from ringhold.node.raft.messages import APPEND, CONFIRM_LEADER, GONE, SNAPSHOT_OFFER, VOTE
 from ringhold.node.raft.validation import InvalidMessage
 from ringhold.node.replication.groups import Groups, NodeProcess

@@ -20,7 +20,7 @@ from ringhold.api.errors import Conflict, InvalidRequest, Unavailable
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ScrubProgress, ScrubRequest
 from ringhold.node.admin.scrub_reports import ScrubReports
-from ringhold.node.local.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY, TopologyStore
+from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY, TopologyStore
 from ringhold.node.replication.groups import Groups
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.scrub import checks
