@@ -1,1 +1,1 @@
-"""The package queries."""
+"""Index queries, scans and counts: asks all partitions, and merges their answers into pages."""
