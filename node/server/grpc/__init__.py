@@ -1,1 +1,1 @@
-"""The package grpc."""
+"""The gRPC front: its two servers, the reception of messages, and the handlers that call the dispatcher."""

@@ -97,7 +97,8 @@ async def test_what_the_context_does_not_offer() -> None:
 
 PROGRAM = """
 import asyncio, grpc
-from ringhold.node.server.grpc.completion_queue import CallEnded, CompletionQueue, receive_close, send_metadata, send_status
+from ringhold.node.server.grpc.completion_queue import CallEnded, CompletionQueue
+from ringhold.node.server.grpc.completion_queue import receive_close, send_metadata, send_status
 from ringhold.node.server.grpc.queue_poller import ignore
 
 queue = CompletionQueue((("grpc.so_reuseport", 0),))
