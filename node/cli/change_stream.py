@@ -7,10 +7,10 @@ from pathlib import Path
 
 from ...api.client import Change, Watch
 from ...api.client.contexts import FILE_BYTES_MAX, read_text
+from ...api.durability import write_durably
 from ...api.errors import TRANSIENT_ERRORS
 from ...api.json_forms import parse_token, token_text
 from ...api.watch_token import decode_watch_token
-from ..storage.durable_files import write_durably
 from .errors import CommandFailed, print_note
 from .output import OutputFormat, json_line, write_stdout
 from .views.records import change_json, change_line, change_plain

@@ -12,11 +12,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from ...api.durability import make_folder, write_durably
 from ...api.files import UTF_16_MARKS, plain_utf8
 from ...gossip.cluster_secrets import ClusterSecrets
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
-from ..storage.durable_files import make_folder, write_durably
 
 SECRET_FILE = "cluster-secret"  # noqa: S105 - the name of a file
 """The name of the file that a node creates in its data folder."""

@@ -14,9 +14,10 @@ from typing import Any
 import msgspec
 from xxhash import xxh3_64_hexdigest
 
+from ...api.durability import write_durably
 from ...gossip.core.member import GENERATION_MAX
 from ...ring.topology import FEATURE_LEVEL
-from ..storage.durable_files import FolderError, FolderLock, folder_error, write_durably
+from ..storage.durable_files import FolderError, FolderLock, folder_error
 
 FORMAT_MIN = 2
 FORMAT = FEATURE_LEVEL + 1

@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from ...api.durability import make_folder, sync_folder, write_durably
 from ...api.keys import prefix_end
 from ...gossip.core.member import Member
 from ...gossip.core.wire import decode
@@ -22,7 +23,7 @@ from ..own_records.starts import START_PREFIX, decode_start, load_starts
 from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
 from ..runtime.events import EventLog
 from ..storage.checksums import Damaged, verify_checksum
-from ..storage.durable_files import FolderError, folder_error, make_folder, sync_folder, write_durably
+from ..storage.durable_files import FolderError, folder_error
 from ..storage.engine import Engine, EngineDamaged, EngineFailed, Row, WriteBatch
 from ..storage.scanning import scan_all
 from ..storage.sequenced import POSITION_KEY, SequencedEngine, load_position

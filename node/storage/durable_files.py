@@ -1,4 +1,4 @@
-"""Files and folders that survive a power loss, and a lock that reserves a folder for one process.
+"""A lock that reserves a folder for one process.
 
 The lock is a flock, which the system releases when the process ends. The lock file contains the process id, for
 messages only.
@@ -9,10 +9,7 @@ import os
 from pathlib import Path
 
 from ...api import system
-
-FOLDER_MODE = 0o700
-FILE_MODE = 0o600
-"""Only the node's user may read its data."""
+from ...api.durability import FILE_MODE, make_folder
 
 
 class FolderError(Exception):
@@ -56,36 +53,6 @@ class FolderLock:
     def release(self) -> None:
         """Release the lock. The file stays: otherwise two processes could lock different files of the same name."""
         os.close(self._file)
-
-
-def write_durably(path: Path, content: bytes) -> None:
-    """Replace a file atomically and durably: after a crash it has either the old or the new content."""
-    fresh = path.with_name(path.name + ".new")
-    with open(fresh, "wb", opener=lambda name, flags: os.open(name, flags | system.NO_FOLLOW, FILE_MODE)) as file:
-        file.write(content)
-        file.flush()
-        system.sync(file.fileno())
-    fresh.replace(path)
-    sync_folder(path.parent)
-
-
-def make_folder(path: Path) -> None:
-    """Create a folder and its parents if they are missing, durably. Only this user can read a new folder."""
-    if path.is_dir():
-        return
-    make_folder(path.parent)
-    path.mkdir(FOLDER_MODE, exist_ok=True)
-    sync_folder(path.parent)
-
-
-def sync_file(path: Path) -> None:
-    """Make a file durable that was written by other code."""
-    system.sync_path(path)
-
-
-def sync_folder(path: Path) -> None:
-    """Make the file names in a folder durable: creating or renaming a file changes its folder, not the file."""
-    sync_file(path)
 
 
 def folder_error(folder: Path, error: OSError) -> FolderError:

@@ -23,9 +23,10 @@ from pathlib import Path
 from rocksdict import Checkpoint
 from rocksdict import WriteBatch as NativeBatch
 
+from ...api.durability import make_folder, sync_file, sync_folder
 from ...api.system import complete_syncs
 from ..runtime.clock import BootClock
-from .durable_files import FolderLock, make_folder, sync_file, sync_folder
+from .durable_files import FolderLock
 from .engine import EngineDamaged, EngineFailed, EngineStats, Row, WriteBatch
 from .failure import StickyFailure
 from .rocksdb_errors import EngineCallGuard, ErrorTranslator, ExpectedStatus

@@ -13,7 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
-from .durable_files import FolderLock, make_folder, sync_file, sync_folder
+from ...api.durability import make_folder, sync_file, sync_folder
+from .durable_files import FolderLock
 from .engine import EngineFailed, EngineStats, Row, WriteBatch
 from .failure import StickyFailure, engine_failure
 from .sqlite_file import SqliteFile, SqliteView

@@ -6,8 +6,8 @@ from contextlib import ExitStack, contextmanager
 from itertools import count
 from pathlib import Path
 
+from ...api.durability import sync_folder
 from . import sqlite_tables as tables
-from .durable_files import sync_folder
 from .engine import EngineFailed, KeyRange, Row, ViewClosed, WriteBatch
 from .failure import StickyFailure, engine_failure
 from .sqlite_connections import SqliteReader, SqliteWriter

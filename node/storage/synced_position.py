@@ -14,9 +14,9 @@ from random import Random
 from struct import Struct
 from typing import NamedTuple, Protocol
 
+from ...api.durability import write_durably
 from ...api.system import sync_content
 from .checksums import Damaged, add_checksum, verify_checksum
-from .durable_files import write_durably
 from .engine import EngineFailed
 
 POSITION_FILE = "synced-position"

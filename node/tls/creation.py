@@ -17,8 +17,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from ...api.addresses import is_host
+from ...api.durability import make_folder, write_durably
 from ...api.files import read_pem
-from ..storage.durable_files import make_folder, write_durably
 from .credentials import current_time
 from .errors import CertificateError
 from .subject import AUTHORITY_URI, Subject, authority_uri, cluster_server_name, node_server_name

@@ -22,6 +22,7 @@ from pathlib import Path
 import msgspec
 from xxhash import xxh3_64_hexdigest
 
+from ...api.durability import make_folder, sync_folder, write_durably
 from ..datadir.folder import (
     IDENTITY_FILE,
     LOCK_FILE,
@@ -30,7 +31,7 @@ from ..datadir.folder import (
     format_identity,
     parse_identity,
 )
-from ..storage.durable_files import FolderError, FolderLock, make_folder, sync_folder, write_durably
+from ..storage.durable_files import FolderError, FolderLock
 
 OLD_FOLDER = "format-1"
 """Keeps the old files."""

@@ -4,6 +4,7 @@ import secrets
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing
 
+from ...api.durability import make_folder, write_durably
 from ...api.limits import MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState
 from ...gossip.core.member import Member, MemberState
@@ -17,7 +18,6 @@ from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOG
 from ..statemachine.contract import initial_state, load_state
 from ..statemachine.topology import stage_initial_system_group
 from ..storage.checksums import add_checksum
-from ..storage.durable_files import make_folder, write_durably
 from ..storage.engine import Engine, Row, WriteBatch
 from ..storage.keyspace import Kind, kind_range, vote_key
 from ..storage.opening import open_engine

@@ -13,7 +13,7 @@ from itertools import count
 from pathlib import Path
 from random import Random
 
-from ringhold.node.storage.durable_files import make_folder
+from ringhold.api.durability import make_folder
 from ringhold.node.storage.engine import Engine, EngineFull, Row, WriteBatch
 from ringhold.node.storage.opening import open_engine
 from ringhold.node.storage.sqlite import SqliteEngine

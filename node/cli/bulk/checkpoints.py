@@ -6,9 +6,9 @@ from typing import Annotated, Generic, TypeVar
 
 import msgspec
 
+from ....api.durability import write_durably
 from ....api.limits import MIB
 from ....ring.hashing import PARTITIONS_MAX
-from ...storage.durable_files import write_durably
 from ..errors import CommandFailed, ExitCode, cannot_read
 
 CHECKPOINT_BYTES_MAX = 1 * MIB

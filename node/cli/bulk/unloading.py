@@ -14,9 +14,9 @@ from typing import BinaryIO, NamedTuple
 
 from ....api import system
 from ....api.client import Client, Record, Results
+from ....api.durability import sync_folder
 from ....api.errors import InvalidRequest, RingholdError, number_in
 from ....api.limits import MIB
-from ...storage.durable_files import sync_folder
 from ..errors import CommandFailed
 from .checkpoints import CheckpointFile, ExportPosition, cannot_resume
 from .formats import PARTIAL_SUFFIX, Format

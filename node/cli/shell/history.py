@@ -6,9 +6,9 @@ from pathlib import Path
 
 from prompt_toolkit.history import FileHistory, History, InMemoryHistory
 
+from ....api.durability import FILE_MODE, FOLDER_MODE
 from ....api.limits import MIB
 from ....api.system import set_mode
-from ...storage.durable_files import FILE_MODE, FOLDER_MODE
 from ..errors import print_note
 
 HISTORY_BYTES_MAX = MIB

@@ -1,0 +1,40 @@
+"""Files and folders that survive a power loss."""
+
+import os
+from pathlib import Path
+
+from . import system
+
+FOLDER_MODE = 0o700
+FILE_MODE = 0o600
+"""Only the user who has written the data may read it."""
+
+
+def write_durably(path: Path, content: bytes) -> None:
+    """Replace a file atomically and durably: after a crash it has either the old or the new content."""
+    fresh = path.with_name(path.name + ".new")
+    with open(fresh, "wb", opener=lambda name, flags: os.open(name, flags | system.NO_FOLLOW, FILE_MODE)) as file:
+        file.write(content)
+        file.flush()
+        system.sync(file.fileno())
+    fresh.replace(path)
+    sync_folder(path.parent)
+
+
+def make_folder(path: Path) -> None:
+    """Create a folder and its parents if they are missing, durably. Only this user can read a new folder."""
+    if path.is_dir():
+        return
+    make_folder(path.parent)
+    path.mkdir(FOLDER_MODE, exist_ok=True)
+    sync_folder(path.parent)
+
+
+def sync_file(path: Path) -> None:
+    """Make a file durable that was written by other code."""
+    system.sync_path(path)
+
+
+def sync_folder(path: Path) -> None:
+    """Make the file names in a folder durable: creating or renaming a file changes its folder, not the file."""
+    sync_file(path)
