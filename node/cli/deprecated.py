@@ -1,4 +1,4 @@
-"""The old names of commands, settings and keys of JSON output, which lead to the present ones.
+"""The old names of settings and of the keys in the files of `recover`, which lead to the present ones.
 
 See docs/deprecated.md.
 """
@@ -10,26 +10,19 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING
 
 from ...api.system import sync
-from .errors import CommandFailed, print_error
+from .errors import CommandFailed
+from .old_names import OldKeys, with_old_keys
 
 if TYPE_CHECKING:
     from ..config import NodeConfig
     from .settings import Given
 
-OldKeys: TypeAlias = Mapping[str, str]
-"""The old key of a JSON object by the present one."""
-
-COMMANDS = {("node", "keep"): "recommission"}
-"""The present name of a subcommand by its group and its old name."""
-
 SETTINGS = {"expect": "bootstrap_expect"}
 """The present name of a setting by the old one. The flag and the variable follow from the name."""
 
-NODE_STATUS: OldKeys = {"leadership_blockers": "reluctant_for"}
-RESOLUTION: OldKeys = {"outcome": "fate"}
 RECOVERY: OldKeys = {
     "best_node": "best",
     "best_position": "position",
@@ -43,30 +36,6 @@ RECOVERY: OldKeys = {
     "start_term": "began_term",
     "verdict": "fate",
 }
-
-
-def present_command(group: str, name: str) -> str:
-    """The present name of a subcommand. Says on stderr if the given one is old."""
-    present = COMMANDS.get((group, name), name)
-    if present != name:
-        print_error(f"warning: `{group} {name}` is deprecated: use `{group} {present}`")
-    return present
-
-
-def with_old_keys(document: Any, old_keys: OldKeys) -> Any:
-    """A copy of a JSON value in which each renamed key, at any depth, is followed by its old name.
-
-    >>> with_old_keys([{"outcome": "applied", "key": "k"}], RESOLUTION)
-    [{'outcome': 'applied', 'fate': 'applied', 'key': 'k'}]
-    """
-    if isinstance(document, list | tuple):
-        return [with_old_keys(each, old_keys) for each in document]
-    if not isinstance(document, dict):
-        return document
-    copy = {}
-    for key, value in document.items():
-        copy[key] = copy[old_keys.get(key, key)] = with_old_keys(value, old_keys)
-    return copy
 
 
 def recovery_fields(fields: object) -> object:

@@ -8,7 +8,7 @@ from typing import Annotated, Any, NamedTuple
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-from .deprecated import present_command
+from .old_names import present_command
 from .terminal_encoding import as_shown
 
 PANEL = "Common options, also accepted after the command"

@@ -12,7 +12,8 @@ import ringhold
 from ringhold.api import errors
 from ringhold.api.proto.api import distributed_storage_engine_pb2
 from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
-from ringhold.node.cli import deprecated as cli_aliases
+from ringhold.node.cli import deprecated as setting_aliases
+from ringhold.node.cli import old_names as cli_aliases
 from ringhold.node.cli.errors import ExitCode
 
 PACKAGE = Path(ringhold.__file__).parent
@@ -158,7 +159,7 @@ def test_a_lost_python_name_is_found(monkeypatch):
 def test_a_lost_command_setting_or_exit_code_is_found(monkeypatch):
     """The aliases are taken away, and an exit code gets another number."""
     monkeypatch.setattr(cli_aliases, "COMMANDS", {})
-    monkeypatch.setattr(cli_aliases, "SETTINGS", {})
+    monkeypatch.setattr(setting_aliases, "SETTINGS", {})
     monkeypatch.setattr(ExitCode.NOT_FOUND, "_value_", 7)
     assert command_breaks("21e0793") >= {"command ringhold node keep", "exit codes: NOT_FOUND=3"}
     assert setting_breaks("21e0793") == {"setting expect"}

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict, replace
 from typing import TYPE_CHECKING
 
-from .. import deprecated
+from .. import old_names as deprecated
 from ..index_values import index_value_text
 from ..output import (
     Json,

@@ -7,7 +7,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from ....api.json_forms import index_value_json
-from .. import deprecated
+from .. import old_names as deprecated
 from ..index_values import index_value_text
 from ..output import (
     Json,
