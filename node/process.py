@@ -89,8 +89,8 @@ from .shutdown.shutdown import (
 )
 from .storage.cache import CachedEngine
 from .storage.checksums import Damaged
-from .storage.durable_files import FolderError
 from .storage.engine import Engine, EngineFailed
+from .storage.folder_lock import FolderError
 from .storage.opening import EngineUnavailable, open_engine
 from .storage.sequenced import EngineProgress, SequencedEngine
 from .tls.credentials import TlsFiles

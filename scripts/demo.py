@@ -24,13 +24,13 @@ from rich.text import Text
 from benchmarks.servers import free_ports
 from ringhold import Client
 from ringhold.api.channels import open_channel
+from ringhold.api.cli.errors import CommandFailed
+from ringhold.api.cli.terminal_encoding import escape_in_streams
 from ringhold.api.client import Set
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 from ringhold.node.cli.commands.dev import line_reporter, local_nodes, raise_if_failed
-from ringhold.node.cli.errors import CommandFailed
 from ringhold.node.cli.processes import LocalCluster, LocalNode, finishes_before, stop_on_signals
-from ringhold.node.cli.terminal_encoding import escape_in_streams
 
 NODES = 3
 WIDTH = 100

@@ -28,8 +28,8 @@ from benchmarks.plots import can_plot, plot_timeline
 from benchmarks.servers import free_ports
 from benchmarks.timeline import ClusterSample, Mark, Phase, Sample, Timeline
 from ringhold import AsyncClient, RingholdError, Set
+from ringhold.api.cli.errors import CommandFailed
 from ringhold.node.cli.commands.dev import local_nodes, raise_if_failed
-from ringhold.node.cli.errors import CommandFailed
 from ringhold.node.cli.processes import LocalCluster, LocalNode, finishes_before
 from ringhold.node.runtime.signals import stop_signals
 

@@ -10,10 +10,10 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import NoReturn
 
+from ...api.cli.errors import CommandFailed, ExitCode, print_error, report_failure
+from ...api.cli.terminal_encoding import escape_in_streams
 from ...api.errors import RingholdError
 from ...api.system import is_broken_pipe
-from .errors import CommandFailed, ExitCode, print_error, report_failure
-from .terminal_encoding import escape_in_streams
 
 
 def run() -> NoReturn:

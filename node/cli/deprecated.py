@@ -12,9 +12,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from ...api.cli.deprecated import OldKeys, with_old_keys
+from ...api.cli.errors import CommandFailed
 from ...api.system import sync
-from .errors import CommandFailed
-from .old_names import OldKeys, with_old_keys
 
 if TYPE_CHECKING:
     from ..config import NodeConfig

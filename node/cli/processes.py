@@ -13,10 +13,10 @@ from types import TracebackType
 from typing import Any, Self, TypeAlias
 
 from ...api.addresses import parse_address
+from ...api.cli.errors import CommandFailed
 from ...api.durability import make_folder
 from ..datadir.cluster_secret import SECRET_FILE, ClusterSecretError, create_cluster_secret
 from ..runtime.signals import stop_signals
-from .errors import CommandFailed
 
 READY_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 10.0

@@ -14,28 +14,23 @@ from typing import Annotated, Any, cast
 
 import typer
 
-from .commands import (
+from ...api.cli.commands import (
     access,
     bench,
-    certs,
     changes,
     cluster,
-    config,
-    dev,
     exporting,
     importing,
     queries,
     records,
-    recover,
     scrub,
-    serve,
     transactions,
-    upgrade,
     watches,
 )
-from .errors import CommandFailed, ExitCode
-from .groups import CommandGroup, with_shared_options
-from .options import ClientOptions, examples, with_client_options
+from ...api.cli.errors import CommandFailed, ExitCode
+from ...api.cli.options import ClientOptions, examples, with_client_options
+from ...api.cli.parsers import CommandGroup, with_shared_options
+from .commands import certs, config, dev, recover, serve, upgrade
 
 CommandLineError = cast("type[typer.BadParameter]", typer.BadParameter.__mro__[2])
 """The ClickException of the Click that Typer uses, which is either Typer's own copy or the package."""
@@ -67,14 +62,14 @@ def run_shell(
     On a terminal there is a history, and Tab completes commands, options, keys and index names. Ctrl-C ends the running
     command, Ctrl-D the shell. Otherwise each line of stdin is a command, and the first that fails ends the shell.
     """
-    from .shell.session import ShellSession, run_script
+    from ...api.cli.shell.session import ShellSession, run_script
 
     with options.connect() as client:
         session = ShellSession(parser_for(None), partial(run_command, shell=replace(options, shell_client=client)))
         if not sys.stdin.isatty():
             raise typer.Exit(run_script(session, failures_max=math.inf if keep_going else 1))
-        from .shell.completion import ClusterNames
-        from .shell.terminal import run_interactively
+        from ...api.cli.shell.completion import ClusterNames
+        from ...api.cli.shell.terminal import run_interactively
 
         run_interactively(session, ClusterNames(client, wait_s=options.timeout_s / 5), history)
 

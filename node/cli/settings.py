@@ -14,11 +14,11 @@ from typing import Any
 
 from pydantic import ValidationError
 
+from ...api.cli.errors import CommandFailed, ExitCode
 from ...api.files import read_plain_utf8
 from ..config import ConfigError, NodeConfig
 from . import deprecated
 from .described_settings import PREFIX, described_settings
-from .errors import CommandFailed, ExitCode
 
 OTHER_VARIABLES = (
     "RINGHOLD_CONFIG",

@@ -15,7 +15,7 @@ from ...api.durability import FILE_MODE
 from ...api.limits import MIB
 from ...api.system import allocate
 from ..runtime.clock import Clock
-from ..storage.durable_files import folder_error
+from ..storage.folder_lock import folder_error
 
 RESERVE_BYTES_DEFAULT_MAX = 256 * MIB
 """The default reserve: more than a busy node writes between two checks."""

@@ -17,7 +17,7 @@ from xxhash import xxh3_64_hexdigest
 from ...api.durability import write_durably
 from ...gossip.core.member import GENERATION_MAX
 from ...ring.topology import FEATURE_LEVEL
-from ..storage.durable_files import FolderError, FolderLock, folder_error
+from ..storage.folder_lock import FolderError, FolderLock, folder_error
 
 FORMAT_MIN = 2
 FORMAT = FEATURE_LEVEL + 1

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from ...api.durability import sync_folder
 from ..runtime.events import EventLog
-from ..storage.durable_files import folder_error
+from ..storage.folder_lock import folder_error
 from ..storage.synced_position import POSITION_FILE
 from .folder import DataFolder, Identity, random_node_id
 from .verification import DAMAGE_FILE, LOST_PREFIX

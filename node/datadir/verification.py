@@ -23,8 +23,8 @@ from ..own_records.starts import START_PREFIX, decode_start, load_starts
 from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
 from ..runtime.events import EventLog
 from ..storage.checksums import Damaged, verify_checksum
-from ..storage.durable_files import FolderError, folder_error
 from ..storage.engine import Engine, EngineDamaged, EngineFailed, Row, WriteBatch
+from ..storage.folder_lock import FolderError, folder_error
 from ..storage.scanning import scan_all
 from ..storage.sequenced import POSITION_KEY, SequencedEngine, load_position
 from ..storage.synced_position import (

@@ -14,8 +14,8 @@ from ..replication.raft_storage import RaftStateLost, load_replica
 from ..statemachine.topology import load_topology
 from ..storage import keyspace
 from ..storage.checksums import Damaged, decode_message
-from ..storage.durable_files import FolderError
 from ..storage.engine import Engine, EngineDamaged, EngineFailed
+from ..storage.folder_lock import FolderError
 from ..storage.keyspace import Kind
 from ..storage.opening import EngineUnavailable, open_engine
 from ..storage.replica_records import load_replica_record

@@ -26,9 +26,9 @@ from rocksdict import WriteBatch as NativeBatch
 from ...api.durability import make_folder, sync_file, sync_folder
 from ...api.system import complete_syncs
 from ..runtime.clock import BootClock
-from .durable_files import FolderLock
 from .engine import EngineDamaged, EngineFailed, EngineStats, Row, WriteBatch
 from .failure import StickyFailure
+from .folder_lock import FolderLock
 from .rocksdb_errors import EngineCallGuard, ErrorTranslator, ExpectedStatus
 from .rocksdb_garbage import GarbageEstimate, newest_options_number
 from .rocksdb_options import RocksdbConfig, open_database

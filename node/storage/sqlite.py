@@ -14,9 +14,9 @@ from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 from ...api.durability import make_folder, sync_file, sync_folder
-from .durable_files import FolderLock
 from .engine import EngineFailed, EngineStats, Row, WriteBatch
 from .failure import StickyFailure, engine_failure
+from .folder_lock import FolderLock
 from .sqlite_file import SqliteFile, SqliteView
 from .sqlite_maintenance import Maintenance
 from .sqlite_rewrite import FIRST_FILE, Rewrite, delete_other_files, valid_file

@@ -31,7 +31,7 @@ from ..datadir.folder import (
     format_identity,
     parse_identity,
 )
-from ..storage.durable_files import FolderError, FolderLock
+from ..storage.folder_lock import FolderError, FolderLock
 
 OLD_FOLDER = "format-1"
 """Keeps the old files."""

@@ -13,10 +13,10 @@ from support.nodes import NodeProcess
 from support.terminal import CTRL_C, CTRL_D, CTRL_R, UP, Terminal, on_terminal
 
 from ringhold import Client
-from ringhold.node.cli import options
+from ringhold.api.cli import options
+from ringhold.api.cli.shell import completion
+from ringhold.api.cli.shell.completion import ClusterNames, ShellCompleter
 from ringhold.node.cli.root import parser_for
-from ringhold.node.cli.shell import completion
-from ringhold.node.cli.shell.completion import ClusterNames, ShellCompleter
 
 PROMPT = "ringhold>"
 

@@ -9,7 +9,7 @@ import pytest
 from support.nodes import NodeProcess, node_processes, running_nodes
 
 from ringhold import Client, Get, Grant, Increment, RateLimited, Right, Role, StartsWith, Touch
-from ringhold.node.cli.views.cluster import outcome_lines
+from ringhold.api.cli.views.cluster import outcome_lines
 
 
 @pytest.fixture(scope="module")

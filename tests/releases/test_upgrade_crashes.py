@@ -11,7 +11,7 @@ from releases.stopped_clusters import ENGINES, unpack_cluster
 from releases.upgraded_folders import files_of, format_of, is_killed_at, stored_records, upgrade
 
 from ringhold.node.datadir.folder import DataFolder
-from ringhold.node.storage.durable_files import FolderError
+from ringhold.node.storage.folder_lock import FolderError
 
 SOME_OR_ALL = pytest.mark.parametrize(
     ("engine", "stride"),

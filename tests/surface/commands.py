@@ -11,7 +11,7 @@ from ringhold.api.limits import Limits
 from ringhold.node.config import NodeConfig
 
 try:
-    from ringhold.node.cli.errors import ExitCode
+    from ringhold.api.cli.errors import ExitCode
     from ringhold.node.cli.root import app
 except ModuleNotFoundError:  # 21e0793
     from ringhold.node.cli.commands import app
@@ -71,7 +71,7 @@ def default_word(name, value):
 
 def accepted_settings(release):
     """Which settings of `release` this version reads from the file and from a variable, with their defaults."""
-    from ringhold.node.cli.errors import CommandFailed
+    from ringhold.api.cli.errors import CommandFailed
     from ringhold.node.cli.settings import given_settings, settings_in_environment
 
     declared, surface = declared_settings(), {}

@@ -10,11 +10,11 @@ from surface import commands, contracts, facts, outputs, python_api
 
 import ringhold
 from ringhold.api import errors
+from ringhold.api.cli import deprecated as cli_aliases
+from ringhold.api.cli.errors import ExitCode
 from ringhold.api.proto.api import distributed_storage_engine_pb2
 from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ringhold.node.cli import deprecated as setting_aliases
-from ringhold.node.cli import old_names as cli_aliases
-from ringhold.node.cli.errors import ExitCode
 
 PACKAGE = Path(ringhold.__file__).parent
 TEXTS = {file.stem: file.read_text() for file in sorted(facts.RELEASES.glob("*.txt"))}

@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ..errors import CommandFailed, ExitCode
-from ..options import examples
+from ....api.cli.errors import CommandFailed, ExitCode
+from ....api.cli.options import examples
 
 if TYPE_CHECKING:
     from ...tls.creation import CertificateAuthority, CreatedCertificate

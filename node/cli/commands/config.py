@@ -4,11 +4,11 @@ import json
 
 import typer
 
+from ....api.cli.errors import print_error
+from ....api.cli.options import Output, examples
+from ....api.cli.output import OutputFormat, show
+from ....api.cli.parsers import CommandGroup, SharedOutput
 from .. import deprecated
-from ..errors import print_error
-from ..groups import CommandGroup, SharedOutput
-from ..options import Output, examples
-from ..output import OutputFormat, show
 from ..setting_flags import CommandWithSettings, ConfigFile, given_flags
 
 

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ..errors import CommandFailed, ExitCode, cannot_read, check_nodes_run_here
-from ..options import examples
-from ..output import count_text
+from ....api.cli.errors import CommandFailed, ExitCode, cannot_read, check_nodes_run_here
+from ....api.cli.options import examples
+from ....api.cli.output import count_text
 
 if TYPE_CHECKING:
     from ..processes import LocalNode, ReportLine
@@ -129,7 +129,7 @@ def check_node_count(folder: Path, nodes: int) -> None:
 def check_formats(folder: Path) -> None:
     """Raise CommandFailed if a node would refuse its folder, so that the reason is not hidden among the logs."""
     from ...datadir.folder import IDENTITY_FILE, DataFolder
-    from ...storage.durable_files import FolderError
+    from ...storage.folder_lock import FolderError
 
     try:
         for identity_file in sorted(folder.glob(f"node-[1-9]/{IDENTITY_FILE}")):

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from ....api.cli.errors import CommandFailed, ExitCode, check_nodes_run_here
+from ....api.cli.options import examples, open_input
 from .. import deprecated
-from ..errors import CommandFailed, ExitCode, check_nodes_run_here
-from ..options import examples, open_input
 
 if TYPE_CHECKING:
     from ...quorum_recovery.documents import Content
@@ -184,8 +184,8 @@ def locked_nodes(folders: Sequence[Path]) -> "Iterator[list[StoppedNode]]":
     """The stopped nodes of the folders, locked while the block runs. Raises CommandFailed if one can't be used."""
     from ...quorum_recovery.inspection import UnusableFolder, open_stopped_node
     from ...quorum_recovery.planning import RecoveryRefused
-    from ...storage.durable_files import FolderError
     from ...storage.engine import EngineFailed
+    from ...storage.folder_lock import FolderError
 
     if len({folder.resolve() for folder in folders}) < len(folders):
         raise CommandFailed("a data directory is given twice", ExitCode.USAGE)
@@ -211,7 +211,7 @@ def new_plan(reports: "Sequence[NodeReport]", restart_empty: bool) -> "RecoveryP
 
 
 def print_plan(plan: "RecoveryPlan", *, to_stderr: bool) -> None:
-    from ..output import console
+    from ....api.cli.output import console
     from ..views.recovery import plan_table
 
     console(stderr=to_stderr).print(plan_table(plan))

@@ -6,9 +6,9 @@ from typing import Annotated
 
 import typer
 
+from ....api.cli.errors import CommandFailed, check_nodes_run_here
+from ....api.cli.options import examples
 from .. import deprecated
-from ..errors import CommandFailed, check_nodes_run_here
-from ..options import examples
 from ..setting_flags import CommandWithSettings, ConfigFile, given_flags
 
 app = typer.Typer()

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ..errors import CommandFailed, ExitCode, check_nodes_run_here
-from ..options import Output, examples
-from ..output import OutputFormat, console, show
+from ....api.cli.errors import CommandFailed, ExitCode, check_nodes_run_here
+from ....api.cli.options import Output, examples
+from ....api.cli.output import OutputFormat, console, show
 
 if TYPE_CHECKING:
     from ...upgrade.folders import UpgradeFolder
@@ -87,8 +87,8 @@ def upgrade(
     if revert and delete_old:
         raise CommandFailed("give only one of --revert and --delete-old", ExitCode.USAGE)
     from ...storage.checksums import Damaged
-    from ...storage.durable_files import FolderError
     from ...storage.engine import EngineFailed
+    from ...storage.folder_lock import FolderError
     from ...storage.opening import EngineUnavailable
     from ...upgrade.folders import UpgradeRefused, locked_folders
 
@@ -192,7 +192,7 @@ def progress(activity: str) -> Iterator[Callable[[float], None]]:
     """A bar on a terminal. Yields the function that takes the fraction that is done."""
     from rich.progress import BarColumn, TextColumn, TimeRemainingColumn
 
-    from ..progress import progress_bar
+    from ....api.cli.progress import progress_bar
 
     with progress_bar(TextColumn(activity), BarColumn(), TimeRemainingColumn()) as bar:
         task = bar.add_task(activity, total=1)

@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
+from ....api.cli.output import Json, OutputView, borderless_table, styled, tab_separated
 from ...config import NodeConfig
 from ..described_settings import described_settings
-from ..output import Json, OutputView, borderless_table, styled, tab_separated
 
 if TYPE_CHECKING:
     from rich.table import Table

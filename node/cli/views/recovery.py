@@ -4,9 +4,9 @@ from rich.box import SIMPLE_HEAD
 from rich.console import RenderableType
 from rich.table import Table
 
+from ....api.cli.output import stacked, styled
 from ...quorum_recovery.plans import GroupVerdict, RecoveryPlan
 from ...quorum_recovery.verdicts import describe_replicas, explain_verdict, summarize
-from ..output import stacked, styled
 
 STYLES = {
     GroupVerdict.INTACT: "green",

@@ -6,7 +6,7 @@ from typing import Literal, TypeAlias
 
 from rich.console import RenderableType
 
-from ..output import OutputView, borderless_table, field_table, size_text, stacked, styled, tab_separated
+from ....api.cli.output import OutputView, borderless_table, field_table, size_text, stacked, styled, tab_separated
 
 UpgradeAction: TypeAlias = Literal["upgrade", "complete", "revert", "delete-old", "none"]
 

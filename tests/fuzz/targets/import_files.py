@@ -7,11 +7,11 @@ from fuzz.choices import Choices
 from support.exports import assert_read_back, exported, imported
 
 from ringhold import Record
-from ringhold.node.cli.bulk.checkpoints import CheckpointFile, ExportPosition, ImportPosition
-from ringhold.node.cli.bulk.formats import EXPORT_FORMATS, Format
-from ringhold.node.cli.bulk.layout import FileLayout
-from ringhold.node.cli.bulk.rows import BadRow, RowError
-from ringhold.node.cli.errors import CommandFailed
+from ringhold.api.bulk.checkpoints import CheckpointFile, ExportPosition, ImportPosition
+from ringhold.api.bulk.formats import EXPORT_FORMATS, Format
+from ringhold.api.bulk.layout import FileLayout
+from ringhold.api.bulk.rows import BadRow, RowError
+from ringhold.api.cli.errors import CommandFailed
 
 ENCODINGS = (None, None, None, "utf-8", "utf-16", "latin-1", "ascii", "utf-32")
 

@@ -11,9 +11,9 @@ from fuzz.choices import Choices
 from fuzz.targets.import_files import damaged
 from support.exports import imported, repacked, workbook
 
-from ringhold.node.cli.bulk.formats import Format, Quotes
-from ringhold.node.cli.bulk.layout import FileLayout
-from ringhold.node.cli.bulk.rows import BadRow, RowError
+from ringhold.api.bulk.formats import Format, Quotes
+from ringhold.api.bulk.layout import FileLayout
+from ringhold.api.bulk.rows import BadRow, RowError
 
 INDEXES = ("b", "b:number", "b:date", "b:datetime", "b:bool", "b:uuid", "b.c", "b.0.c:number")
 ROWS = [{"a": 1, "b": 1.5}, {"a": "x", "b": [{"c": "1.234,5"}]}, {"a": 2.0, "b": "2026-01-31 00:00"}]

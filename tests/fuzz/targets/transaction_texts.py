@@ -3,11 +3,11 @@
 import os
 from contextlib import suppress
 
+from ringhold.api.cli.errors import CommandFailed
+from ringhold.api.cli.transaction_format import parse_transaction
+from ringhold.api.cli.words import quoted_word, split_words
 from ringhold.api.client import wire
 from ringhold.api.errors import InvalidRequest
-from ringhold.node.cli.errors import CommandFailed
-from ringhold.node.cli.transaction_format import parse_transaction
-from ringhold.node.cli.words import quoted_word, split_words
 
 
 def check(data: bytes) -> None:

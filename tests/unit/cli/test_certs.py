@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from ringhold import ClusterStatus, Node, NodeStatus
+from ringhold.api.cli.views.cluster import COLUMNS, security_lines
 from ringhold.node.cli.app import main
-from ringhold.node.cli.views.cluster import COLUMNS, security_lines
 
 
 def test_certificates_of_a_cluster(

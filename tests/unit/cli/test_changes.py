@@ -17,13 +17,14 @@ from support.fake_server import ChangeProgress, FakeCluster, Fault, fake_cluster
 from support.nodes import wait_until
 
 from ringhold import Client
+from ringhold.api.cli import progress
+from ringhold.api.cli import status_polling as watching
+from ringhold.api.cli.output import OutputFormat
+from ringhold.api.cli.views import changes as change_views
+from ringhold.api.cli.views import moves as move_views
 from ringhold.api.client.results import ClusterStatus, Move, Node, NodeStatus
 from ringhold.api.errors import error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
-from ringhold.node.cli import progress, watching
-from ringhold.node.cli.output import OutputFormat
-from ringhold.node.cli.views import changes as change_views
-from ringhold.node.cli.views import moves as move_views
 
 LEAVING = {"node-3": cluster_pb2.NODE_STATE_LEAVING}
 REMOVED = {"node-3": cluster_pb2.NODE_STATE_REMOVED}

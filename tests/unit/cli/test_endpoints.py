@@ -17,8 +17,8 @@ from support.fake_server import FakeCluster, fake_cluster
 from support.node_certificates import certificates, tls_of
 
 from ringhold import Tls
+from ringhold.api.cli.endpoints import check_endpoints
 from ringhold.api.errors import Unavailable
-from ringhold.node.cli.endpoints import check_endpoints
 
 HOSTS = ("127.0.0.1", "127.0.0.2")
 """Only the first one is in the certificates of nodes."""

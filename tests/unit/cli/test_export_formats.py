@@ -16,12 +16,12 @@ from hypothesis import strategies as st
 from support.exports import assert_read_back, exported, imported, read_table
 
 from ringhold import Record
+from ringhold.api.bulk import parquet, parquet_cells, parquet_sizes
+from ringhold.api.bulk.formats import EXPORT_FORMATS, Format
+from ringhold.api.bulk.layout import FileLayout
+from ringhold.api.bulk.record_fields import json_lines_for_terminal
+from ringhold.api.bulk.rows import BadRow, ImportWarnings, NewRecord, RowError
 from ringhold.api.client import encode_index_value
-from ringhold.node.cli.bulk import parquet, parquet_cells, parquet_sizes
-from ringhold.node.cli.bulk.formats import EXPORT_FORMATS, Format
-from ringhold.node.cli.bulk.layout import FileLayout
-from ringhold.node.cli.bulk.record_fields import json_lines_for_terminal
-from ringhold.node.cli.bulk.rows import BadRow, ImportWarnings, NewRecord, RowError
 
 TEXTS = st.text(' a=+1,;"\n\r\t\0\\\ufeff\u2028\x85é', max_size=4)
 CONTENTS = st.binary(max_size=4) | TEXTS.map(str.encode)

@@ -15,9 +15,9 @@ from support.command_line import CommandResult, RunCommand, command_runner
 from support.fake_server import FakeCluster, fake_cluster
 from support.nodes import wait_until
 
+from ringhold.api.bulk import unloading
 from ringhold.api.errors import RingholdError, error_for
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.cli.bulk import unloading
 
 FORMATS = ("jsonl", "csv", "parquet")
 KEYS = [b"k%03d" % number for number in range(300)]

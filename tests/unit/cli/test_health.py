@@ -9,11 +9,11 @@ from rich.console import Console
 from support.command_line import CommandResult, RunCommand, command_runner
 from support.fake_server import FakeCluster, Fault, fake_cluster
 
+from ringhold.api.cli.commands import cluster as cluster_commands
+from ringhold.api.cli.views.cluster import ring_view, status_view
 from ringhold.api.client.results import ClusterStatus, ClusterTopology, Node, NodeStatus, Partition
 from ringhold.api.errors import error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
-from ringhold.node.cli.commands import cluster as cluster_commands
-from ringhold.node.cli.views.cluster import ring_view, status_view
 
 DOWN = cluster_pb2.HealthProblem(reason="NODE_DOWN", message="1 node does not answer: node-3 (DEAD)")
 SHORT = cluster_pb2.HealthProblem(reason="UNDER_REPLICATED", message="8 partitions have 2 of 3 replicas")

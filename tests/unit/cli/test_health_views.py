@@ -7,13 +7,13 @@ from support.events import ignore
 from support.small_cluster import NOT_SENT, PARTITIONS, SmallCluster, SmallNode, small_cluster
 from support.virtual_time import eventually, virtual_time
 
+from ringhold.api.cli.views.cluster import health_lines, unreachable_lines
 from ringhold.api.client.results import ClusterStatus, UnhealthyReplica, UnreachableNode
 from ringhold.api.client.wire import result_of
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, ScrubState
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.admin.status import ClusterStatusCollector, DescriptionCollector, find_unhealthy_replicas
-from ringhold.node.cli.views.cluster import health_lines, unreachable_lines
 from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.rebalance.placements import PlacementService
 from ringhold.node.rebalance.rebalancer import PlacementCollector

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from ringhold.node.cli.shell import history
-from ringhold.node.cli.shell.history import open_history
+from ringhold.api.cli.shell import history
+from ringhold.api.cli.shell.history import open_history
 
 
 def test_the_file_stays_private(tmp_path: Path) -> None:

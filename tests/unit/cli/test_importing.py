@@ -17,11 +17,11 @@ from support.exports import workbook
 from support.fake_server import FakeCluster, Fault, fake_cluster
 from support.nodes import wait_until
 
+from ringhold.api.bulk import loading, repeated_keys
+from ringhold.api.bulk.import_run import BadLines, load_records, partial_result_text
+from ringhold.api.bulk.loading import Loader, line_ranges
+from ringhold.api.bulk.rows import NewRecord
 from ringhold.api.errors import RingholdError, error_for
-from ringhold.node.cli.bulk import loading, repeated_keys
-from ringhold.node.cli.bulk.import_run import BadLines, load_records, partial_result_text
-from ringhold.node.cli.bulk.loading import Loader, line_ranges
-from ringhold.node.cli.bulk.rows import NewRecord
 
 
 @pytest.fixture

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from support.ports import free_ports
 
+from ringhold.api.cli.errors import CommandFailed
 from ringhold.node.cli import processes
 from ringhold.node.cli.commands.dev import data_folder, local_nodes
-from ringhold.node.cli.errors import CommandFailed
 from ringhold.node.cli.processes import LocalCluster, LocalNode, exit_text, finishes_before, is_ready, read_lines
 
 

@@ -10,15 +10,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.exports import imported, read_table
 
-from ringhold.node.cli.bulk import csv_rows as csv_module
-from ringhold.node.cli.bulk import json_rows as json_module
-from ringhold.node.cli.bulk import text_lines
-from ringhold.node.cli.bulk.csv_rows import CsvTable
-from ringhold.node.cli.bulk.formats import Format, Quotes
-from ringhold.node.cli.bulk.json_rows import json_rows
-from ringhold.node.cli.bulk.layout import FileLayout
-from ringhold.node.cli.bulk.rows import BadRow, ImportWarnings, Row, RowError
-from ringhold.node.cli.bulk.text_lines import TextLines
+from ringhold.api.bulk import csv_rows as csv_module
+from ringhold.api.bulk import json_rows as json_module
+from ringhold.api.bulk import text_lines
+from ringhold.api.bulk.csv_rows import CsvTable
+from ringhold.api.bulk.formats import Format, Quotes
+from ringhold.api.bulk.json_rows import json_rows
+from ringhold.api.bulk.layout import FileLayout
+from ringhold.api.bulk.rows import BadRow, ImportWarnings, Row, RowError
+from ringhold.api.bulk.text_lines import TextLines
 
 CSV, JSON = FileLayout(Format.CSV, ["id"]), FileLayout(Format.JSON, ["id"])
 ADA, BOB = {"id": "1", "name": "Ada"}, {"id": "2", "name": "Bob"}

@@ -9,10 +9,10 @@ from uuid import UUID
 import pytest
 from support.exports import imported, read_table
 
+from ringhold.api.bulk.formats import Format
+from ringhold.api.bulk.layout import FileLayout
+from ringhold.api.bulk.rows import BadRow, NewRecord
 from ringhold.api.client import encode_index_value
-from ringhold.node.cli.bulk.formats import Format
-from ringhold.node.cli.bulk.layout import FileLayout
-from ringhold.node.cli.bulk.rows import BadRow, NewRecord
 
 
 def record(fields: dict[str, Any], *indexes: str, keys: tuple[str, ...] = ("id",), **options: Any) -> Any:

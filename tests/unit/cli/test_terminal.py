@@ -9,8 +9,8 @@ from rich.console import Console
 from support.fake_server import fake_cluster
 
 from ringhold import Client
+from ringhold.api.cli.views.records import match_table, record_table, scan_table
 from ringhold.node.cli.app import main
-from ringhold.node.cli.views.records import match_table, record_table, scan_table
 
 
 @pytest.mark.parametrize("command", ["", "scan", "serve", "node", "node remove"])

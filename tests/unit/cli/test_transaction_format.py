@@ -10,9 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ringhold import Compare, Delete, Get, Increment, Set, Touch
-from ringhold.node.cli.errors import CommandFailed, ExitCode, shell_quote
-from ringhold.node.cli.transaction_format import TransactionParts, parse_operation, parse_transaction
-from ringhold.node.cli.words import quoted_word, split_words
+from ringhold.api.cli.errors import CommandFailed, ExitCode, shell_quote
+from ringhold.api.cli.transaction_format import TransactionParts, parse_operation, parse_transaction
+from ringhold.api.cli.words import quoted_word, split_words
 
 
 def test_a_transaction_of_etcdctl() -> None:

@@ -8,9 +8,9 @@ from datetime import date, datetime, time, timedelta
 import pytest
 from support.exports import imported, read_table, repacked, workbook
 
-from ringhold.node.cli.bulk.formats import Format
-from ringhold.node.cli.bulk.layout import FileLayout
-from ringhold.node.cli.bulk.rows import RowError
+from ringhold.api.bulk.formats import Format
+from ringhold.api.bulk.layout import FileLayout
+from ringhold.api.bulk.rows import RowError
 
 XLSX = FileLayout(Format.XLSX, ["id"])
 SMALL = workbook({"S": [["id", "n"], [1, "=1+1"]]})
@@ -98,6 +98,6 @@ def with_understated_size() -> bytes:
 )
 def test_a_workbook_that_is_damaged_or_expands_is_refused(content, problem: str, monkeypatch) -> None:
     """What a small file may take is bounded before openpyxl reads it."""
-    monkeypatch.setattr("ringhold.node.cli.bulk.xlsx.SHEET_ROWS_MAX", 1_000)
+    monkeypatch.setattr("ringhold.api.bulk.xlsx.SHEET_ROWS_MAX", 1_000)
     with pytest.raises(RowError, match=problem):
         imported(content(), XLSX)

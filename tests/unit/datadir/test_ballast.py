@@ -8,7 +8,7 @@ import pytest
 from ringhold.api.limits import MIB
 from ringhold.node.datadir import disk_space
 from ringhold.node.datadir.disk_space import BALLAST_BYTES_MAX, BALLAST_FILE, DiskSpace, FolderDevice
-from ringhold.node.storage.durable_files import FolderError
+from ringhold.node.storage.folder_lock import FolderError
 
 
 @pytest.fixture

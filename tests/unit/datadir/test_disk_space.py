@@ -18,12 +18,12 @@ from support.events import ignore_log
 from support.gate import Gate
 from support.virtual_time import eventually, pass_time, virtual_time
 
+from ringhold.api.cli.views.cluster import notes
 from ringhold.api.client.results import ClusterStatus
 from ringhold.api.client.wire import result_of
 from ringhold.api.errors import Overloaded, error_for
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.cli.views.cluster import notes
 from ringhold.node.datadir.disk_space import (
     DiskSpace,
     DiskSpaceChanged,

@@ -14,7 +14,7 @@ import pytest
 
 from ringhold.gossip.core.member import GENERATION_MAX
 from ringhold.node.datadir.folder import DataFolder, Identity, _checksum, format_identity, parse_identity
-from ringhold.node.storage.durable_files import FolderError
+from ringhold.node.storage.folder_lock import FolderError
 
 HOLDER = """
 import sys

@@ -10,7 +10,7 @@ import pytest
 from ringhold.node.datadir import folder_reuse
 from ringhold.node.datadir.folder import DataFolder, Identity
 from ringhold.node.datadir.folder_reuse import reuse_folder
-from ringhold.node.storage.durable_files import FolderError
+from ringhold.node.storage.folder_lock import FolderError
 from ringhold.node.storage.synced_position import POSITION_FILE
 
 

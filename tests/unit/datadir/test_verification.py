@@ -27,8 +27,8 @@ from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOG
 from ringhold.node.process import complete_adoption
 from ringhold.node.storage.cache import CachedEngine
 from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.durable_files import FolderError
 from ringhold.node.storage.engine import Engine, EngineDamaged, EngineFailed, WriteBatch
+from ringhold.node.storage.folder_lock import FolderError
 from ringhold.node.storage.keyspace import vote_key
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.opening import ENGINES, open_engine

@@ -14,7 +14,7 @@ from support.kustomize import Resource
 from support.pods import pod_of
 from support.serve_settings import node_config
 
-from ringhold.node.cli.errors import CommandFailed
+from ringhold.api.cli.errors import CommandFailed
 from ringhold.node.config import NodeConfig
 from ringhold.node.datadir.folder import Identity
 from ringhold.node.process import node_settings

@@ -9,8 +9,8 @@ from random import Random
 import pytest
 
 from ringhold.node.storage.cache import CachedEngine
-from ringhold.node.storage.durable_files import FolderError
 from ringhold.node.storage.engine import Engine, EngineFailed, ViewClosed, WriteBatch
+from ringhold.node.storage.folder_lock import FolderError
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.opening import ENGINES, open_engine
 from ringhold.node.storage.sequenced import SequencedEngine

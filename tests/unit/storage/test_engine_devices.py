@@ -13,8 +13,8 @@ from support.engine_writer import ExpectedRows, all_rows, last_batch_number, sma
 from support.skips import skip_without
 
 from ringhold.node.datadir.folder import DataFolder
-from ringhold.node.storage.durable_files import FolderError
 from ringhold.node.storage.engine import Engine, EngineFull, WriteBatch
+from ringhold.node.storage.folder_lock import FolderError
 from ringhold.node.storage.opening import ENGINES, open_engine
 
 MIB = 1024 * 1024

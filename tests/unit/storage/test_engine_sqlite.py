@@ -11,8 +11,8 @@ import pytest
 from sqlitedict import SqliteDict
 from support.engine_writer import log_restarts
 
-from ringhold.node.storage.durable_files import FolderError
 from ringhold.node.storage.engine import EngineFailed, ViewClosed, WriteBatch
+from ringhold.node.storage.folder_lock import FolderError
 from ringhold.node.storage.sqlite import SqliteEngine
 from ringhold.node.storage.sqlite_connections import SqliteWriter
 from ringhold.node.storage.sqlite_settings import PAGE_BYTES, SqliteConfig

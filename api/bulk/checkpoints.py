@@ -1,0 +1,92 @@
+"""The file in which an import or an export records how far it has come, so that `--resume` can continue there."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Annotated, Generic, TypeVar
+
+import msgspec
+
+from ...ring.hashing import PARTITIONS_MAX
+from ..cli.errors import CommandFailed, ExitCode, cannot_read
+from ..durability import write_durably
+from ..limits import MIB
+
+CHECKPOINT_BYTES_MAX = 1 * MIB
+
+Count = Annotated[int, msgspec.Meta(ge=0, lt=2**63 - 1)]
+SegmentNumber = Annotated[int, msgspec.Meta(ge=0, le=PARTITIONS_MAX)]
+
+
+class ImportPosition(msgspec.Struct, frozen=True):
+    """Each row up to `line` is either one of the `stored` records or one of the `bad_lines`."""
+
+    line: Count = 0
+    stored: Count = 0
+    bad_lines: Count = 0
+
+
+class ExportPosition(msgspec.Struct):
+    """The first `size` bytes of the partial file have `records` records.
+
+    They are those of the segments before `next_segment`, of `segments` in all. A segment in `last_keys` is included
+    only up to that key; not at all if it is empty.
+    """
+
+    segments: Annotated[int, msgspec.Meta(ge=1, le=PARTITIONS_MAX)]
+    next_segment: SegmentNumber = 0
+    last_keys: dict[SegmentNumber, bytes] = {}
+    records: Count = 0
+    size: Count = 0
+
+
+Position = TypeVar("Position", ImportPosition, ExportPosition)
+
+
+class Checkpoint(msgspec.Struct, Generic[Position]):
+    """The content of the file, as JSON."""
+
+    task: dict[str, str]
+    position: Position
+
+
+class CheckpointFile(Generic[Position]):
+    """`task` has everything that must not change between a command and its resumption, by a name for messages."""
+
+    def __init__(self, *, path: Path, task: Mapping[str, str], kind: type[Position]) -> None:
+        self.path = path
+        self._task = dict(task)
+        self._kind: type[Position] = kind
+
+    def load(self) -> Position | None:
+        """The saved position, None if there is none. Raises CommandFailed if it is damaged or of another task."""
+        try:
+            with self.path.open("rb") as file:
+                return self.decode(file.read(CHECKPOINT_BYTES_MAX))
+        except FileNotFoundError:
+            return None
+        except OSError as error:
+            raise cannot_read(str(self.path), error) from error
+
+    def decode(self, content: bytes) -> Position:
+        """The position in the content of a file. Raises CommandFailed like `load`."""
+        try:
+            saved: Checkpoint[Position] = msgspec.json.decode(content, type=Checkpoint[self._kind])  # type: ignore[name-defined]
+        except (ValueError, RecursionError) as error:
+            raise cannot_resume(f"{self.path} is damaged") from error
+        for name, value in self._task.items():
+            if saved.task.get(name) != value:
+                raise cannot_resume(f"{name} is not the same as before")
+        return saved.position
+
+    def save(self, position: Position) -> None:
+        """Replace the position, atomically and durably. Raises OSError."""
+        write_durably(self.path, msgspec.json.encode(Checkpoint(self._task, position)))
+
+    def remove(self) -> None:
+        """Raises OSError."""
+        if self.path.exists():
+            self.path.unlink(missing_ok=True)
+
+
+def cannot_resume(reason: str) -> CommandFailed:
+    return CommandFailed(f"can't resume: {reason}. Without --resume the command starts again", ExitCode.USAGE)

@@ -1,0 +1,243 @@
+"""Stores the records of an import in concurrent batches and keeps track of the outcome of every line.
+
+Records are collected by partition, because the work of the nodes depends on the number of commands and log entries more
+than on their size. A *window* is a run of consecutive rows. At its end all collected records are sent, so that each
+window is complete soon, and an import can be resumed after the last complete one.
+"""
+
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from dataclasses import dataclass, field
+from itertools import chain, zip_longest
+from typing import Self
+
+from ...ring.hashing import partition_of
+from ..client import Client, Set
+from ..client import OperationResult as Result
+from ..commands import MUTATIONS_PER_COMMAND_MAX
+from ..errors import InDoubt, InvalidRequest, RingholdError
+from ..limits import MIB
+from .rows import BadRow, NewRecord
+
+BATCH_RECORDS_MAX = 10 * MUTATIONS_PER_COMMAND_MAX
+BATCH_BYTES_MAX = 1 * MIB
+
+WINDOW_RECORDS_MIN = 500
+WINDOW_RECORDS_MAX = 16_000
+WINDOW_BYTES_MAX = 16 * MIB
+"""The first window is small, so that the nodes begin early. Each further one is twice as large, up to these limits.
+Higher: more memory, and more rows are repeated after a crash. Lower: smaller commands."""
+
+BATCHES_IN_FLIGHT_MAX = 8
+"""Concurrent batches. Higher: more memory, and higher latency for other clients. Lower: nodes are idle at times."""
+
+BATCH_S_MAX = 0.5
+"""After each slower answer one batch less is in flight, after each faster one a batch more. Nodes and the client repeat
+what takes a second or more, so a slow cluster would otherwise get the same work several times."""
+
+RANGES_SHOWN_MAX = 20
+
+ABORT_CHECK_INTERVAL_S = 0.2
+"""How often a wait checks whether the import was aborted."""
+
+
+@dataclass(slots=True)
+class ImportWindow:
+    """The rows after the previous window, up to `last_line`. `size` is that of its `records`, in bytes."""
+
+    records_max: int
+    last_line: int = 0
+    records: int = 0
+    size: int = 0
+    stored: int = 0
+    rejected: int = 0
+
+
+@dataclass(slots=True, eq=False)
+class ImportBatch:
+    """Records of one window for one `batch` call. Records with the same key are applied in order."""
+
+    window: ImportWindow
+    records: list[NewRecord] = field(default_factory=list)
+    size: int = 0
+    keys: frozenset[bytes] = frozenset()
+    """Set when the batch is sent."""
+    is_slow: bool = False
+
+    def has_room_for(self, records: int, size: int) -> bool:
+        return len(self.records) + records <= BATCH_RECORDS_MAX and self.size + size <= BATCH_BYTES_MAX
+
+
+class Loader:
+    """Stores records concurrently. The last of several records with the same key wins.
+
+    `leaders` are the leaders of all partitions. `on_rejected` is called for each record that the
+    cluster rejects as invalid. `on_complete` is called with a line and a number of records, when all records up to that
+    line are stored or rejected. `error` is the first error with another cause; after it nothing more is sent. When
+    `is_aborted` returns True, the loader stops waiting for answers. After `wait_for_answers`, each line was either
+    counted in `stored`, rejected, or is listed in `not_stored` or (if its outcome is unknown) in `unknown`.
+    """
+
+    def __init__(
+        self,
+        *,
+        client: Client,
+        leaders: Sequence[str | None],
+        on_rejected: Callable[[BadRow], None],
+        on_complete: Callable[[int, int], None],
+        is_aborted: Callable[[], bool] = lambda: False,
+        now: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._client = client
+        self._leaders = leaders
+        self._on_rejected = on_rejected
+        self._on_complete = on_complete
+        self._is_aborted = is_aborted
+        self._now = now
+        self._slots = BATCHES_IN_FLIGHT_MAX
+        self._threads = ThreadPoolExecutor(BATCHES_IN_FLIGHT_MAX, "import")
+        self._window = ImportWindow(WINDOW_RECORDS_MIN)
+        self._ended_windows: deque[ImportWindow] = deque()
+        self._stored_in_complete_windows = 0
+        self._open: dict[int, ImportBatch] = {}
+        self._in_flight: dict[Future[Sequence[Result]], ImportBatch] = {}
+        self.stored = 0
+        self.error: RingholdError | None = None
+        self.not_stored: list[int] = []
+        self.unknown: list[int] = []
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Return without waiting. Closing the client cancels its calls."""
+        self._threads.shutdown(wait=False, cancel_futures=True)
+
+    def add(self, record: NewRecord) -> bool:
+        """Add a record. Returns whether it has ended a window."""
+        partition, size, window = partition_of(record.key, len(self._leaders)), record.size, self._window
+        batch = self._open.get(partition)
+        if batch is None or not batch.has_room_for(1, size):
+            if batch is not None:
+                self._send(batch)
+            batch = self._open[partition] = ImportBatch(window)
+        batch.records.append(record)
+        batch.size += size
+        window.records += 1
+        window.size += size
+        if window.records < window.records_max and window.size < WINDOW_BYTES_MAX:
+            return False
+        self.end_window(record.line)
+        return True
+
+    def end_window(self, line: int) -> None:
+        """Send all records as soon as there are free slots, to each leader in turn. `line` is the last one read."""
+        by_leader: dict[str | None, list[ImportBatch]] = {}
+        for partition, batch in self._open.items():
+            batches = by_leader.setdefault(self._leaders[partition], [])
+            if batches and batches[-1].has_room_for(len(batch.records), batch.size):
+                batches[-1].records += batch.records
+                batches[-1].size += batch.size
+            else:
+                batches.append(batch)
+        self._window.last_line = line
+        self._ended_windows.append(self._window)
+        self._window, self._open = ImportWindow(min(WINDOW_RECORDS_MAX, 2 * self._window.records_max)), {}
+        for batch in filter(None, chain(*zip_longest(*by_leader.values()))):
+            self._send(batch)
+        self._collect_results(timeout_s=0)
+
+    def _send(self, batch: ImportBatch) -> None:
+        batch.keys = frozenset([record.key for record in batch.records])
+        while (len(self._in_flight) >= self._slots or self._shares_key(batch)) and not self._is_aborted():
+            self._collect_results()
+        if self.error is None and not self._is_aborted():
+            self._in_flight[self._threads.submit(self._store, batch)] = batch
+        else:
+            self.not_stored += [record.line for record in batch.records]
+
+    def _store(self, batch: ImportBatch) -> Sequence[Result]:
+        """Runs in a thread."""
+        began = self._now()
+        results = store_batch(self._client, batch.records)
+        batch.is_slow = self._now() - began > BATCH_S_MAX
+        return results
+
+    def wait_for_answers(self) -> None:
+        """Wait for the answers to all batches that were sent."""
+        while self._in_flight and not self._is_aborted():
+            self._collect_results()
+        self.unknown += [record.line for batch in self._in_flight.values() for record in batch.records]
+
+    def _shares_key(self, batch: ImportBatch) -> bool:
+        return any(not batch.keys.isdisjoint(other.keys) for other in self._in_flight.values())
+
+    def _collect_results(self, timeout_s: float = ABORT_CHECK_INTERVAL_S) -> None:
+        """Process completed batches. If there are none, wait briefly for one."""
+        for future in wait(self._in_flight, timeout_s, return_when=FIRST_COMPLETED).done:
+            batch = self._in_flight.pop(future)
+            self._slots = max(1, self._slots - 1) if batch.is_slow else min(BATCHES_IN_FLIGHT_MAX, self._slots + 1)
+            results = zip(batch.records, future.result(), strict=True)
+            failures = [(record, result) for record, result in results if isinstance(result, RingholdError)]
+            batch.window.stored += len(batch.records) - len(failures)
+            self.stored += len(batch.records) - len(failures)
+            for record, error in sorted(failures, key=lambda failure: failure[0].line):
+                self._record_failure(batch.window, record, error)
+        windows = self._ended_windows
+        while windows and windows[0].stored + windows[0].rejected == windows[0].records:
+            self._stored_in_complete_windows += windows[0].stored
+            self._on_complete(windows.popleft().last_line, self._stored_in_complete_windows)
+
+    def _record_failure(self, window: ImportWindow, record: NewRecord, error: RingholdError) -> None:
+        if isinstance(error, InvalidRequest):
+            window.rejected += 1
+            self._on_rejected(BadRow(record.line, error.message, key=record.key))
+        else:
+            self.error = self.error or error
+            (self.unknown if isinstance(error, InDoubt) else self.not_stored).append(record.line)
+
+
+def store_batch(client: Client, records: Sequence[NewRecord]) -> Sequence[Result]:
+    """The result of each record. If the whole batch is rejected, it is split until the invalid record is found."""
+    if len(records) == 1:
+        return [store_one(client, records[0])]
+    try:
+        results = client.batch([Set(each.key, each.value, each.indexes, ttl=each.ttl_s) for each in records])
+    except InvalidRequest:
+        middle = len(records) // 2
+        return [*store_batch(client, records[:middle]), *store_batch(client, records[middle:])]
+    except RingholdError as error:
+        return [error] * len(records)
+    if any(isinstance(result, InvalidRequest) for result in results):
+        last_lines = {record.key: record.line for record in records}
+        for place, record in enumerate(records):
+            # Only the last row of a key may be repeated: an earlier one would overwrite it.
+            if isinstance(results[place], InvalidRequest) and last_lines[record.key] == record.line:
+                results[place] = store_one(client, record)
+    return results
+
+
+def store_one(client: Client, record: NewRecord) -> Result:
+    try:
+        return client.set(record.key, record.value, record.indexes, ttl=record.ttl_s)
+    except RingholdError as error:
+        return error
+
+
+def line_ranges(lines: Iterable[int]) -> str:
+    """Line numbers as compact ranges. A long list is cut.
+
+    >>> line_ranges([7, 3, 4, 5])
+    '3-5, 7'
+    """
+    runs: list[list[int]] = []
+    for line in sorted(lines):
+        if runs and line == runs[-1][1] + 1:
+            runs[-1][1] = line
+        else:
+            runs.append([line, line])
+    shown = ", ".join(str(first) if first == last else f"{first}-{last}" for first, last in runs[:RANGES_SHOWN_MAX])
+    more = sum(last - first + 1 for first, last in runs[RANGES_SHOWN_MAX:])
+    return f"{shown} and {more} more up to {runs[-1][1]}" if more else shown

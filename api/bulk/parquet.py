@@ -1,0 +1,126 @@
+"""Reads and writes Parquet files with pyarrow, which is an extra. See docs/guide/import-and-export.md.
+
+A Parquet file can't be continued after a crash, because its index is at its end. An export therefore appends Arrow
+record batches to its partial file, and converts them when it has all records.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Any, BinaryIO
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from ..client import Record
+from ..limits import MIB
+from .headers import check_required, column_names, warn_of_repeated_names
+from .layout import TEXT, FileLayout
+from .parquet_cells import int96_cells
+from .parquet_sizes import rows_per_read
+from .record_fields import ENCODER, exported_record, index_value_field
+from .rows import BadRow, ImportWarnings, NewRecord, Row, RowError
+
+INDEX_ENTRY = pa.struct([("name", pa.string()), ("type", pa.string()), ("value", pa.string())])
+SCHEMA = pa.schema(
+    [("key", pa.binary()), ("value", pa.binary()), ("indexes", pa.list_(INDEX_ENTRY)), ("ttl_s", pa.float64())]
+)
+
+ROW_GROUP_BYTES = 16 * MIB
+"""Larger row groups need more memory. Smaller ones make the index at the end of the file larger."""
+
+READ_ERRORS = (pa.ArrowException, OSError, ValueError, OverflowError, LookupError)
+"""pyarrow reports damage in many ways, also by values that Python can't represent."""
+
+
+def arrow_batch(records: Sequence[Record]) -> bytes:
+    """The records as one message of Arrow's streaming format."""
+    columns = [
+        [record.key for record in records],
+        [record.value for record in records],
+        [[index_entry(name, each) for name, values in record.indexes.items() for each in values] for record in records],
+        [record.ttl_s for record in records],
+    ]
+    return bytes(pa.record_batch(columns, schema=SCHEMA).serialize())
+
+
+def index_entry(name: str, value: bytes) -> tuple[str, str, str]:
+    field = index_value_field(value)
+    return (name, TEXT, field) if isinstance(field, str) else (name, *field.popitem())
+
+
+def write_parquet(batches: BinaryIO, target: BinaryIO) -> None:
+    """Convert the results of `arrow_batch`. Raises OSError."""
+    options = {"compression": "zstd", "use_dictionary": False, "write_statistics": False, "write_page_checksum": True}
+    writer = pq.ParquetWriter(target, SCHEMA, **options)
+    group, size = [], 0
+    try:
+        for message in pa.ipc.MessageReader.open_stream(batches):
+            group.append(pa.ipc.read_record_batch(message, SCHEMA))
+            size += message.body.size
+            if size >= ROW_GROUP_BYTES:
+                writer.write_table(pa.Table.from_batches(group))
+                group, size = [], 0
+        if group:
+            writer.write_table(pa.Table.from_batches(group))
+    except pa.ArrowInvalid as error:
+        raise OSError(f"the partial file is damaged: {error}") from error
+    finally:
+        writer.close()
+
+
+def parquet_rows(source: BinaryIO, layout: FileLayout, warnings: ImportWarnings) -> Iterator[Row]:
+    """The rows of any schema, as JSON. Raises RowError."""
+    for number, fields in parquet_fields(source, layout, warnings, int96_cells):
+        yield Row(number, fields, ENCODER.encode(fields))
+
+
+def exported_parquet_records(
+    source: BinaryIO, layout: FileLayout, warnings: ImportWarnings
+) -> Iterator[NewRecord | BadRow]:
+    """The records of a file with SCHEMA. Raises RowError."""
+    for number, fields in parquet_fields(source, layout, warnings, lambda column, _: column.to_pylist()):
+        yield exported_parquet_record(number, fields)
+
+
+def parquet_fields(
+    source: BinaryIO, layout: FileLayout, warnings: ImportWarnings, cells_of: Callable[[Any, Any], list[Any]]
+) -> Iterator[tuple[int, dict[str, Any]]]:
+    """The number of each row, from 1, and its cells. Raises RowError for damage, or if a required column is missing.
+
+    `cells_of` gets a part of a column twice: with times of the type INT96 in microseconds, and in nanoseconds.
+    """
+    number = 0
+    try:
+        opened = partial(pq.ParquetFile, source, buffer_size=MIB, pre_buffer=False, page_checksum_verification=True)
+        file = opened(coerce_int96_timestamp_unit="us")
+        has_int96 = any(file.schema.column(place).physical_type == "INT96" for place in range(len(file.schema)))
+        files = [file, opened(metadata=file.metadata)] if has_int96 else [file]
+        header = file.schema_arrow.names
+        check_required(header, layout.required_columns)
+        names = header if len(set(header)) == len(header) else column_names(header)
+        warn_of_repeated_names(header, names, warnings)
+        for group in range(file.num_row_groups):
+            rows = rows_per_read(file, group, source, number + 1)
+            readers = [each.iter_batches(rows, row_groups=[group], use_threads=False) for each in files]
+            for batches in zip(*readers, strict=True):
+                for cells in zip(*map(cells_of, batches[0].columns, batches[-1].columns), strict=True):
+                    number += 1
+                    yield number, dict(zip(names, cells, strict=False))
+    except RowError:
+        raise
+    except READ_ERRORS as error:
+        where = f" after row {number}" if number else ""
+        raise RowError(f"the file can't be read as Parquet{where}: {str(error)[:200]!r}") from error
+
+
+def exported_parquet_record(number: int, fields: dict[str, Any]) -> NewRecord | BadRow:
+    """The record in a row of SCHEMA."""
+    entries = fields.get("indexes") or []
+    indexes: dict[str, list[object]] = {}
+    for entry in entries if isinstance(entries, list) else [None]:
+        match entry:
+            case {"name": str(name), "type": str(kind), "value": str(text)}:
+                indexes.setdefault(name, []).append(text if kind == TEXT else {kind: text})
+            case _:
+                return BadRow(number, "'indexes' is not a list of entries with a name, a type and a value")
+    return exported_record(number, {**fields, "indexes": indexes})

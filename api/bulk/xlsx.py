@@ -1,0 +1,190 @@
+"""Reads the rows of a sheet of an Excel workbook with openpyxl, which is an extra."""
+
+import re
+import warnings as python_warnings
+import zipfile
+import zlib
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import ExitStack, closing
+from copy import copy
+from datetime import date, datetime, time, timedelta
+from itertools import count, repeat
+from math import isfinite
+from typing import Any, BinaryIO
+
+import openpyxl
+from openpyxl.utils.exceptions import InvalidFileException
+
+from ..limits import MIB
+from .formats import OLD_OFFICE_MARK
+from .headers import TableColumns, check_required, find_header
+from .iso_times import duration_text
+from .layout import FileLayout
+from .rows import BadRow, FieldMissing, ImportWarnings, Row, RowError, quoted_names
+from .text_lines import LINE_CHARACTERS_MAX, too_long_text
+
+UNPACKED_BYTES_MIN = 16 * MIB
+UNPACKED_RATIO_MAX = 100
+"""A workbook may unpack to so many bytes, or to this multiple of its size. A table unpacks to about 10 times."""
+
+TAGS_MIN = 500_000
+TAGS_PER_BYTE_MAX = 5
+"""The same for its XML tags, each of which may take 100 bytes of memory. A table has one or two for each byte."""
+
+SHEET_ROWS_MAX = 1_048_576
+"""The limit of the format. openpyxl would yield each empty row before one with any number."""
+
+FORMULA_TAG = re.compile(rb"<(?:\w+:)?f[ >]")
+CONTROL_ESCAPE = re.compile(r"_x(00[01][0-9A-Fa-f])_")
+
+READ_ERRORS = (
+    *(zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, OSError, SyntaxError, InvalidFileException),
+    *(ValueError, TypeError, LookupError, AttributeError, ArithmeticError),
+)
+"""zipfile, the XML parser and openpyxl check little, so damage shows in many ways."""
+
+SheetRow = tuple[int, list[Any], str]
+"""The number of a row, its values, and the name of a cell in it that has a formula without a result."""
+
+
+def xlsx_rows(source: BinaryIO, layout: FileLayout, warnings: ImportWarnings) -> Iterator[Row | BadRow]:
+    """The rows of `layout.sheet`, or of the first visible sheet with the required fields. Raises RowError."""
+    try:
+        with ExitStack() as stack:
+            # openpyxl reads either the results of formulas or the formulas, and gives a missing result as no value.
+            views = (True, False) if inspect_archive(source) else (True,)
+            books = [stack.enter_context(closing(open_workbook(source, results=each))) for each in views]
+            name = choose_sheet(books[0], layout, warnings)
+            rows = stack.enter_context(closing(sheet_rows([book[name] for book in books], warnings)))
+            header = find_header(as_names(rows), layout.required_columns, warnings)
+            if not header:
+                return
+            columns = TableColumns(header=header, required=layout.required_columns, warnings=warnings)
+            for number, values, uncalculated in rows:
+                cells = [cell.strip() if layout.trim and isinstance(cell, str) else cell for cell in values]
+                cells += [None] * (len(header) - len(cells))
+                if len(cells) > len(header):  # the empty cells at the end of the header are not in the file
+                    header += [""] * (len(cells) - len(header))
+                    columns = TableColumns(header=header, required=layout.required_columns, warnings=warnings)
+                if uncalculated:
+                    advice = "open the file in a spreadsheet and save it"
+                    yield BadRow(number, f"the formula in {uncalculated} has no stored result: {advice}")
+                elif sum(len(cell) for cell in cells if isinstance(cell, str)) > LINE_CHARACTERS_MAX:
+                    yield BadRow(number, too_long_text())
+                elif not columns.is_header(number, cells):
+                    yield columns.row(number, cells)
+    except RowError:
+        raise
+    except READ_ERRORS as error:
+        raise RowError(f"the file can't be read as xlsx: {str(error)[:200]!r}") from error
+
+
+def inspect_archive(source: BinaryIO) -> bool:
+    """Returns whether the workbook may have formulas. Raises RowError if it unpacks to too much.
+
+    The parts are unpacked here in pieces, because the sizes that the archive states may be wrong.
+    """
+    if source.read(len(OLD_OFFICE_MARK)) == OLD_OFFICE_MARK:
+        raise RowError("the workbook has a password or the old format .xls: save it as .xlsx without a password")
+    size, has_formulas = source.seek(0, 2), False
+    bytes_left, tags_left = max(UNPACKED_BYTES_MIN, UNPACKED_RATIO_MAX * size), max(TAGS_MIN, TAGS_PER_BYTE_MAX * size)
+    with zipfile.ZipFile(source) as archive:
+        for entry in map(copy, archive.infolist()):
+            if entry.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
+                raise RowError("the file is not compressed as a workbook is")
+            entry.file_size, tail = bytes_left + 2 * MIB, b""
+            with archive.open(entry) as part:
+                while piece := part.read(MIB):
+                    bytes_left, tags_left = bytes_left - len(piece), tags_left - piece.count(b"<")
+                    text = tail + piece.replace(b"\0", b"")  # XML may be in UTF-16
+                    if bytes_left < 0 or tags_left < 0 or b"<!ENTITY" in text:
+                        raise RowError("the workbook unpacks to too much memory for its size: save the sheet as CSV")
+                    has_formulas, tail = has_formulas or bool(FORMULA_TAG.search(text)), text[-20:]
+    return has_formulas
+
+
+def open_workbook(source: BinaryIO, *, results: bool) -> Any:
+    with python_warnings.catch_warnings(action="ignore"):  # of styles and extensions that openpyxl could not write
+        return openpyxl.load_workbook(source, read_only=True, data_only=results, keep_links=False)
+
+
+def choose_sheet(book: Any, layout: FileLayout, warnings: ImportWarnings) -> str:
+    names = [sheet.title for sheet in book.worksheets]
+    if not names:
+        raise RowError("the workbook has no sheet that can be read: save it as a plain, not a strict, .xlsx file")
+    if layout.sheet is not None:
+        if layout.sheet not in names:
+            raise RowError(f"the workbook has no sheet {layout.sheet!r}; its sheets are {quoted_names(names)}")
+        return layout.sheet
+    fitting, problems, ignored = [], [], ImportWarnings(lambda _: None)
+    for sheet in (sheet for sheet in book.worksheets if sheet.sheet_state == "visible"):
+        try:
+            with closing(sheet_rows([sheet], ignored)) as rows:
+                if header := find_header(as_names(rows), layout.required_columns, ignored):
+                    check_required(header, layout.required_columns)
+                    fitting.append(sheet.title)
+        except FieldMissing as error:
+            problems.append(f"{error} (in the sheet {sheet.title!r}; the sheets are {quoted_names(names)})")
+    if not fitting and problems:
+        raise FieldMissing(problems[0])
+    if fitting[1:]:
+        others = quoted_names(fitting[1:])
+        warnings.add("sheets", f"only the sheet {fitting[0]!r} is imported; for {others}, add --sheet")
+    return str([*fitting, *names][0])
+
+
+def as_names(rows: Iterator[SheetRow]) -> Iterator[tuple[int, list[str]]]:
+    for number, values, _ in rows:
+        if sum(len(str(value)) for value in values) > LINE_CHARACTERS_MAX:
+            raise RowError(f"the header is {too_long_text()}")
+        if values:
+            yield number, ["" if value is None else str(value).strip() for value in values]
+
+
+def sheet_rows(views: Sequence[Any], warnings: ImportWarnings) -> Generator[SheetRow, None, None]:
+    """The rows that are not empty. `views` are the sheet with its results, and maybe the same with its formulas."""
+    with ExitStack() as stack:
+        for view in views:
+            view.reset_dimensions()  # some programs write wrong ones, at which openpyxl would stop
+        results, *formulas = [stack.enter_context(closing(view.iter_rows())) for view in views]
+        both = zip(results, formulas[0] if formulas else repeat(()), strict=False)
+        for number in count(1):
+            with python_warnings.catch_warnings(action="ignore"):
+                cells, written = next(both, (None, ()))
+            if cells is None:
+                return
+            if number > SHEET_ROWS_MAX:
+                raise RowError(f"the sheet has more than {SHEET_ROWS_MAX:,} rows")
+            values = [None if cell.value is None else cell_value(cell, warnings) for cell in cells]
+            while values and (values[-1] is None or (isinstance(values[-1], str) and not values[-1].strip())):
+                values.pop()
+            uncalculated = [
+                cell.coordinate
+                for cell, formula in zip(cells, written, strict=False)
+                if formula.data_type == "f" and cell.value is None and cell.data_type == "n"
+            ]
+            if values or uncalculated:
+                yield number, values, uncalculated[0] if uncalculated else ""
+
+
+def cell_value(cell: Any, warnings: ImportWarnings) -> Any:
+    """What JSON has for a cell. A number that is shown with leading zeros, such as a postal code, keeps them."""
+    if cell.data_type == "e":
+        warnings.add("error", f"the cell {cell.coordinate} has the error {cell.value}, which is imported as text")
+    match cell.value:
+        case str(text):
+            return CONTROL_ESCAPE.sub(lambda code: chr(int(code[1], 16)), text) if "_x00" in text else text
+        case bool(truth):
+            return truth
+        case int(number) if cell.number_format.startswith("00") and not cell.number_format.strip("0"):
+            return f"{number:0{len(cell.number_format)}}"
+        case float(number) if not isfinite(number):
+            return None
+        case datetime() as moment if moment.time() == time() and "h" not in cell.number_format.lower():
+            return moment.date().isoformat()
+        case date() | time() as moment:
+            return moment.isoformat()
+        case timedelta() as duration:
+            return duration_text(duration // timedelta(microseconds=1) * 1_000)
+        case value:
+            return value

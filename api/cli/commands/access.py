@@ -1,0 +1,312 @@
+"""`user`, `role`, `token` and `whoami`: commands that show and change the rights of users."""
+
+import io
+import os
+import stat
+import sys
+import time
+from contextlib import suppress
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from ...durations import parse_duration
+from ...system import set_mode
+from ..errors import CommandFailed, ExitCode, print_error
+from ..options import ClientOptions, examples, with_client_options
+from ..parsers import CommandGroup, accept_shared_options
+
+if TYPE_CHECKING:
+    from ....ring.access import AccessOperation
+    from ...client import AccessList, Grant
+
+PANEL = "Access"
+
+UserName = Annotated[str, typer.Argument(metavar="NAME", help="The name of the user.", show_default=False)]
+RoleName = Annotated[str, typer.Argument(metavar="NAME", help="The name of the role.", show_default=False)]
+Roles = Annotated[list[str] | None, typer.Option("--role", metavar="NAME", help="A role of the user. Repeatable.")]
+Force = Annotated[bool, typer.Option("--force", help="Go on even if no administrator has a valid token afterwards.")]
+
+user = typer.Typer(
+    name="user",
+    cls=CommandGroup,
+    callback=accept_shared_options,
+    help="Manage users. Without users, everything is allowed.",
+    epilog=examples("ringhold user create root --role admin", "ringhold user list"),
+    no_args_is_help=True,
+)
+role = typer.Typer(
+    name="role",
+    cls=CommandGroup,
+    callback=accept_shared_options,
+    help="Manage roles, which are sets of rights.",
+    epilog=examples("ringhold role set shop read,write:orders/ query:orders_"),
+    no_args_is_help=True,
+)
+token = typer.Typer(
+    name="token",
+    cls=CommandGroup,
+    callback=accept_shared_options,
+    help="Manage tokens, by which users are recognised.",
+    epilog=examples("ringhold token create shop --expires-in 90d", "ringhold token revoke 1f0c3a9be2d4"),
+    no_args_is_help=True,
+)
+app = typer.Typer()
+for group in (user, role, token):
+    app.add_typer(group, rich_help_panel=PANEL)
+
+
+@user.command("create", epilog=examples("ringhold user create root --role admin -o plain > token"))
+@with_client_options
+def create_user(options: ClientOptions, name: UserName, role: Roles = None) -> None:
+    """Create a user and print its first token.
+
+    The first user must have the role admin, and must be created on the machine of a node. From then on, each request
+    needs a token. The token can't be shown again.
+    """
+    with options.connect() as client:
+        if any(user.name == name for user in client.list_access().users):
+            raise CommandFailed(f"user {name} exists; `ringhold user set` changes its roles")
+        created = client.create_user(name, roles=role or ())
+    show_token(options, f"user {name} created", created)
+
+
+@user.command("set", epilog=examples("ringhold user set shop --role orders --role metrics"))
+@with_client_options
+def set_roles(options: ClientOptions, name: UserName, role: Roles = None, force: Force = False) -> None:
+    """Replace the roles of a user."""
+    from ...client import User
+
+    changed = User(name, tuple(role or ()))
+    check_change(options, changed, force=force)
+    change(options, f"user {name} changed", changed)
+
+
+@user.command("delete", epilog=examples("ringhold user delete shop"))
+@with_client_options
+def delete_user(options: ClientOptions, name: UserName, force: Force = False) -> None:
+    """Delete a user with all tokens.
+
+    The last administrator can't be deleted. `ringhold user delete-all` removes the access control.
+    """
+    from ...client import DeleteUser
+
+    check_change(options, DeleteUser(name), force=force)
+    change(options, f"user {name} deleted", DeleteUser(name))
+
+
+@user.command("delete-all", epilog=examples("ringhold user delete-all"))
+@with_client_options
+def delete_all_users(options: ClientOptions) -> None:
+    """Delete all users and tokens. Everything is then allowed to everybody, without a token."""
+    from ...client import DeleteAllUsers
+
+    change(options, "all users deleted: every request is allowed", DeleteAllUsers())
+
+
+@user.command("list", epilog=examples("ringhold user list"))
+@with_client_options
+def list_users(options: ClientOptions) -> None:
+    """Show all users and their roles."""
+    from ..views.access import users_view
+
+    with options.connect() as client:
+        options.show(users_view(client.list_access()))
+
+
+@role.command(
+    "set",
+    epilog=examples(
+        "ringhold role set shop read,write:orders/ query:orders_ cluster.view",
+        "ringhold role set jobs read,write:jobs/ --requests-per-s-max 500",
+    ),
+)
+@with_client_options
+def set_role(
+    options: ClientOptions,
+    name: RoleName,
+    grants: Annotated[
+        list[str], typer.Argument(metavar="RIGHT[,RIGHT][:PREFIX]", help="What the role allows.", show_default=False)
+    ],
+    requests_per_s_max: Annotated[
+        int, typer.Option(min=0, metavar="N", help="Requests per second, of each user on each node. 0: no limit.")
+    ] = 0,
+    written_bytes_per_s_max: Annotated[
+        int, typer.Option(min=0, metavar="N", help="Bytes of mutations per second, likewise.")
+    ] = 0,
+    force: Force = False,
+) -> None:
+    """Create a role, or replace its rights and limits.
+
+    Rights: read, write and watch for keys with a prefix, query for indexes whose name has a prefix, cluster.view,
+    cluster.change, metrics and admin. Without a colon and a prefix, the right is granted for all keys or indexes.
+    """
+    from ....ring.access import InvalidAccessRules, Role
+
+    parsed = tuple(grant for text in grants for grant in parse_grants(text))
+    try:
+        changed = Role(name, parsed, requests_per_s_max, written_bytes_per_s_max)
+    except InvalidAccessRules as error:
+        raise CommandFailed(str(error), ExitCode.USAGE) from error
+    check_change(options, changed, force=force)
+    change(options, f"role {name} set", changed)
+
+
+@role.command("delete", epilog=examples("ringhold role delete shop"))
+@with_client_options
+def delete_role(options: ClientOptions, name: RoleName) -> None:
+    """Delete a role that no user has."""
+    from ...client import DeleteRole
+
+    check_change(options, DeleteRole(name), force=False)
+    change(options, f"role {name} deleted", DeleteRole(name))
+
+
+@role.command("list", epilog=examples("ringhold role list"))
+@with_client_options
+def list_roles(options: ClientOptions) -> None:
+    """Show all roles, their rights and their limits."""
+    from ..views.access import roles_view
+
+    with options.connect() as client:
+        options.show(roles_view(client.list_access()))
+
+
+@token.command("create", epilog=examples("ringhold token create shop --expires-in 90d -o plain > token"))
+@with_client_options
+def create_token(
+    options: ClientOptions,
+    name: UserName,
+    expires_in: Annotated[
+        str | None, typer.Option("--expires-in", metavar="TIME", help="Such as 90d, 12h or 30m. Default: never.")
+    ] = None,
+    description: Annotated[str, typer.Option("--description", metavar="TEXT", help="What the token is for.")] = "",
+) -> None:
+    """Create another token for a user and print it. It can't be shown again."""
+    expires_in_s = None if expires_in is None else parse_duration(expires_in).total_seconds()
+    with options.connect() as client:
+        created = client.create_token(name, expires_in_s=expires_in_s, description=description)
+    show_token(options, f"token for user {name} created", created)
+
+
+@token.command("revoke", epilog=examples("ringhold token revoke 1f0c3a9be2d4"))
+@with_client_options
+def revoke_token(
+    options: ClientOptions,
+    token_id: Annotated[str, typer.Argument(metavar="ID", help="The id from `token list`.", show_default=False)],
+    force: Force = False,
+) -> None:
+    """Revoke a token. When the command returns, all nodes refuse it, except for those that it names."""
+    from ...client import RevokeToken
+
+    check_change(options, RevokeToken(token_id), force=force)
+    change(options, f"token {token_id} revoked", RevokeToken(token_id))
+
+
+@token.command("list", epilog=examples("ringhold token list"))
+@with_client_options
+def list_tokens(options: ClientOptions) -> None:
+    """Show the ids, users and expiry of all tokens."""
+    from ..views.access import tokens_view
+
+    with options.connect() as client:
+        options.show(tokens_view(client.list_access()))
+
+
+@app.command("whoami", rich_help_panel=PANEL, epilog=examples("ringhold whoami"))
+@with_client_options
+def show_identity(options: ClientOptions) -> None:
+    """Show your user, its rights and its limits."""
+    from ..views.access import identity_view
+
+    with options.connect() as client:
+        options.show(identity_view(client.whoami()))
+
+
+def change(options: ClientOptions, what: str, *operations: "AccessOperation") -> None:
+    """Change the access rules. `what` says in words what was changed."""
+    from ..views.access import access_change_view
+
+    with options.connect() as client:
+        changed = client.change_access(*operations)
+    options.show(access_change_view(what, changed))
+    if changed.unconfirmed_nodes:
+        late = ", ".join(changed.unconfirmed_nodes)
+        print_error(f"warning: not confirmed by {late}, where the old rules may hold for a few more seconds")
+
+
+def check_change(options: ClientOptions, operation: "AccessOperation", *, force: bool) -> None:
+    """Raises CommandFailed if the operation names something that does not exist, or locks the administrators out.
+
+    Nodes accept both: a change must be repeatable, and programs may take the last token on purpose.
+    """
+    from ....ring.access import ADMIN_ROLE, DeleteRole, DeleteUser, RevokeToken, User
+
+    with options.connect() as client:
+        access = client.list_access()
+    match operation:
+        case User(name) | DeleteUser(name) if all(user.name != name for user in access.users):
+            raise CommandFailed(f"there is no user {name}")
+        case DeleteRole(ADMIN_ROLE.name):
+            raise CommandFailed(f"the role {ADMIN_ROLE.name} can't be deleted")
+        case DeleteRole(name) if all(role.name != name for role in access.roles):
+            raise CommandFailed(f"there is no role {name}")
+        case RevokeToken(token_id) if all(token.id != token_id for token in access.tokens):
+            raise CommandFailed(f"there is no token with the id {token_id}; `ringhold token list` shows the ids")
+    if not force and takes_last_admin_token(access, operation, now_ms=int(time.time() * 1000)):
+        raise CommandFailed(
+            "no administrator would have a valid token afterwards, so nobody could change the rules without a "
+            "certificate. Create another one first with `ringhold token create`, or add --force"
+        )
+
+
+def takes_last_admin_token(access: "AccessList", operation: "AccessOperation", now_ms: int) -> bool:
+    """Whether an unexpired token has the right `admin` before the operation, and none after it."""
+    from ....ring.access import HASH_BYTES, AccessRules, InvalidAccessRules, Right, Token
+
+    def has_admin_token(rules: AccessRules) -> bool:
+        permissions = rules.permissions()
+        return any(permissions[token.user].allows(Right.ADMIN) for token in rules.tokens)
+
+    valid = [each for each in access.tokens if not 0 < each.expires_at_ms <= now_ms]
+    tokens = tuple(Token(bytes.fromhex(each.id).ljust(HASH_BYTES), each.user) for each in valid)  # an id begins a hash
+    before = AccessRules(access.users, access.roles, tokens)
+    try:
+        return has_admin_token(before) and not has_admin_token(before.changed([operation]))
+    except InvalidAccessRules:
+        return False  # the cluster refuses the change, and says why
+
+
+def show_token(options: ClientOptions, what: str, token: str) -> None:
+    """Print a new token. If stdout is a file, only its owner can read it afterwards: a shell creates it for all."""
+    from ..views.access import token_view
+
+    try:
+        with suppress(io.UnsupportedOperation):  # stdout has no descriptor
+            if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
+                set_mode(sys.stdout.fileno(), 0o600)
+    except OSError as error:  # the token exists, and can't be shown again
+        print_error(f"warning: others may be able to read the file with the token: {error.strerror}")
+    options.show(token_view(what, token))
+
+
+def parse_grants(text: str) -> "list[Grant]":
+    """The grants of an argument. Raises CommandFailed.
+
+    >>> [(grant.right.value, grant.prefix) for grant in parse_grants("read,write:orders/")]
+    [('read', b'orders/'), ('write', b'orders/')]
+    """
+    from ....ring.access import Grant, InvalidAccessRules, Right
+    from ..options import as_bytes
+
+    names, colon, prefix = text.partition(":")
+    if colon and not prefix:  # as after `read:$PREFIX` with an unset variable
+        raise CommandFailed(
+            f"{text!r} has an empty prefix; to grant all keys or indexes, write {names!r}", ExitCode.USAGE
+        )
+    try:
+        return [Grant(Right(name), as_bytes(prefix)) for name in names.split(",")]
+    except InvalidAccessRules as error:
+        raise CommandFailed(f"{text!r}: {error}", ExitCode.USAGE) from error
+    except ValueError as error:
+        raise CommandFailed(f"{text!r} has an unknown right; known are {', '.join(Right)}", ExitCode.USAGE) from error

@@ -1,0 +1,102 @@
+"""`bench`: measures the throughput and the latencies of a cluster."""
+
+import os
+from enum import StrEnum
+from math import inf, isnan
+from typing import Annotated
+
+import typer
+
+from ...durations import parse_duration
+from ...limits import MIB
+from ..errors import CommandFailed, ExitCode
+from ..options import ClientOptions, as_bytes, examples, with_client_options
+from .cluster import PANEL
+
+DURATION = "10s"
+CLOSED_LOOP_CONCURRENCY = 32
+OPEN_LOOP_CONCURRENCY = 1_024
+
+
+class WorkloadName(StrEnum):
+    A = "a"
+    B = "b"
+    C = "c"
+    D = "d"
+    E = "e"
+    F = "f"
+
+
+WorkloadArgument = Annotated[
+    WorkloadName,
+    typer.Argument(
+        metavar="WORKLOAD",
+        case_sensitive=False,
+        help="a: 50 % updates; b: 5 % updates; c: only reads; d: reads of new records; e: scans; f: read-modify-write.",
+    ),
+]
+Concurrency = Annotated[
+    int | None,
+    typer.Option(
+        metavar="N",
+        min=1,
+        max=4_096,
+        help=f"Operations at once. Default: {CLOSED_LOOP_CONCURRENCY}; with --rate at most {OPEN_LOOP_CONCURRENCY}.",
+    ),
+]
+
+app = typer.Typer()
+
+
+@app.command(
+    "bench",
+    rich_help_panel=PANEL,
+    epilog=examples(
+        "ringhold bench a",
+        "ringhold bench c --records 100000 --concurrency 128 --duration 1m",
+        "ringhold bench b --rate 2000 -o json",
+    ),
+)
+@with_client_options
+def run_bench(
+    options: ClientOptions,
+    name: WorkloadArgument = WorkloadName.A,
+    records: Annotated[int, typer.Option(metavar="N", min=1, help="Records to load before the run.")] = 10_000,
+    value_bytes: Annotated[int, typer.Option(metavar="N", min=1, max=MIB, help="Size of each value.")] = 1_000,
+    duration: Annotated[str | None, typer.Option(metavar="TIME", help=f"Time to run. Default: {DURATION}.")] = None,
+    operations: Annotated[int | None, typer.Option(metavar="N", min=1, max=10**12, help="Stop after N.")] = None,
+    concurrency: Concurrency = None,
+    rate: Annotated[
+        float | None, typer.Option(metavar="N", min=1, max=100_000, help="Start N operations each second: open loop.")
+    ] = None,
+    prefix: Annotated[str, typer.Option(metavar="P", help="Start of all keys of the run.")] = "ringhold-bench/",
+) -> None:
+    """Measure throughput and latencies with a workload of YCSB.
+
+    Loads records under a new prefix, runs the workload, and deletes them. Without `--rate`, each operation starts when
+    another has ended, which shows the highest throughput. With it, latencies include the time that an operation has
+    waited to be sent, which shows what users would see. The exit code is 1 if an operation has failed.
+    """
+    if rate is not None and isnan(rate):
+        raise CommandFailed("--rate is not a number", ExitCode.USAGE)
+    import asyncio
+
+    from ..bench.measurement import BenchPace
+    from ..bench.run import deleted_afterwards, load_and_measure
+    from ..bench.workloads import WORKLOADS, BenchRecords
+    from ..views.bench import bench_view
+
+    pace = BenchPace(
+        concurrency=concurrency or (OPEN_LOOP_CONCURRENCY if rate else CLOSED_LOOP_CONCURRENCY),
+        timeout_s=options.timeout_s,
+        rate=rate,
+        duration_s=inf if operations and duration is None else parse_duration(duration or DURATION).total_seconds(),
+        operations=operations,
+    )
+    loaded = BenchRecords(as_bytes(f"{prefix}{os.urandom(6).hex()}/"), records, value_bytes)
+    stopped = asyncio.Event()
+    with options.connect() as client, deleted_afterwards(client, loaded.prefix):
+        result = asyncio.run(load_and_measure(options, WORKLOADS[name], loaded, pace, stopped))
+        options.show(bench_view(WORKLOADS[name], loaded, pace, result))
+    if stopped.is_set() or result.errors:
+        raise typer.Exit(ExitCode.INTERRUPTED if stopped.is_set() else ExitCode.FAILURE)

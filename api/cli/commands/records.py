@@ -1,0 +1,334 @@
+"""`set`, `get`, `delete`, `incr`, `touch` and `resolve`: commands that read and write records by their keys."""
+
+import sys
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from ...durations import NEVER, parse_ttl
+from ...errors import format_key
+from ...json_forms import TypeName
+from ..errors import CommandFailed, ExitCode
+from ..index_values import indexes_of
+from ..options import ClientOptions, as_bytes, examples, optional_bytes, read_input, with_client_options
+from ..output import OutputFormat, count_text, json_line, show_table, write_stdout
+from ..parsers import RecordCommand
+
+if TYPE_CHECKING:
+    from ...client import Consistency
+    from ...client.operations import IncrementOptions, RangeOptions, SetOptions
+
+PANEL = "Records"
+ANSWER_BYTES_MAX = 4_096  # of the answer to a question: a line of a terminal
+
+Key = Annotated[str, typer.Argument(metavar="KEY", help="The key of the record.", show_default=False)]
+KeyPrefix = Annotated[str | None, typer.Option("--prefix", metavar="P", help="Select keys that start with P.")]
+KeyStart = Annotated[str | None, typer.Option("--from", metavar="A", help="Select keys from A, inclusive.")]
+KeyEnd = Annotated[str | None, typer.Option("--to", metavar="B", help="Select keys up to B, exclusive.")]
+Stale = Annotated[
+    bool,
+    typer.Option("--stale", help="Read from any replica. The answer may be out of date and says by how much."),
+]
+Ttl = Annotated[
+    str, typer.Option("--ttl", metavar="TIME", help=f"Expire after this time: 500ms, 2s, 5m, 1h, 7d, or `{NEVER}`.")
+]
+IfAbsent = Annotated[bool, typer.Option("--if-absent", help="Only if the key does not exist.")]
+IfPresent = Annotated[bool, typer.Option("--if-present", help="Only if the key exists.")]
+IfVersion = Annotated[
+    int | None, typer.Option("--if-version", metavar="N", min=1, help="Only if the record has version N.")
+]
+Previous = Annotated[bool, typer.Option("--previous", help="Also show the record before the change.")]
+
+app = typer.Typer()
+
+
+@app.command(
+    "set",
+    cls=RecordCommand,
+    rich_help_panel=PANEL,
+    epilog=examples(
+        "ringhold set greeting hello",
+        "ringhold set session:9 ada --ttl 5m --if-absent",
+        "ringhold set user:7 @user.json --index city=Paris --index tag=new",
+        "ringhold set user:8 Ada --typed-index age=number:36",
+        "date | ringhold set now -",
+    ),
+)
+@with_client_options
+def set_record(
+    options: ClientOptions,
+    key: Key,
+    value: Annotated[
+        str,
+        typer.Argument(
+            metavar="VALUE", help="The value. `-` reads it from stdin, `@path` from a file.", show_default=False
+        ),
+    ],
+    index: Annotated[
+        list[str] | None,
+        typer.Option("--index", metavar="NAME=VALUE", help="Index entry of the record. Repeatable."),
+    ] = None,
+    typed_index: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--typed-index",
+            metavar="NAME=TYPE:VALUE",
+            help=f"Index entry that is not a text. TYPE is {', '.join(TypeName)}. Repeatable.",
+        ),
+    ] = None,
+    ttl: Ttl = NEVER,
+    keep_ttl: Annotated[
+        bool, typer.Option("--keep-ttl", help="Keep the TTL of the record. `--ttl` is then only for a new one.")
+    ] = False,
+    if_absent: IfAbsent = False,
+    if_present: IfPresent = False,
+    if_version: IfVersion = None,
+    previous: Previous = False,
+) -> None:
+    """Store a record: a value and its index entries under a key.
+
+    Replaces an existing record, including its index entries and its TTL. The exit code is 6 if a condition is not met.
+    """
+    from ..views.records import previous_view, set_view
+
+    indexes = indexes_of(index or [], typed_index or [])
+    given: SetOptions = {**write_options(ttl, if_absent, if_present, if_version), "keep_ttl": keep_ttl}
+    content = read_input(value.removeprefix("@"), "the value") if value == "-" or value[:1] == "@" else as_bytes(value)
+    name = as_bytes(key)
+    with options.connect() as client:
+        if previous:
+            version, before = client.set(name, content, indexes, return_previous=True, **given)
+            options.show(previous_view(set_view(name, version), before))
+        else:
+            options.show(set_view(name, client.set(name, content, indexes, **given)))
+
+
+def write_options(ttl: str, if_absent: bool, if_present: bool, if_version: int | None) -> "IncrementOptions":
+    """The TTL and the condition as arguments for the client. Raises CommandFailed if there are several conditions."""
+    if if_absent + if_present + (if_version is not None) > 1:
+        raise CommandFailed("give only one of --if-absent, --if-present and --if-version", ExitCode.USAGE)
+    return {"ttl": parse_ttl(ttl), "if_absent": if_absent, "if_present": if_present, "if_version": if_version}
+
+
+@app.command(
+    "get",
+    cls=RecordCommand,
+    rich_help_panel=PANEL,
+    epilog=examples(
+        "ringhold get greeting",
+        "ringhold get user:7 user:8",
+        "ringhold get photo -o plain > photo.jpg",
+        "ringhold get user:7 -o json | jq -r .value",
+        "ringhold get user:7 --stale",
+    ),
+)
+@with_client_options
+def get_records(
+    options: ClientOptions,
+    keys: Annotated[list[str], typer.Argument(metavar="KEY...", help="One or more keys.", show_default=False)],
+    stale: Stale = False,
+) -> None:
+    """Show the records stored under one or more keys.
+
+    With one key and `-o plain`, prints only the bytes of the value. The exit code is 3 if a key does not exist.
+    """
+    from ..views.records import age_line, record_plain, record_view, scan_table
+
+    names = list(map(as_bytes, keys))
+    with options.connect() as client:
+        if len(names) == 1:
+            options.show(record_view(client.get(names[0], consistency=consistency_of(stale))))
+            return
+        records = client.get_many(names, consistency=consistency_of(stale))
+    found = [record for record in records if record is not None]
+    if options.output is not OutputFormat.TABLE:
+        for record in found:
+            is_json = options.output is OutputFormat.JSON
+            write_stdout(json_line(record_view(record).json()) if is_json else record_plain(record))
+    elif found:
+        show_table(scan_table(found))
+        if stale:
+            ages = [record.behind_ms for record in found]
+            show_table(age_line(None if None in ages else max(age or 0 for age in ages)))
+    if missing := [format_key(name) for name, record in zip(names, records, strict=True) if record is None]:
+        sys.stdout.flush()
+        raise CommandFailed(f"{count_text(len(missing), 'key')} not found: {', '.join(missing)}", ExitCode.NOT_FOUND)
+
+
+def consistency_of(stale: bool) -> "Consistency":
+    return "stale" if stale else "linearizable"
+
+
+@app.command(
+    "delete",
+    cls=RecordCommand,
+    rich_help_panel=PANEL,
+    epilog=examples(
+        "ringhold delete greeting",
+        "ringhold delete lock --if-version 7",
+        "ringhold delete --prefix session:",
+        "ringhold delete --from log/2025 --to log/2026 --yes",
+    ),
+)
+@with_client_options
+def delete_records(
+    options: ClientOptions,
+    key: Annotated[str | None, typer.Argument(metavar="KEY", help="The key of the record.", show_default=False)] = None,
+    if_present: IfPresent = False,
+    if_version: IfVersion = None,
+    previous: Previous = False,
+    prefix: KeyPrefix = None,
+    start: KeyStart = None,
+    end: KeyEnd = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only count the selected records.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Delete the selected records without asking.")] = False,
+) -> None:
+    """Delete a record, or all records with a prefix or in a range.
+
+    Succeeds if the key does not exist. The exit code is 6 if a condition is not met. The records of a prefix or a range
+    are counted first, and deleted if you confirm it. They are not deleted in one atomic step.
+    """
+    from ..views.records import delete_range_view, delete_view, dry_run_view, previous_view
+
+    if (key is None) == ((prefix, start, end) == (None, None, None)):
+        raise CommandFailed("give either a KEY, or --prefix, or --from and --to", ExitCode.USAGE)
+    if key is None and (if_present or if_version or previous):
+        raise CommandFailed("--if-present, --if-version and --previous need a KEY", ExitCode.USAGE)
+    if key is not None and dry_run:
+        raise CommandFailed("--dry-run needs --prefix, or --from and --to", ExitCode.USAGE)
+    if if_present and if_version:
+        raise CommandFailed("give only one of --if-present and --if-version", ExitCode.USAGE)
+    name, selection = optional_bytes(key), key_range(prefix, start, end)
+    with options.connect() as client:
+        if name is not None and previous:
+            version, before = client.delete(name, if_present=if_present, if_version=if_version, return_previous=True)
+            options.show(previous_view(delete_view(name, version), before))
+        elif name is not None:
+            options.show(delete_view(name, client.delete(name, if_present=if_present, if_version=if_version)))
+        elif dry_run:
+            options.show(dry_run_view(client.delete_range(**selection, dry_run=True)))
+        elif yes or is_deletion_confirmed(client.delete_range(**selection, dry_run=True)):
+            options.show(delete_range_view(client.delete_range(**selection)))
+        else:
+            options.show(delete_range_view(0))
+
+
+def check_key_range(prefix: str | None, start: str | None, end: str | None) -> None:
+    """Raises CommandFailed if there are two selections."""
+    if prefix is not None and (start is not None or end is not None):
+        raise CommandFailed("give either --prefix, or --from and --to", ExitCode.USAGE)
+
+
+def key_range(prefix: str | None, start: str | None, end: str | None) -> "RangeOptions":
+    """The selection as arguments for the client. Raises CommandFailed if there are two."""
+    check_key_range(prefix, start, end)
+    selection: RangeOptions = {"prefix": optional_bytes(prefix)}
+    if start is not None:
+        selection["start"] = as_bytes(start)
+    if end is not None:
+        selection["end"] = as_bytes(end)
+    return selection
+
+
+def is_deletion_confirmed(count: int) -> bool:
+    """Ask whether to delete `count` records. False if there are none. Raises CommandFailed unless the answer is yes."""
+    if not count:
+        return False
+    typer.echo(f"Delete {count_text(count, 'record')}? [y/N] ", nl=False, err=True)
+    answer = sys.stdin.buffer.readline(ANSWER_BYTES_MAX)
+    if not sys.stdin.isatty() or not answer.endswith(b"\n"):
+        typer.echo(err=True)
+    if answer.strip().lower() not in (b"y", b"yes"):
+        raise CommandFailed("nothing was deleted" if answer else "nothing was deleted: confirm it, or add --yes")
+    return True
+
+
+@app.command(
+    "incr",
+    cls=RecordCommand,
+    rich_help_panel=PANEL,
+    epilog=examples(
+        "ringhold incr visits", "ringhold incr stock:7 -3 --if-present", "ringhold incr logins:ada --ttl 1h"
+    ),
+)
+@with_client_options
+def increment_record(
+    options: ClientOptions,
+    key: Key,
+    by: Annotated[int, typer.Argument(metavar="BY", help="The number to add. It may be negative.")] = 1,
+    ttl: Ttl = NEVER,
+    if_absent: IfAbsent = False,
+    if_present: IfPresent = False,
+    if_version: IfVersion = None,
+    previous: Previous = False,
+) -> None:
+    """Add to the number in a record, and print the new number.
+
+    A key that does not exist counts from 0, and gets the `--ttl`. One that exists keeps its index entries and its TTL.
+    """
+    from ..views.records import increment_view, previous_view
+
+    name, given = as_bytes(key), write_options(ttl, if_absent, if_present, if_version)
+    with options.connect() as client:
+        if previous:
+            number, before = client.increment(name, by, return_previous=True, **given)
+            options.show(previous_view(increment_view(name, number), before))
+        else:
+            options.show(increment_view(name, client.increment(name, by, **given)))
+
+
+@app.command(
+    "touch",
+    cls=RecordCommand,
+    rich_help_panel=PANEL,
+    epilog=examples("ringhold touch session:9 --ttl 30m", f"ringhold touch session:9 --ttl {NEVER}"),
+)
+@with_client_options
+def touch_record(options: ClientOptions, key: Key, ttl: Ttl, if_version: IfVersion = None) -> None:
+    """Set, renew or remove the TTL of a record.
+
+    Its value and version do not change. The exit code is 3 if the key does not exist.
+    """
+    from ..views.records import touch_view
+
+    lifetime = parse_ttl(ttl)
+    with options.connect() as client:
+        version = client.touch(as_bytes(key), lifetime, if_version=if_version)
+    options.show(touch_view(as_bytes(key), version, lifetime))
+
+
+@app.command(
+    "resolve",
+    rich_help_panel=PANEL,
+    epilog=examples("ringhold resolve greeting --request-id 5f1c77b09a2e4d38 --anchor 81234"),
+)
+@with_client_options
+def resolve_outcome(
+    options: ClientOptions,
+    key: Key,
+    request_id: Annotated[
+        str,
+        typer.Option("--request-id", metavar="HEX", help="The request id in the error message.", show_default=False),
+    ],
+    anchor: Annotated[
+        int, typer.Option("--anchor", metavar="N", min=1, help="The anchor in the error message.", show_default=False)
+    ],
+) -> None:
+    """Find out whether a write with an unknown outcome was applied.
+
+    When a write gets no answer, its error message contains the `resolve` command to run. If the write was
+    not applied, it never will be, so it can be repeated. After five minutes the outcome can't be determined any longer,
+    and the exit code is 5.
+    """
+    from ...client import RequestOutcome
+    from ..views.records import resolution_view
+
+    try:
+        identity = bytes.fromhex(request_id)
+    except ValueError as error:
+        raise CommandFailed(f"--request-id: {request_id!r} is not a hexadecimal number", ExitCode.USAGE) from error
+    with options.connect() as client:
+        resolution = client.resolve(request_id=identity, anchor=anchor, key=as_bytes(key))
+    options.show(resolution_view(as_bytes(key), resolution))
+    if resolution.outcome is RequestOutcome.UNKNOWN:
+        raise typer.Exit(ExitCode.IN_DOUBT)

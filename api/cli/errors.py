@@ -1,0 +1,119 @@
+"""Exit codes and error messages of commands. See docs/cli.md."""
+
+import shlex
+import sys
+from enum import IntEnum
+
+from ..errors import (
+    ConditionNotMet,
+    Incomplete,
+    InDoubt,
+    InvalidRequest,
+    KeyNotFound,
+    Overloaded,
+    RingholdError,
+    TimedOut,
+    Unavailable,
+)
+from ..system import IS_POSIX
+from .escaping import escaped
+
+
+class ExitCode(IntEnum):
+    OK = 0
+    FAILURE = 1
+    USAGE = 2
+    NOT_FOUND = 3
+    UNAVAILABLE = 4
+    IN_DOUBT = 5
+    CONDITION_NOT_MET = 6
+    INTERRUPTED = 130
+
+
+class CommandFailed(Exception):
+    """Ends a command with an exit code. The message is printed to stderr."""
+
+    def __init__(self, message: str, exit_code: ExitCode = ExitCode.FAILURE) -> None:
+        super().__init__(message)
+        self.exit_code = exit_code
+
+
+def check_nodes_run_here() -> None:
+    """Raises CommandFailed on Windows. Call it before importing the code of a node."""
+    if not IS_POSIX:
+        raise CommandFailed(
+            "nodes and their data folders need Linux or macOS. On Windows, use WSL or the container image"
+        )
+
+
+def exit_code_of(error: RingholdError) -> ExitCode:
+    """The exit code for an error of the client.
+
+    >>> exit_code_of(KeyNotFound("KEY_NOT_FOUND", "key not found"))
+    <ExitCode.NOT_FOUND: 3>
+    """
+    match error:
+        case KeyNotFound():
+            return ExitCode.NOT_FOUND
+        case ConditionNotMet():
+            return ExitCode.CONDITION_NOT_MET
+        case TimedOut() | InDoubt():
+            return ExitCode.IN_DOUBT
+        case Unavailable() | Incomplete() | Overloaded():
+            return ExitCode.UNAVAILABLE
+        case InvalidRequest():
+            return ExitCode.USAGE
+        case _:
+            return ExitCode.FAILURE
+
+
+def error_message(error: RingholdError) -> str:
+    """The message to print for an error, with what to do if the command line can change it.
+
+    >>> error_message(InDoubt("IN_DOUBT", "no answer in 10 s", {"request_id": "00ff", "anchor": "7", "key": "6b"}))
+    'no answer in 10 s. To find out, run: ringhold resolve --request-id 00ff --anchor 7 -- k'
+    """
+    if error.reason == "UNAUTHENTICATED":
+        return f"{error.message}. Set RINGHOLD_TOKEN, or --token-file to a file with a token"
+    if not isinstance(error, InDoubt) or not error.request_id or not error.anchor or not error.key:
+        return error.message
+    options = f"--request-id {error.request_id.hex()} --anchor {error.anchor}"
+    return f"{error.message}. To find out, run: ringhold resolve {options} -- {shell_quote(error.key)}"
+
+
+def shell_quote(argument: bytes) -> str:
+    """Quote an argument for a shell. White space is escaped, because `print_error` collapses it.
+
+    >>> print(shell_quote("Köln".encode()), shell_quote(b"a'b "), shell_quote(bytes([255])))
+    'Köln' $'a\\x27b\\x20' $'\\xff'
+    """
+    text = argument.decode(errors="surrogateescape")
+    if text.isprintable() and not any(sign.isspace() for sign in text) and "'" not in text:
+        return shlex.quote(text)
+    return (
+        "$'" + "".join(chr(byte) if chr(byte).isalnum() and byte < 128 else f"\\x{byte:02x}" for byte in argument) + "'"
+    )
+
+
+def cannot_read(path: str, error: OSError) -> CommandFailed:
+    """The error to raise if a file can't be read."""
+    return CommandFailed(f"can't read {path}: {error.strerror or error}")
+
+
+def report_failure(error: RingholdError | CommandFailed) -> ExitCode:
+    """Print the error that has ended a command, and return its exit code."""
+    if isinstance(error, CommandFailed):
+        print_error(str(error))
+        return error.exit_code
+    print_error(error_message(error))
+    return exit_code_of(error)
+
+
+def print_error(message: str) -> None:
+    """Print one line to stderr, after `ringhold: `."""
+    print_note(f"ringhold: {' '.join(message.split())}")
+
+
+def print_note(line: str) -> None:
+    """Print one line to stderr. It may contain any data."""
+    print(escaped(line), file=sys.stderr)

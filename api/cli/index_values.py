@@ -1,0 +1,91 @@
+"""Parses index entries and conditions on them, and shows index values. See docs/protocols/index-values.md."""
+
+import os
+import re
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from ..json_forms import TypeName, parse_index_value, typed_text
+from .errors import CommandFailed, ExitCode
+from .output import printable
+
+if TYPE_CHECKING:
+    from ..client.operations import IndexValue, Where
+
+
+def query_value(kind: TypeName | None, argument: str | None) -> "IndexValue | None":
+    """The value of an optional argument, which is a text unless it has a type. Raises InvalidRequest."""
+    if argument is None:
+        return None
+    return os.fsencode(argument) if kind is None else parse_index_value(kind, argument)
+
+
+def indexes_of(entries: Iterable[str], typed_entries: Iterable[str]) -> "dict[str, list[IndexValue]]":
+    """Index entries from `NAME=VALUE` and `NAME=TYPE:VALUE` arguments. Several values of one name keep their order.
+
+    >>> indexes_of(["city=Paris", "tag=a", "tag=b"], ["age=number:36"])
+    {'city': [b'Paris'], 'tag': [b'a', b'b'], 'age': [Decimal('36')]}
+    """
+    indexes: dict[str, list[IndexValue]] = {}
+    for name, _, value in parse_terms("index", "=", entries, typed_entries):
+        indexes.setdefault(name, []).append(value)
+    return indexes
+
+
+def conditions_of(terms: Iterable[str], typed_terms: Iterable[str]) -> "Where":
+    """The conditions of `--where` and `--typed-where`. Raises CommandFailed.
+
+    >>> conditions_of(["city=Paris"], ["age>=number:18", "age<number:65"])
+    {'city': b'Paris', 'age': Between(start=Decimal('18'), end=Decimal('65'), include_end=False)}
+    """
+    from ..client.operations import Between, StartsWith
+
+    by_name: dict[str, list[tuple[str, IndexValue]]] = {}
+    for name, sign, value in parse_terms("where", r"[<>^!]=|[=<>]", terms, typed_terms):
+        by_name.setdefault(name, []).append((sign, value))
+    conditions: dict[str, IndexValue | Between | StartsWith] = {}
+    for name, given in by_name.items():
+        values = dict(given)
+        match sorted(sign for sign, _ in given):
+            case ["="]:
+                conditions[name] = values["="]
+            case ["^="] if isinstance(prefix := values["^="], bytes):
+                conditions[name] = StartsWith(prefix)
+            case ["<"] | [">="] | ["<", ">="]:
+                conditions[name] = Between(values.get(">="), values.get("<"))
+            case ["<="] | ["<=", ">="]:
+                conditions[name] = Between(values.get(">="), values["<="], include_end=True)
+            case _:
+                message = f"--where: {name} can have one `=`, one `^=` with a text, or a range of `>=` and `<` or `<=`"
+                raise CommandFailed(message, ExitCode.USAGE)
+    return conditions
+
+
+def parse_terms(
+    option: str, signs: str, terms: Iterable[str], typed_terms: Iterable[str]
+) -> "list[tuple[str, str, IndexValue]]":
+    """Name, sign and value of each argument of `--OPTION` and `--typed-OPTION`. `signs` is a regular expression."""
+    parsed: list[tuple[str, str, IndexValue]] = []
+    for term in terms:
+        name, *rest = re.split(f"({signs})", term, maxsplit=1)
+        if not name or not rest:
+            raise CommandFailed(f"--{option}: {term!r} is not of the form NAME=VALUE", ExitCode.USAGE)
+        parsed.append((name, rest[0], os.fsencode(rest[1])))
+    for term in typed_terms:
+        name, *rest = re.split(f"({signs})", term, maxsplit=1)
+        kind, colon, value = rest[1].partition(":") if rest else ("", "", "")
+        if not name or not colon or kind not in tuple(TypeName):
+            form = f"NAME=TYPE:VALUE, with a TYPE of {', '.join(TypeName)}"
+            raise CommandFailed(f"--typed-{option}: {term!r} is not of the form {form}", ExitCode.USAGE)
+        parsed.append((name, rest[0], parse_index_value(TypeName(kind), value)))
+    return parsed
+
+
+def index_value_text(value: bytes) -> str:
+    """An index value for a table.
+
+    >>> index_value_text(bytes.fromhex("f9 c0 02 19 99")), index_value_text(b"Paris")
+    ('19.99', 'Paris')
+    """
+    typed = typed_text(value)
+    return printable(typed[1].encode() if typed else value)

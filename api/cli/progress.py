@@ -1,0 +1,104 @@
+"""Progress bars on stderr for commands that take long. Without a terminal nothing is shown."""
+
+import os
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, BinaryIO
+
+from rich.console import Console
+from rich.progress import BarColumn, DownloadColumn, Progress, ProgressColumn, TextColumn, TimeRemainingColumn
+
+from .output import size_text
+from .views.moves import copied_text
+
+if TYPE_CHECKING:
+    from ..bulk.checkpoints import ExportPosition
+    from ..client import ClusterStatus, Move, Record
+    from ..proto.ringhold.v1.cluster_pb2 import ScrubProgress
+
+
+def progress_bar(*columns: ProgressColumn) -> Progress:
+    """A bar that disappears at the end."""
+    console = Console(stderr=True)
+    return Progress(*columns, console=console, transient=True, disable=not console.is_terminal)
+
+
+@contextmanager
+def scrub_progress(node: str) -> "Iterator[Callable[[ScrubProgress], None]]":
+    """A bar that shows how many groups of a node have been read. Yields the function that updates it."""
+    with progress_bar(
+        TextColumn("{task.description}"),
+        BarColumn(),
+        TextColumn("{task.completed:.0f} of {task.total:.0f} groups"),
+        TextColumn("{task.fields[read]}, {task.fields[damaged]} damaged"),
+    ) as progress:
+        task = progress.add_task(node, total=1, read="0 B", damaged=0)
+        damaged = 0
+
+        def update(message: "ScrubProgress") -> None:
+            nonlocal damaged
+            damaged += len(message.damage)
+            read = size_text(message.bytes)
+            progress.update(task, completed=message.groups_done, total=message.groups_total, read=read, damaged=damaged)
+
+        yield update
+
+
+@contextmanager
+def decommission_progress(node: str) -> "Iterator[Callable[[ClusterStatus], None]]":
+    """A bar that shows how many groups have moved away from a node. Yields the function that updates it."""
+    with progress_bar(
+        TextColumn("{task.description}"),
+        BarColumn(),
+        TextColumn("{task.fields[done]} of {task.fields[groups]} groups moved  {task.fields[copied]}"),
+    ) as progress:
+        task = progress.add_task(f"decommissioning {node}", total=None, done=0, groups=0, copied="")
+        groups = 0
+
+        def update(status: "ClusterStatus") -> None:
+            nonlocal groups
+            moves = [move for move in status.moves if node in move.removing]
+            groups = max(groups, len(moves))
+            progress.update(
+                task,
+                total=groups or None,
+                completed=groups - sum(map(remaining_fraction, moves)),
+                done=groups - len(moves),
+                groups=groups,
+                copied=copied_text(moves),
+            )
+
+        yield update
+
+
+def remaining_fraction(move: "Move") -> float:
+    """The part of a move that remains: 1 at the start, or while its size is unknown."""
+    return 1.0 - min(1.0, move.bytes_done / move.bytes_total) if move.bytes_total else 1.0
+
+
+@contextmanager
+def file_progress(source: BinaryIO) -> Iterator[Callable[[int], None]]:
+    """A bar that shows how much of `source` has been read. Yields the function that is called with the current line."""
+    with progress_bar(
+        TextColumn("line {task.fields[line]}"), BarColumn(), DownloadColumn(), TimeRemainingColumn()
+    ) as progress:
+        if progress.disable or not source.seekable():
+            yield lambda _line: None
+            return
+        task = progress.add_task("import", total=os.fstat(source.fileno()).st_size, line=0)
+        yield lambda line: progress.update(task, completed=source.tell(), line=line)
+
+
+def export_progress(
+    pages: "Iterable[list[Record]]", position: "ExportPosition"
+) -> "Generator[list[Record], None, None]":
+    """Yield the pages, and show a bar of the `position` that they advance."""
+    with progress_bar(
+        TextColumn("{task.fields[records]:,} records"),
+        BarColumn(),
+        TextColumn("{task.completed:.0f} of {task.total:.0f} partitions"),
+    ) as progress:
+        task = progress.add_task("export", total=position.segments, records=position.records)
+        for page in pages:
+            progress.update(task, completed=position.next_segment - len(position.last_keys), records=position.records)
+            yield page

@@ -1,0 +1,119 @@
+"""Completes commands and options from the parser of the command line, and keys and index names from the cluster."""
+
+import os
+from collections.abc import Iterable, Iterator, Mapping
+from threading import Thread
+from typing import Any
+
+from prompt_toolkit.completion import CompleteEvent, Completer, Completion, PathCompleter
+from prompt_toolkit.document import Document
+
+from ...client import Client
+from ...errors import RingholdError
+from ..errors import CommandFailed
+from ..options import CONNECTION_OPTIONS
+from ..parsers import split_arguments
+from ..transaction_format import SECTIONS, USAGES
+from ..words import quoted_word, split_last_word
+from .entries import command_words, named_command, open_section, shell_commands
+
+KEYS_MAX = 100
+"""Keys that are offered at once."""
+
+KEY_RANGE_OPTIONS = ("--prefix", "--from", "--to")
+COMPARISON_STARTS = ('value("', 'version("')
+
+
+class ClusterNames:
+    """The keys and index names of the cluster. After an error, or `wait_s` without an answer, nothing is offered."""
+
+    def __init__(self, client: Client, wait_s: float) -> None:
+        self._client = client
+        self._wait_s = wait_s
+        self._indexes: list[str] = []
+        self._listing: Thread | None = None
+
+    def keys(self, prefix: bytes) -> list[bytes]:
+        """The first keys with a prefix. If there are more, the last one follows, so that the common start is right."""
+        try:
+            keys = list(self._client.scan(prefix=prefix, keys_only=True, limit=KEYS_MAX, timeout=self._wait_s))
+            if len(keys) == KEYS_MAX:
+                keys += self._client.scan(prefix=prefix, keys_only=True, limit=1, descending=True, timeout=self._wait_s)
+        except RingholdError:
+            return []
+        return list(dict.fromkeys(keys))
+
+    def indexes(self) -> list[str]:
+        """The nodes count all entries for this. If that takes longer than `wait_s`, a later call gets the result."""
+        if self._listing is None or not self._listing.is_alive():
+            self._listing = Thread(target=self._list_indexes, name="ringhold-indexes", daemon=True)
+            self._listing.start()
+        self._listing.join(self._wait_s)
+        return self._indexes
+
+    def _list_indexes(self) -> None:
+        try:
+            self._indexes = list(self._client.indexes())
+        except (RingholdError, ValueError):  # ValueError: the shell has ended and closed the client
+            self._indexes = []
+
+
+class ShellCompleter(Completer):
+    """`parser` knows all commands."""
+
+    def __init__(self, parser: Any, names: ClusterNames) -> None:
+        self._parser = parser
+        self._names = names
+
+    def get_completions(self, document: Document, complete_event: CompleteEvent) -> Iterator[Completion]:
+        *earlier, line = document.text_before_cursor.split("\n")
+        section = open_section(self._parser, earlier)
+        try:
+            before, typed = split_last_word(line)
+            words = command_words(before)
+        except CommandFailed:
+            return
+        start = len(before) - len(line)
+        if section == SECTIONS[0]:
+            yield from (Completion(text, start) for text in COMPARISON_STARTS if not words and text.startswith(typed))
+            return
+        candidates = USAGES if section and not words else self._candidates(words, typed)
+        for text, summary in candidates.items():
+            if os.fsencode(text).startswith(os.fsencode(typed)):
+                yield Completion(quoted_word(os.fsencode(text)), start, display_meta=summary or None)
+
+    def _candidates(self, words: list[str], typed: str) -> Mapping[str, str]:
+        """The words that may follow, each with its description, if it has one."""
+        names, command, rest = named_command(self._parser, words[1:] if words[:1] == ["help"] else words)
+        split = split_arguments(command, rest)
+        if split.missing:
+            parameter, position = split.last_option, split.last_option.nargs - split.missing
+        elif typed.startswith("-") and "--" not in rest:
+            options = [each for each in command.params if each.param_type_name == "option"]
+            return {name: each.help for each in options if each.name not in CONNECTION_OPTIONS for name in each.opts}
+        elif hasattr(command, "commands"):
+            summaries = {name: each.get_short_help_str() for name, each in command.commands.items()}
+            return {} if split.positional else summaries if names else shell_commands(command)
+        else:
+            arguments = [each for each in command.params if each.param_type_name == "argument"]
+            repeated = [each for each in arguments if each.nargs < 0]
+            parameter, position = next(iter(arguments[len(split.positional) :] or repeated), None), 0
+        if parameter is None or position:
+            return {}
+        selects_keys = names != ["find"] and not any(option.startswith("--index") for option in split.options)
+        if parameter.opts[0] in KEY_RANGE_OPTIONS and not selects_keys:
+            return {}
+        return dict.fromkeys(self._values(parameter, typed), "")
+
+    def _values(self, parameter: Any, typed: str) -> Iterable[str]:
+        """The placeholder in the help of a parameter says what it takes."""
+        placeholder = parameter.metavar or ""
+        if placeholder.startswith("KEY") or parameter.opts[0] in KEY_RANGE_OPTIONS:
+            return map(os.fsdecode, self._names.keys(os.fsencode(typed)))
+        if placeholder.startswith("INDEX"):
+            return self._names.indexes()
+        if placeholder.startswith("NAME="):
+            return [f"{name}=" for name in self._names.indexes()]
+        if placeholder == "FILE":
+            return [typed + path.text for path in PathCompleter().get_completions(Document(typed), CompleteEvent())]
+        return [choice.value for choice in parameter.shell_complete(None, typed)]

@@ -1,0 +1,90 @@
+"""Runs the entries of the shell through the code of the command line."""
+
+import io
+import os
+import sys
+from codecs import BOM_UTF8
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any
+
+from ...errors import RingholdError
+from ...files import UTF_16_MARKS
+from ...limits import MIB
+from ..errors import CommandFailed, ExitCode, report_failure
+from ..options import INPUT_BYTES_MAX, edited_text, read_input
+from ..output import field_table, show_table
+from .entries import OUTSIDE_ONLY, ShellEntry, command_words, entries_of, named_command, shell_commands
+
+
+class ShellExited(Exception):
+    """The user has typed `exit`."""
+
+
+class ShellSession:
+    """`parser` knows all commands. `run_command` runs one and returns its exit code, or raises its error."""
+
+    def __init__(self, parser: Any, run_command: Callable[[Sequence[str]], int]) -> None:
+        self.parser = parser
+        self._run_command = run_command
+
+    def exit_codes(self, lines: Iterable[str]) -> Iterator[int]:
+        """Run one entry for each exit code that is taken. Errors are printed. Raises ShellExited."""
+        for entry in entries_of(self.parser, lines):
+            try:
+                code = self._run(entry)
+            except (RingholdError, CommandFailed) as error:
+                code = report_failure(error)
+            sys.stdout.flush()
+            yield code
+
+    def _run(self, entry: ShellEntry) -> int:
+        match words := command_words(entry.line):
+            case []:
+                return ExitCode.OK
+            case ["exit" | "quit"]:
+                raise ShellExited
+            case ["help"]:
+                show_table(field_table(shell_commands(self.parser).items()))
+                return ExitCode.OK
+            case ["help", *names]:
+                return self._run_command([*names, "--help"])
+        names = named_command(self.parser, words).names
+        if names and names[0] in OUTSIDE_ONLY:
+            raise CommandFailed(f"`ringhold {names[0]}` can't run in the shell", ExitCode.USAGE)
+        if entry.transaction is None:
+            return self._run_command(words)
+        with stdin_of(entry.transaction):
+            return self._run_command(words)
+
+
+@contextmanager
+def stdin_of(text: str) -> Iterator[None]:
+    before, sys.stdin = sys.stdin, io.TextIOWrapper(io.BytesIO(os.fsencode(text)))
+    try:
+        yield
+    finally:
+        sys.stdin = before
+
+
+def run_script(session: ShellSession, failures_max: float) -> int:
+    """Run the lines of stdin until `failures_max` commands have failed. Returns the exit code of the last failure."""
+    last, failures = int(ExitCode.OK), 0
+    with suppress(ShellExited):
+        for code in filter(None, session.exit_codes(lines_of_stdin())):
+            last, failures = code, failures + 1
+            if failures >= failures_max or code == ExitCode.INTERRUPTED:
+                break
+    return last
+
+
+def lines_of_stdin() -> Iterator[str]:
+    """Raises CommandFailed if a line is too long. Does not read ahead, because a command may read the rest."""
+    while line := sys.stdin.buffer.readline(INPUT_BYTES_MAX + 1):
+        if len(line) > INPUT_BYTES_MAX:
+            raise CommandFailed(f"a line is longer than {INPUT_BYTES_MAX // MIB} MiB", ExitCode.USAGE)
+        if line.startswith(UTF_16_MARKS):  # its lines don't end at the byte of a line feed
+            script = line + read_input("-", "a script in UTF-16")
+            yield from map(os.fsdecode, edited_text(script, "the script").splitlines())
+        else:
+            yield os.fsdecode(line.removeprefix(BOM_UTF8).removesuffix(b"\n").removesuffix(b"\r"))

@@ -1,0 +1,113 @@
+"""Formats the effect of a change of the cluster, planned or made."""
+
+from dataclasses import asdict
+from typing import TYPE_CHECKING
+
+from ..output import OutputView, Unwrapped, borderless_table, count_text, size_text, stacked, styled, tab_separated
+from .cluster import natural_order
+from .moves import group_field, group_name
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from rich.console import RenderableType
+
+    from ...client.results import ClusterChange, NodeLoad, PlannedMove
+
+MOVES_SHOWN_MAX = 50  # rows of the table of planned moves
+
+
+def change_view(what: str, change: "ClusterChange") -> OutputView:
+    """The effect of a change. `what` names the change."""
+    return OutputView(
+        table=lambda: stacked(
+            styled(f"{what}: {moves_text(change)}"),
+            *(styled(f"warning: {warning}", "yellow") for warning in change.warnings),
+            *([styled("To watch the progress, run: ringhold status --watch", "dim")] if change.moves else []),
+        ),
+        json=lambda: asdict(change),
+        plain=lambda: tab_separated([[change.epoch]]),
+    )
+
+
+def upgrade_view(level_before: int, change: "ClusterChange", *, is_dry_run: bool) -> OutputView:
+    level = change.feature_level
+    if level == level_before:
+        text = f"the feature level is already {level}, the highest that the nodes support"
+    elif is_dry_run:
+        text = f"all nodes support feature level {level}; the cluster has {level_before}. Nothing was changed."
+    else:
+        text = f"the feature level was raised from {level_before} to {level}"
+    return OutputView(
+        table=lambda: styled(text),
+        json=lambda: {"epoch": change.epoch, "feature_level_before": level_before, "feature_level": level},
+        plain=lambda: tab_separated([[level]]),
+    )
+
+
+def plan_view(plan: "ClusterChange") -> OutputView:
+    return OutputView(
+        table=lambda: plan_table(plan),
+        json=lambda: asdict(plan),
+        plain=lambda: tab_separated(
+            [group_field(move.partition), ",".join(move.adding) or "-", ",".join(move.removing) or "-", move.bytes]
+            for move in plan.moves
+        ),
+    )
+
+
+def plan_table(plan: "ClusterChange") -> "RenderableType":
+    parts: list[RenderableType] = [styled(f"planned: {moves_text(plan)}", "bold")]
+    if plan.replication_factor:
+        reached = plan.effective_replication_factor
+        limit = f", only {reached} possible" if reached < plan.replication_factor else ""
+        parts.append(styled(f"replication factor {plan.replication_factor}{limit}"))
+    parts.append(Unwrapped(loads_table(plan.loads)))
+    if plan.moves:
+        parts.append(Unwrapped(moves_table(plan.moves)))
+    parts += [styled(f"warning: {warning}", "yellow") for warning in plan.warnings]
+    return stacked(*parts, styled("Nothing was changed.", "dim"))
+
+
+def moves_table(moves: "Sequence[PlannedMove]") -> "RenderableType":
+    table = borderless_table("group", "to", "from", figures=["bytes"])
+    for move in moves[:MOVES_SHOWN_MAX]:
+        names = (", ".join(move.adding) or "-", ", ".join(move.removing) or "-")
+        table.add_row(group_name(move.partition), *map(styled, names), size_text(move.bytes))
+    rest = len(moves) - MOVES_SHOWN_MAX
+    return stacked(table, styled(f"and {rest} more (-o json shows all)", "dim")) if rest > 0 else table
+
+
+def loads_table(loads: "Sequence[NodeLoad]") -> "RenderableType":
+    """The load of each node before and after the change."""
+    table = borderless_table("node", "host", "zone", figures=["replicas", "leads", "bytes"])
+    for load in sorted(loads, key=lambda each: natural_order(each.name)):
+        figures = (
+            (str(load.replicas_before), str(load.replicas_after)),
+            (str(load.leaders_before), str(load.leaders_after)),
+            (size_text(load.bytes_before), size_text(load.bytes_after)),
+        )
+        table.add_row(
+            *map(styled, (load.name, load.host or "-", load.zone or "-")),
+            *(styled(old, "dim") if old == new else styled(f"{old} → {new}", "bold") for old, new in figures),
+        )
+    return table
+
+
+def moves_text(change: "ClusterChange") -> str:
+    """The number of moves, and the bytes and the time that they take."""
+    if not change.moves:
+        return "no moves"
+    time = f", about {duration_text(change.seconds)}" if change.seconds > 0 else ""
+    return f"{count_text(len(change.moves), 'move')}, {size_text(change.bytes)} to copy{time}"
+
+
+def duration_text(seconds: float) -> str:
+    """A human-readable duration.
+
+    >>> duration_text(0.2), duration_text(89), duration_text(900), duration_text(9_000)
+    ('1 s', '89 s', '15 min', '2.5 h')
+    """
+    if seconds < 90:
+        return f"{max(1.0, seconds):.0f} s"
+    return f"{seconds / 60:.0f} min" if seconds < 5_400 else f"{seconds / 3_600:.1f} h"

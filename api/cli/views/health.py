@@ -1,0 +1,59 @@
+"""Formats the health of the cluster for `health` and `status`."""
+
+from dataclasses import asdict
+from typing import TYPE_CHECKING
+
+from ..output import OutputView, Unwrapped, styled, tab_separated
+
+if TYPE_CHECKING:
+    from rich.console import RenderableType
+
+    from ...client.results import ClusterStatus
+
+HEALTH_STYLES = {
+    "HEALTHY": ("healthy", "green"),
+    "DEGRADED": ("degraded, but serving", "yellow"),
+    "NOT_SERVING": ("not serving", "bold red"),
+}
+"""Text and style of each health state."""
+
+
+def health_view(status: "ClusterStatus") -> OutputView:
+    return OutputView(
+        table=lambda: Unwrapped(styled(health_text(status), HEALTH_STYLES[status.health][1])),
+        json=lambda: {"health": status.health, "problems": [asdict(problem) for problem in status.problems]},
+        plain=lambda: tab_separated([[status.health, reasons_text(status)]]),
+    )
+
+
+def health_text(status: "ClusterStatus") -> str:
+    """The health and all problems on one line."""
+    problems = "; ".join(problem.message for problem in status.problems)
+    replicas = "1 replica" if status.replication_factor == 1 else f"{status.replication_factor} replicas"
+    return f"{HEALTH_STYLES[status.health][0]}: {problems or f'every partition has a leader and {replicas}'}"
+
+
+def reasons_text(status: "ClusterStatus") -> str:
+    """The reasons for scripts, separated by commas."""
+    return ",".join(problem.reason for problem in status.problems) or "-"
+
+
+def problem_lines(status: "ClusterStatus") -> "list[RenderableType]":
+    """One line per problem. Empty if the node that answered does not report health."""
+    if status.health not in HEALTH_STYLES:
+        return []
+    word, style = HEALTH_STYLES[status.health]
+    if not status.problems:
+        return [styled(health_text(status), style)]
+    from rich.padding import Padding
+
+    messages = (styled(problem.message, style) for problem in status.problems)
+    return [styled(f"{word}:", style), *(Padding(message, (0, 0, 0, 2), expand=False) for message in messages)]
+
+
+def factor_text(status: "ClusterStatus") -> str:
+    """The configured replication factor, and the current one if it is lower."""
+    configured, current = status.replication_factor, status.effective_replication_factor
+    if status.health not in HEALTH_STYLES or current >= configured:
+        return f"replication factor {configured}"
+    return f"replication factor {configured}, currently {current}"

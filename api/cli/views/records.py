@@ -1,0 +1,302 @@
+"""Formats the results of the commands that read, write and watch records. See docs/cli.md."""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import asdict
+from datetime import timedelta
+from itertools import chain
+from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
+
+from ...json_forms import index_value_json
+from .. import deprecated
+from ..index_values import index_value_text
+from ..output import (
+    Json,
+    OutputView,
+    borderless_table,
+    count_text,
+    field_table,
+    is_cut,
+    printable,
+    raw_value,
+    size_text,
+    stacked,
+    styled,
+    tab_separated,
+)
+
+if TYPE_CHECKING:
+    from rich.console import RenderableType
+    from rich.table import Table
+    from rich.text import Text
+
+    from ...client import Change, IndexSize, Match, MutationResult, Record, Resolution, Results
+    from ...client.operations import Duration
+
+Item = TypeVar("Item")
+
+
+class ListView(NamedTuple, Generic[Item]):
+    """The three forms of a list of results. `json` and `plain` format one result as a line, `table` formats several."""
+
+    json: Callable[[Item], Json]
+    plain: Callable[[Item], bytes]
+    table: Callable[[Sequence[Item]], "RenderableType"]
+
+
+def set_view(key: bytes, version: int) -> OutputView:
+    return number_view(version, f"stored {printable(key)} as version {version}", {"key": key, "version": version})
+
+
+def delete_view(key: bytes, version: int) -> OutputView:
+    existed = version > 0
+    what = f"deleted {printable(key)}" if existed else f"{printable(key)} does not exist"
+    return number_view(version, what, {"key": key, "existed": existed, "version": version})
+
+
+def delete_range_view(count: int) -> OutputView:
+    return number_view(count, f"deleted {count_text(count, 'record')}", {"deleted": count})
+
+
+def dry_run_view(count: int) -> OutputView:
+    return number_view(count, f"would delete {count_text(count, 'record')}", {"count": count})
+
+
+def count_view(count: int, noun: str) -> OutputView:
+    return number_view(count, count_text(count, noun), {"count": count})
+
+
+def increment_view(key: bytes, number: int) -> OutputView:
+    return number_view(number, str(number), {"key": key, "number": number})
+
+
+def touch_view(key: bytes, version: int, ttl: "Duration | None") -> OutputView:
+    ttl_s = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
+    expiry = "does not expire" if ttl_s is None else f"expires in {ttl_text(ttl_s)}"
+    return number_view(version, f"{printable(key)} {expiry}", {"key": key, "version": version, "ttl_s": ttl_s})
+
+
+def number_view(number: int, sentence: str, fields: Json) -> OutputView:
+    """A result whose plain output is one number."""
+    return OutputView(table=lambda: styled(sentence), json=lambda: fields, plain=lambda: b"%d\n" % number)
+
+
+def previous_view(mutation: OutputView, previous: "Record | None") -> OutputView:
+    """The result of a mutation with the record before it. Plain output is only its value, as that of `get`."""
+    before = "none" if previous is None else f"{printable(previous.value)} (version {previous.version})"
+    return OutputView(
+        table=lambda: stacked(mutation.table(), styled(f"previous: {before}")),
+        json=lambda: {**mutation.json(), "previous": previous and record_json(previous)},
+        plain=lambda: b"" if previous is None else raw_value(previous.value),
+    )
+
+
+def operation_read_view(key: bytes, record: "Record | None") -> OutputView:
+    """The result of a `get` in a transaction, on one line."""
+    found = "does not exist" if record is None else f"is {printable(record.value)} (version {record.version})"
+    return OutputView(
+        table=lambda: styled(f"{printable(key)} {found}"),
+        json=lambda: {"key": key, "record": record and record_json(record)},
+        plain=lambda: tab_separated([[key]]) if record is None else record_plain(record),
+    )
+
+
+def ttl_text(ttl_s: float) -> str:
+    """A time in the form that `--ttl` takes.
+
+    >>> ttl_text(0.25), ttl_text(59.5), ttl_text(299.99), ttl_text(90_061)
+    ('0.25s', '59.5s', '5m', '1d1h1m1s')
+    """
+    if ttl_s < 60:
+        return f"{ttl_s:.3g}s"
+    minutes, seconds = divmod(round(ttl_s), 60)
+    parts = (minutes // 1_440, "d"), (minutes // 60 % 24, "h"), (minutes % 60, "m"), (seconds, "s")
+    return "".join(f"{number}{unit}" for number, unit in parts if number)
+
+
+def resolution_view(key: bytes, resolution: "Resolution") -> OutputView:
+    outcome, changes = resolution.outcome.value, resolution.results
+    what = {
+        "applied": f"applied: the write to {printable(key)} has {', '.join(map(mutation_text, changes))}",
+        "aborted": f"not applied: the write to {printable(key)} was not applied and never will be",
+        "unknown": f"unknown: it is too late to determine whether the write to {printable(key)} was applied",
+    }
+    return OutputView(
+        table=lambda: styled(what[outcome]),
+        json=lambda: deprecated.with_old_keys(
+            {"key": key, "outcome": outcome, "changes": [mutation_json(change) for change in changes]},
+            deprecated.RESOLUTION,
+        ),
+        plain=lambda: b" ".join([outcome.encode(), *(b"%d" % change.version for change in changes)]) + b"\n",
+    )
+
+
+def mutation_text(change: "MutationResult") -> str:
+    return f"version {change.version}" if change.error is None else f"had no effect: {change.error}"
+
+
+def mutation_json(change: "MutationResult") -> Json:
+    if change.error is not None:
+        return {"error": change.error.reason, "message": change.error.message}
+    return {"version": change.version, "existed": change.existed}
+
+
+def record_view(record: "Record") -> OutputView:
+    return OutputView(
+        table=lambda: record_table(record),
+        json=lambda: {**record_json(record), **age_json(record)},
+        plain=lambda: raw_value(record.value),
+    )
+
+
+def record_plain(record: "Record") -> bytes:
+    return tab_separated([[record.key, record.value]])
+
+
+def record_json(record: "Record") -> Json:
+    return {
+        "key": record.key,
+        "value": record.value,
+        "version": record.version,
+        "create_version": record.create_version,
+        "indexes": indexes_json(record.indexes),
+        **({} if record.ttl_s is None else {"ttl_s": record.ttl_s}),
+    }
+
+
+def indexes_json(indexes: Mapping[str, Sequence[bytes]]) -> Json:
+    return {name: [index_value_json(value) for value in values] for name, values in indexes.items()}
+
+
+def age_json(found: "Record | Match[Record | None] | Results[Record | bytes]") -> Json:
+    """Fields that only a stale read has. `behind_ms` is null if the staleness is unknown."""
+    return {"stale": True, "behind_ms": found.behind_ms} if found.stale else {}
+
+
+def age_text(behind_ms: int | None) -> str:
+    """How far behind a stale read may be.
+
+    >>> age_text(1_234), age_text(None)
+    ('at most 1234 ms behind', 'unknown time behind')
+    """
+    return "unknown time behind" if behind_ms is None else f"at most {behind_ms} ms behind"
+
+
+def record_table(record: "Record") -> "RenderableType":
+    fields = [
+        ("key", printable(record.key)),
+        ("value", printable(record.value)),
+        ("version", str(record.version)),
+        *([] if record.ttl_s is None else [("expires in", ttl_text(record.ttl_s))]),
+        *(
+            (f"index {printable(name.encode())}", ", ".join(map(index_value_text, values)))
+            for name, values in record.indexes.items()
+        ),
+    ]
+    table = field_table([*fields, ("stale", age_text(record.behind_ms))] if record.stale else fields)
+    return with_hint_if_cut(table, [record.key, record.value])
+
+
+def with_hint_if_cut(table: "Table", cells: Iterable[bytes]) -> "RenderableType":
+    """A table of users' data that loses nothing at the edge of the terminal, and says how to see what it has cut."""
+    for column in table.columns:
+        column.overflow = "fold"
+    if not any(map(is_cut, cells)):
+        return table
+    return stacked(table, styled("Long values are cut here. `-o plain` and `-o json` print them whole.", "dim"))
+
+
+def matches_view() -> "ListView[Match[Record | None]]":
+    return ListView(match_json, match_plain, match_table)
+
+
+def match_json(match: "Match[Record | None]") -> Json:
+    found = {"key": match.key, "index_value": index_value_json(match.index_value), **age_json(match)}
+    return found if match.record is None else {**found, "record": record_json(match.record)}
+
+
+def match_plain(match: "Match[Record | None]") -> bytes:
+    """The key. If the query returned records, a tab and the value follow."""
+    return tab_separated([[match.key]]) if match.record is None else record_plain(match.record)
+
+
+def match_table(matches: Sequence["Match[Record | None]"]) -> "RenderableType":
+    with_values = any(match.record is not None for match in matches)
+    table = borderless_table("index value", "key", *(["value"] if with_values else []))
+    table.caption_justify = "left"
+    rows = [[match.key, *([match.record.value] if match.record else [])] for match in matches]
+    for match, cells in zip(matches, rows, strict=True):
+        table.add_row(styled(index_value_text(match.index_value)), *(styled(printable(cell)) for cell in cells))
+    table.caption = count_text(len(matches), "match")
+    return with_hint_if_cut(table, chain.from_iterable(rows))
+
+
+def scan_view(results: "Results[Record | bytes]") -> "ListView[Record | bytes]":
+    """Keys, or records. A key does not say how old it may be, but the results do."""
+    return ListView(
+        lambda found: (
+            {"key": found, **age_json(results)}
+            if isinstance(found, bytes)
+            else {**record_json(found), **age_json(found)}
+        ),
+        lambda found: tab_separated([[found]]) if isinstance(found, bytes) else record_plain(found),
+        scan_table,
+    )
+
+
+def scan_table(found: Sequence["Record | bytes"]) -> "RenderableType":
+    rows = [scan_cells(each) for each in found]
+    table = borderless_table(*("key", "value", "expires in")[: max(map(len, rows), default=1)])
+    table.caption_justify = "left"
+    for row in rows:
+        table.add_row(*map(styled, row))
+    table.caption = count_text(len(found), "record")
+    table.min_width = len(table.caption)  # the caption of a narrower table would be wrapped
+    cells = ([each] if isinstance(each, bytes) else [each.key, each.value] for each in found)
+    return with_hint_if_cut(table, chain.from_iterable(cells))
+
+
+def scan_cells(found: "Record | bytes") -> list[str]:
+    if isinstance(found, bytes):
+        return [printable(found)]
+    return [printable(found.key), printable(found.value), *([] if found.ttl_s is None else [ttl_text(found.ttl_s)])]
+
+
+def indexes_view(indexes: "Mapping[str, IndexSize]") -> OutputView:
+    def table() -> "RenderableType":
+        shown = borderless_table("index", figures=["entries", "size"])
+        for name, size in indexes.items():
+            shown.add_row(styled(name), f"{size.entries:,}", size_text(size.size_bytes))
+        return shown if indexes else styled("There are no index entries.")
+
+    return OutputView(
+        table=table,
+        json=lambda: {"indexes": [{"name": name, **asdict(size)} for name, size in indexes.items()]},
+        plain=lambda: tab_separated([name, size.entries, size.size_bytes] for name, size in indexes.items()),
+    )
+
+
+def change_line(change: "Change") -> str:
+    value = "" if change.record is None else f" = {printable(change.record.value)}"
+    before = "" if change.previous is None else f", previous: {printable(change.previous.value)}"
+    return f"{change.kind:6} {printable(change.key)}{value} (version {change.version}{before})"
+
+
+def change_json(change: "Change") -> Json:
+    records = {"record": change.record, "previous": change.previous}
+    return {
+        "kind": change.kind,
+        "key": change.key,
+        "partition": change.partition,
+        "version": change.version,
+        **{name: record_json(record) for name, record in records.items() if record is not None},
+    }
+
+
+def change_plain(change: "Change") -> bytes:
+    before = [] if change.previous is None else [change.previous.value]
+    value = b"" if change.record is None else change.record.value
+    return tab_separated([[change.kind, change.key, change.version, value, *before]])
+
+
+def age_line(behind_ms: int | None) -> "Text":
+    return styled(f"stale: {age_text(behind_ms)}")
