@@ -128,6 +128,8 @@ CALLBACKS = ("api/client/tokens.py",)
 
 TASK_OWNERS = (
     *SUPERVISORS,
+    "api/cli/",
+    "api/bulk/",
     "node/cli/",
     "node/server/grpc/reception.py",
     "node/peers/network_transport.py",
@@ -170,11 +172,11 @@ IN_PRODUCT = [
         r"\bexcept (Exception|BaseException)\b|\bexcept:", "typed errors", (*SUPERVISORS, *REQUEST_BORDERS, *CALLBACKS)
     ),
     Ban(r"contextlib\.suppress\(Exception|\bsuppress\(Exception", "typed errors; nothing is swallowed"),
-    Ban(r"(?<![\w.])print\(", "a log event, or the console of node/cli", ("node/cli/",)),
+    Ban(r"(?<![\w.])print\(", "a log event, or the console of api/cli", ("/cli/",)),
     Ban(
         r"\btime\.(time|monotonic|perf_counter)\(",
         "Clock.now (P7)",
-        ("node/runtime/clock.py", "node/cli/", "api/client/", "node/server/grpc/completion_queue.py"),
+        ("node/runtime/clock.py", "/cli/", "api/bulk/", "api/client/", "node/server/grpc/completion_queue.py"),
     ),
     Ban(r"\bdatetime\.(now|utcnow|today)\(", "Clock.now (P7)", ("node/logs.py", "node/tls/credentials.py")),
     Ban(r"\brandom\.(random|randint|randrange|choice|choices|sample|shuffle|uniform)\(", "the `rng` that was injected"),

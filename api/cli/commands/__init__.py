@@ -1,1 +1,1 @@
-"""The package commands."""
+"""The subcommands, one module for each group of them."""
