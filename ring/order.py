@@ -54,9 +54,10 @@ class RingOrder:
 def hash_ring(weights: dict[str, int]) -> HashRing:
     """Creates the ring of nodes by id. The number of points per weight decreases with the sum of the weights."""
     vnodes = max(1, min(POINTS_PER_WEIGHT_MAX, POINTS_MAX // sum(weights.values())))
+    # Built again for each change: uhashring before 2.5 leaves stale points when a weight is lowered.
     return HashRing(nodes={node_id: weights[node_id] for node_id in sorted(weights)}, vnodes=vnodes)
 
 
 def partition_name(partition: int) -> str:
-    """The name that is hashed to find the point of a partition."""
+    """The name that is hashed to find the point of a partition. It is text: uhashring hashes bytes as `b'…'`."""
     return f"partition-{partition}"

@@ -99,6 +99,7 @@ def _options_of(config: RocksdbConfig) -> Options:
     options.set_max_open_files(config.open_files_max)
     options.set_max_background_jobs(config.background_jobs_max)
     # Commands have priority over compactions, see docs/decisions/0036-rocksdb-compactions-have-low-priority.md.
+    # No rate limiter: its tuning falls to a twentieth while the load is low, and takes minutes to rise again.
     environment = rocksdict.Env()
     environment.lower_thread_pool_cpu_priority()  # of the compaction threads; flushes have their own
     options.set_env(environment)

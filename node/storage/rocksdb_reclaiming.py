@@ -143,7 +143,7 @@ class Reclaimer:
         So the old file is synced first, and writes wait until the flush has begun. A write of such a key makes sure
         that there is a flush to wait for.
         """
-        errors = number_of(self._database, "background-errors")
+        errors = number_of(self._database, "background-errors")  # rocksdict drops the error of `compact_range`
         self._database.flush_wal(True)  # most of it, while writes continue
         with ThreadPoolExecutor(1, thread_name_prefix="engine-compaction") as thread:
             with self._write_lock:

@@ -40,11 +40,12 @@ class SqliteWriter:
             str(path.absolute()),  # some builds take a relative path that starts with `file:` for a URI
             tablename=tables.TABLE,
             journal_mode="WAL",
+            # The default codecs use pickle, which executes code from the file (CVE-2024-35515).
             encode=_unchanged,
             decode=_unchanged,
             encode_key=_unchanged,
             decode_key=_unchanged,
-            outer_stack=False,
+            outer_stack=False,  # the default inspects the call stack at every call
         )
         self._thread = self._dict.conn
         with ExitStack() as opened:

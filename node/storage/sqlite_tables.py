@@ -101,6 +101,7 @@ def prepare_file(path: Path) -> None:
 
 def statements_of(batch: WriteBatch, large_ids: Iterator[int] | None) -> Iterator[Statement]:
     """The SQL statements of a batch, each for many rows. Without `large_ids` all values are stored in `rows`."""
+    # Not `executemany`, which releases the GIL for every row.
     for start, end in batch.range_deletes:
         yield _DELETE_RANGE, [start, end]
     changes = batch.changes.items()

@@ -22,6 +22,7 @@ SELF_TEST_S_MAX = 30.0
 
 
 def aio_server(options: Options, reception: Reception | None = None) -> grpc.aio.Server:
+    # No `maximum_concurrent_rpcs`: it would queue the excess calls, which the node rejects as OVERLOADED.
     return grpc.aio.server(options=options, interceptors=[reception] if reception else None)
 
 
