@@ -20,7 +20,6 @@ from pathlib import Path
 import grpc
 
 from ringhold.api.channels import open_channel
-from ringhold.node.config import PARTITIONS_DEFAULT
 
 from . import etcd, redis_cluster
 from .errors import BenchmarkFailed
@@ -77,8 +76,7 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
 
 def running_cluster(stack: ExitStack, folder: Path, engine: str, nodes: int = NODES) -> Cluster:
     """A cluster with the default settings."""
-    options = ("--partitions", str(PARTITIONS_DEFAULT))
-    cluster = stack.enter_context(Cluster(folder, engine, nodes=nodes, options=options))
+    cluster = stack.enter_context(Cluster(folder, engine, nodes=nodes))
     cluster.wait_until_ready()
     return cluster
 

@@ -58,7 +58,7 @@ from ringhold.ring.topology import NO_ACCESS_RULES, Topology, group_of_partition
 
 from .bodies import key_of
 from .errors import BenchmarkFailed
-from .servers import NODES, PARTITIONS
+from .servers import NODES
 from .virtual_loop import THREAD_S
 
 MEMORY = "memory"
@@ -260,7 +260,7 @@ class ClusterSize:
     """The size of a cluster with three replicas of each partition, or one on each node if there are fewer nodes."""
 
     nodes: int = NODES
-    partitions: int = PARTITIONS
+    partitions: int = 64
 
     @property
     def node_ids(self) -> Sequence[str]:

@@ -1,83 +1,19 @@
-"""Draws plots of growth and timelines. Only this module needs matplotlib, and imports it only to draw."""
+"""Draws the timeline of `make demo-scale`. Only this module needs matplotlib, and imports it only to draw."""
 
-from collections.abc import Sequence
-from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
 from .timeline import SLICE_S, Timeline, moving_periods, slices
 
-FORMATS = (".png", ".svg")
-INCHES = (9.0, 3.6)
 DOTS_PER_INCH = 120
 INCHES_OF_TIMELINE = (12.0, 6.4)
 HEIGHTS_OF_TIMELINE = (4, 1)
 MARK_COLOUR, MOVE_COLOUR, FAILURE_COLOUR = "0.25", "tab:orange", "tab:red"
 
 
-@dataclass(frozen=True, slots=True)
-class Curve:
-    """One operation: its CPU time on all nodes and its median latency, in milliseconds, at each `x`."""
-
-    title: str
-    x: Sequence[int]
-    cpu_ms: Sequence[float]
-    p50_ms: Sequence[float]
-
-
-@dataclass(frozen=True, slots=True)
-class Line:
-    """One figure at each `x`."""
-
-    title: str
-    x: Sequence[int]
-    y: Sequence[float]
-
-
-@dataclass(frozen=True, slots=True)
-class Panel:
-    """Lines over the same `x`. Both axes are logarithmic."""
-
-    title: str
-    x_title: str
-    lines: Sequence[Line]
-
-
 def can_plot() -> bool:
     return find_spec("matplotlib") is not None
-
-
-def plot(path: Path, x_title: str, curves: Sequence[Curve]) -> None:
-    """Plot CPU time and latency next to each other, in files named as `path` with other suffixes."""
-    cpu = [Line(curve.title, curve.x, curve.cpu_ms) for curve in curves]
-    p50 = [Line(curve.title, curve.x, curve.p50_ms) for curve in curves]
-    draw(path, [Panel("CPU of all nodes, ms per operation", x_title, cpu), Panel("median latency, ms", x_title, p50)])
-
-
-def draw(path: Path, panels: Sequence[Panel]) -> None:
-    """Plot the panels next to each other, in files named as `path` with other suffixes.
-
-    A panel has no legend if its lines are those of the previous one.
-    """
-    import matplotlib as mpl
-    from matplotlib.figure import Figure
-
-    mpl.rcParams["svg.hashsalt"] = path.stem  # equal figures give equal files
-    figure = Figure(figsize=INCHES, layout="constrained")
-    drawn: Sequence[str] = ()
-    for axes, panel in zip(figure.subplots(1, len(panels)), panels, strict=True):
-        axes.set(xscale="log", yscale="log", xlabel=panel.x_title, title=panel.title)
-        axes.grid(visible=True, which="both", alpha=0.3)
-        for line in panel.lines:
-            axes.plot(line.x, line.y, marker="o", label=line.title)
-        titles = [line.title for line in panel.lines]
-        if titles != drawn:
-            axes.legend(fontsize="small")
-        drawn = titles
-    for suffix in FORMATS:
-        metadata = {"Date": None} if suffix == ".svg" else None
-        figure.savefig(path.with_suffix(suffix), dpi=DOTS_PER_INCH, metadata=metadata)
 
 
 def plot_timeline(path: Path, title: str, timeline: Timeline) -> None:

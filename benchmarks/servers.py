@@ -24,9 +24,6 @@ from ringhold.node.datadir.cluster_secret import SECRET_FILE, create_cluster_sec
 from .errors import BenchmarkFailed
 
 NODES = 3
-PARTITIONS = 64
-"""Twice the default, so that each of five nodes leads as many partitions as the load generators have keys for it."""
-
 HOST = "127.0.0.1"
 READY_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 10.0
@@ -197,8 +194,7 @@ class Cluster(CountingServers):
         self._certificates = certificates
         addresses = [f"{HOST}:{port}" for port in free_ports(2 * nodes)]
         grpc, http = addresses[:nodes], addresses[nodes:]
-        new = ["--bootstrap-expect", str(nodes), "--partitions", str(PARTITIONS)]
-        seeds = ["--seeds", ",".join(http), *new, "--engine", engine, *options]
+        seeds = ["--seeds", ",".join(http), "--bootstrap-expect", str(nodes), "--engine", engine, *options]
         super().__init__(
             folder,
             [

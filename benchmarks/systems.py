@@ -85,19 +85,12 @@ def name_of(engine: str) -> str:
 
 
 @contextmanager
-def running_systems(
-    plan: Plan, folder: Path, progress: Progress, *, with_redis: bool = True, with_aio: bool = False
-) -> Iterator[Systems]:
-    """Start all systems of a plan, and wait until they are ready and settled. Raises BenchmarkFailed.
-
-    `with_aio` adds a cluster on the last engine whose nodes serve with grpc.aio.
-    """
+def running_systems(plan: Plan, folder: Path, progress: Progress, *, with_redis: bool = True) -> Iterator[Systems]:
+    """Start all systems of a plan, and wait until they are ready and settled. Raises BenchmarkFailed."""
     with ExitStack() as stack:
         echo = stack.enter_context(EchoServers(folder / "echo"))
         echo.wait_until_ready()
         ringholds = [stack.enter_context(running_ringhold(folder, engine, None)) for engine in plan.engines]
-        if with_aio:
-            ringholds.append(stack.enter_context(running_ringhold(folder, plan.engines[-1], None, "aio")))
         if plan.baseline:
             ringholds += [stack.enter_context(running_ringhold(folder, each, plan.baseline)) for each in plan.engines]
         with_etcd = not plan.ringhold_only and check_installed(etcd.is_installed(), ETCD, progress)
@@ -113,14 +106,11 @@ def running_systems(
 
 
 @contextmanager
-def running_ringhold(
-    folder: Path, engine: str, source: Path | None, grpc_server: str = ""
-) -> Iterator[RingholdCluster]:
-    """A new cluster that runs this code, or that of the clone `source`. An empty `grpc_server` is the default."""
-    options = ("--grpc-server", grpc_server) if grpc_server else ()
-    name = name_of(engine) + (f", {grpc_server}" if grpc_server else "") + (BASELINE_SUFFIX if source else "")
+def running_ringhold(folder: Path, engine: str, source: Path | None) -> Iterator[RingholdCluster]:
+    """A new cluster that runs this code, or that of the clone `source`."""
+    name = name_of(engine) + (BASELINE_SUFFIX if source else "")
     with ExitStack() as stack:
-        cluster = stack.enter_context(Cluster(folder / name.replace(", ", "-"), engine, source, options=options))
+        cluster = stack.enter_context(Cluster(folder / name.replace(", ", "-"), engine, source))
         cluster.wait_until_ready()
         cluster.restart_all()  # most nodes run on a store that they have reopened
         gateway = Gateway(cluster.addresses[0])

@@ -32,7 +32,7 @@ TARGETS = (
 
 def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> None:
     """Raises BenchmarkFailed, InvalidRun."""
-    with running_systems(plan, folder, progress, with_aio=True) as systems:
+    with running_systems(plan, folder, progress) as systems:
         if not plan.rows:
             report.footprints += footprints(systems, plan, progress)
         rows = measure([each for each in comparisons(systems) if plan.includes(each.name)], plan.pace, progress)
