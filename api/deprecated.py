@@ -27,6 +27,14 @@ RESULTS = {"Fate": "RequestOutcome", "Topology": "ClusterTopology"}
 OPERATIONS = {"KeepNode": "RecommissionNode", "Order": "ClusterOperation"}
 BATCHES = {"Outcome": "OperationResult"}
 
+MODULES = {
+    **{name: f"_core.{name}" for name in ("access", "cluster_operations", "config", "retry_groups", "value_codecs")},
+    "orders": "_core.cluster_operations",
+    "tls": "_transport.tls",
+    "unit": "_core.retry_groups",
+}
+"""The modules of the client in which a release defined public values. Its pickles name them."""
+
 METHODS_WITH_TIMEOUT_S = (
     *("__init__", "get", "set", "delete", "batch", "find", "topology", "status", "explain", "change", "plan"),
     *("decommission", "recommission", "remove_node", "cordon", "uncordon", "set_replication_factor"),
@@ -53,11 +61,11 @@ def add_to_cluster_messages(name: str) -> None:
 def add_to_client(name: str) -> None:
     client = sys.modules[name]
     add_to_package(name)
+    for old, present in MODULES.items():
+        sys.modules[f"{name}.{old}"] = vars(client)[old] = sys.modules[f"{name}.{present}"]
     add_names(client.results, **RESULTS)
     add_names(client.cluster_operations, **OPERATIONS)
     add_names(client.retry_groups, **BATCHES)
-    for old, module in (("orders", client.cluster_operations), ("unit", client.retry_groups)):
-        sys.modules[f"{name}.{old}"] = vars(client)[old] = module
     for kind in (client.Client, client.AsyncClient):
         for method in METHODS_WITH_TIMEOUT_S:
             add_keywords(kind, method, timeout_s="timeout")

@@ -10,7 +10,7 @@ from uuid import UUID
 from .errors import InvalidRequest
 
 if TYPE_CHECKING:
-    from .client.operations import IndexValue
+    from .index_values import IndexValue
 
 SHOWN_MAX = 100
 """Characters of an invalid text in an error message."""
@@ -95,7 +95,7 @@ def index_value_json(value: bytes) -> bytes | dict[str, str]:
 
 def typed_text(value: bytes) -> tuple[str, str] | None:
     """The type and the text of an index value, as `parse_index_value` takes them. None for texts and binary data."""
-    from .client.index_values import IndexValueType, decode_index_value
+    from .index_values import IndexValueType, decode_index_value
 
     decoded = decode_index_value(value)
     if isinstance(decoded, bytes | str):

@@ -14,7 +14,7 @@ from typing import Any, TypeAlias
 from unittest.mock import patch
 
 from ringhold import AsyncClient, ClientConfig, Set
-from ringhold.api.client import async_connections
+from ringhold.api.client._async import connections as async_connections
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 
 from .bodies import VALUE, key_of

@@ -18,7 +18,7 @@ from typing import TypeAlias
 
 from google.protobuf.message import Message
 
-from ringhold.api.client.access import credentials, new_token, token_operation
+from ringhold.api.client._core.access import credentials, new_token, token_operation
 from ringhold.api.commands import REQUEST_ID_BYTES
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ringhold.api.proto.ringhold.v1 import kv_pb2

@@ -18,7 +18,7 @@ import grpc.aio
 
 from ringhold import AsyncClient, RingholdError
 from ringhold.api.channels import open_async_channel
-from ringhold.api.client.config import ClientConfig
+from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 
 from .bodies import VALUE, keys_by_leader, set_request

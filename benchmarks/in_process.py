@@ -17,7 +17,7 @@ from typing import Any, Generic, NoReturn, TypeAlias
 import grpc
 from google.protobuf.message import Message
 
-from ringhold.api.client.routing import Metadata
+from ringhold.api.client._core.routing import Metadata
 from ringhold.api.errors import CLUSTER_ID_KEY
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, RaftFrame, SnapshotChunk, SnapshotRequest

@@ -21,7 +21,7 @@ from rich.console import Console
 from rich.table import Table
 
 from ringhold import AsyncClient, RingholdError
-from ringhold.api.client.config import ClientConfig
+from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client.operations import Set
 
 from .errors import BenchmarkFailed

@@ -19,7 +19,7 @@ from itertools import count
 from pathlib import Path
 
 from ringhold import AsyncClient, RingholdError
-from ringhold.api.client.config import ClientConfig
+from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client.operations import Set
 
 from .bodies import VALUE, key_of

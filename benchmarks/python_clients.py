@@ -7,7 +7,7 @@ from importlib.util import find_spec
 from typing import TypeAlias
 
 from ringhold import AsyncClient, Client
-from ringhold.api.client.config import ClientConfig
+from ringhold.api.client._core.config import ClientConfig
 
 from .bodies import VALUE
 

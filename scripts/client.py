@@ -13,21 +13,21 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 CLIENT = ROOT / "api" / "client"
-SOURCE = CLIENT / "asynchronous.py"
-SOURCES = (SOURCE, *(CLIENT / f"async_{name}.py" for name in ("recipes", "view", "waiter", "watch")))
-HEADER = "# Written by `make client` from {}: change that module instead.\n"
+SOURCE = CLIENT / "_async" / "client.py"
+SOURCES = (SOURCE, *(SOURCE.with_stem(name) for name in ("recipes", "view", "waiter", "watch")))
+HEADER = "# Written by `make client` from _async/{}: change that module instead.\n"
 
 MAPPING = '''def mapping(self, prefix: Text = b"", codec: Codec[Any] | CodecName = "bytes") -> RecordMapping[Any]:
         """Returns the values under a prefix as a dictionary. See `namespace` and `with_codec`."""
         return RecordMapping(self.namespace(prefix).with_codec(codec))'''
 
 PHRASES = {
-    "The client for asyncio. After a change run `make client`, which writes blocking.py from this module.": (
+    "The client for asyncio. After a change run `make client`, which writes _blocking/client.py from this module.": (
         "The client for programs with threads."
     ),
     "A client for asyncio. The tasks of an event loop can": "A client for programs with threads. Threads can",
     "# `make client` adds `mapping` here. The methods of a dictionary can only block.": MAPPING,
-    "from . import wire\n": "from . import wire\nfrom .mapping import RecordMapping\n",
+    "from .connections import": "from .mapping import RecordMapping\nfrom .connections import",
 }
 """Text of SOURCE that differs by more than a name. Each phrase must occur."""
 
@@ -51,8 +51,6 @@ CLASSES = (
 NAMES = {
     **{f"Async{name}": name for name in CLASSES},
     **{f"Async{name}": f"Blocking{name}" for name in ("Connections", "Repeater", "Signal")},
-    **{f"async_{name}": f"blocking_{name}" for name in ("connections", "recipes", "view", "waiter", "watch")},
-    "asynchronous": "blocking",
     "StopAsyncIteration": "StopIteration",
     "__aenter__": "__enter__",
     "__aexit__": "__exit__",
@@ -99,7 +97,7 @@ def formatted(source: str) -> str:
 
 def main() -> int:
     for source in SOURCES:
-        module, target = blocking(source.read_text(), source), source.with_stem(NAMES[source.stem])
+        module, target = blocking(source.read_text(), source), CLIENT / "_blocking" / source.name
         if "--check" not in sys.argv[1:]:
             target.write_text(module)
         elif module != target.read_text():

@@ -26,17 +26,17 @@ GENERATED = ROOT / "api" / "proto"
 FUNCTION_LINES_MAX = 70
 PARAMETERS_MAX = 7
 ONE_PARAMETER_PER_CONDITION = {
-    "api/client/asynchronous.py: find",
-    "api/client/asynchronous.py: increment",
-    "api/client/asynchronous.py: scan",
-    "api/client/asynchronous.py: set",
-    "api/client/blocking.py: find",
-    "api/client/blocking.py: increment",
-    "api/client/blocking.py: scan",
-    "api/client/blocking.py: set",
-    "api/client/core.py: find",
-    "api/client/core.py: scan",
-    "api/client/core.py: set",
+    "api/client/_async/client.py: find",
+    "api/client/_async/client.py: increment",
+    "api/client/_async/client.py: scan",
+    "api/client/_async/client.py: set",
+    "api/client/_blocking/client.py: find",
+    "api/client/_blocking/client.py: increment",
+    "api/client/_blocking/client.py: scan",
+    "api/client/_blocking/client.py: set",
+    "api/client/_core/client_core.py: find",
+    "api/client/_core/client_core.py: scan",
+    "api/client/_core/client_core.py: set",
     "api/cli/commands/bench.py: run_bench",
     "api/cli/commands/importing.py: import_file",
     "api/cli/commands/queries.py: count_records",
@@ -49,13 +49,13 @@ ONE_PARAMETER_PER_CONDITION = {
 }
 """Queries and mutations, whose callers give any of the conditions by name. Typer makes an option of each parameter."""
 POSITIONAL_CONSTRUCTORS = {
-    "api/client/asynchronous.py: AsyncClient",
-    "api/client/blocking.py: Client",
-    "api/client/batch.py: BatchCall",
-    "api/client/calls.py: Call",
-    "api/client/calls.py: MutationCall",
-    "api/client/calls.py: ReadCall",
-    "api/client/retry_state.py: MutationRetryState",
+    "api/client/_async/client.py: AsyncClient",
+    "api/client/_blocking/client.py: Client",
+    "api/client/_core/batch.py: BatchCall",
+    "api/client/_core/calls.py: Call",
+    "api/client/_core/calls.py: MutationCall",
+    "api/client/_core/calls.py: ReadCall",
+    "api/client/_core/retry_state.py: MutationRetryState",
     "node/server/grpc/queue_call.py: QueueCall",
 }
 """Programs write `Client("host:port")`. The others are created for each request, where names cost time."""
@@ -123,7 +123,7 @@ reports an exception of its handler to the client and the log, as grpc.aio does.
 REQUEST_BORDERS = ("node/server/calls.py", "node/peers/exchange.py")
 """These pass every unexpected exception of a request to the supervisor, and answer the request."""
 
-CALLBACKS = ("api/client/tokens.py",)
+CALLBACKS = ("api/client/_transport/tokens.py",)
 """These call a function of the program, and make its exception the cause of the error of a call."""
 
 TASK_OWNERS = (
@@ -133,7 +133,7 @@ TASK_OWNERS = (
     "node/cli/",
     "node/server/grpc/reception.py",
     "node/peers/network_transport.py",
-    "api/client/async_connections.py",
+    "api/client/_async/connections.py",
 )
 """These create tasks, and wait for all of them."""
 

@@ -14,8 +14,8 @@ import msgspec
 
 from ..cli.escaping import UNSAFE, escaped_json
 from ..client import Record
-from ..client.index_values import TYPED_START, encode_index_value
 from ..errors import InvalidRequest
+from ..index_values import TYPED_START, encode_index_value
 from ..json_forms import TypeName, json_bytes, parse_index_value, typed_text
 from ..limits import TTL_MS_MAX
 from .layout import EXPORT_FIELDS

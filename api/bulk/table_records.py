@@ -10,8 +10,8 @@ from decimal import Decimal
 from typing import Any
 from zoneinfo import ZoneInfo
 
-from ..client.index_values import encode_index_value
 from ..errors import InvalidRequest
+from ..index_values import encode_index_value
 from ..json_forms import TypeName, parse_index_value
 from .formats import Format
 from .layout import FileLayout, IndexedField

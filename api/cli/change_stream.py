@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ..client import Change, Watch
-from ..client.contexts import FILE_BYTES_MAX, read_text
+from ..client._transport.contexts import FILE_BYTES_MAX, read_text
 from ..durability import write_durably
 from ..errors import TRANSIENT_ERRORS
 from ..json_forms import parse_token, token_text

@@ -68,7 +68,7 @@ def check_endpoints(addresses: Sequence[str], timeout_s: float, tls: "Tls | None
 
 
 def client_context(tls: "Tls") -> ssl.SSLContext:
-    from ..client.tls import make_context
+    from ..client._transport.tls import make_context
 
     context = make_context(tls)
     context.set_alpn_protocols(["h2"])

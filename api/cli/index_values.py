@@ -10,7 +10,8 @@ from .errors import CommandFailed, ExitCode
 from .output import printable
 
 if TYPE_CHECKING:
-    from ..client.operations import IndexValue, Where
+    from ..client.operations import Where
+    from ..index_values import IndexValue
 
 
 def query_value(kind: TypeName | None, argument: str | None) -> "IndexValue | None":

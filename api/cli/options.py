@@ -20,7 +20,7 @@ from .parsers import set_options
 
 if TYPE_CHECKING:
     from ..client import AsyncClient, Client
-    from ..client.contexts import ConnectionSettings
+    from ..client._transport.contexts import ConnectionSettings
 
 OwnOptions = ParamSpec("OwnOptions")
 AnyClient = TypeVar("AnyClient", "Client", "AsyncClient")
@@ -134,7 +134,7 @@ class ClientOptions:
 
         The token is never an option, because other users of the machine can see those.
         """
-        from ..client.contexts import connection_settings
+        from ..client._transport.contexts import connection_settings
 
         given = {name: getattr(self, name) for name in CONNECTION_SETTINGS}
         token = None if self.token_file else os.environ.get("RINGHOLD_TOKEN")
@@ -170,7 +170,7 @@ class ClientOptions:
 
 def addresses_of(settings: "ConnectionSettings") -> tuple[str, ...]:
     """Raises InvalidRequest."""
-    from ..client.arguments import parse_endpoints
+    from ..arguments import parse_endpoints
 
     return parse_endpoints([each for each in settings.endpoints.split(",") if each.strip()] or settings.endpoints)
 

@@ -4,16 +4,18 @@ from typing import TYPE_CHECKING
 
 from ...ring.access import DeleteAllUsers, DeleteRole, DeleteUser, Grant, RevokeToken, Right, Role, Token, User
 from .. import deprecated
-from .access import AccessChange, AccessList, AuthenticatedUser, TokenDescription
-from .async_recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
-from .async_view import AsyncView, AsyncViewTransaction
-from .async_watch import AsyncWatch
-from .asynchronous import AsyncClient, AsyncMatches, AsyncResults, AsyncTransaction
-from .blocking import Client, Matches, Results, Transaction
-from .blocking_recipes import Counter, Election, Lock, RateLimiter
-from .blocking_view import View, ViewTransaction
-from .blocking_watch import Watch
-from .cluster_operations import (
+from ..index_values import decode_index_value, encode_index_value
+from ._async.client import AsyncClient, AsyncMatches, AsyncResults, AsyncTransaction
+from ._async.recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
+from ._async.view import AsyncView, AsyncViewTransaction
+from ._async.watch import AsyncWatch
+from ._blocking.client import Client, Matches, Results, Transaction
+from ._blocking.mapping import RecordMapping
+from ._blocking.recipes import Counter, Election, Lock, RateLimiter
+from ._blocking.view import View, ViewTransaction
+from ._blocking.watch import Watch
+from ._core.access import AccessChange, AccessList, AuthenticatedUser, TokenDescription
+from ._core.cluster_operations import (
     AddNodes,
     ClusterOperation,
     CordonNode,
@@ -24,9 +26,10 @@ from .cluster_operations import (
     SetReplicationFactor,
     UncordonNode,
 )
-from .config import ClientConfig
-from .index_values import decode_index_value, encode_index_value
-from .mapping import RecordMapping
+from ._core.config import ClientConfig
+from ._core.retry_groups import OperationResult
+from ._core.value_codecs import Codec
+from ._transport.tls import Tls
 from .operations import Between, Compare, Consistency, Delete, Get, Increment, Operation, Set, StartsWith, Touch
 from .results import (
     Change,
@@ -55,9 +58,6 @@ from .results import (
     UnreachableNode,
     WithPrevious,
 )
-from .retry_groups import OperationResult
-from .tls import Tls
-from .value_codecs import Codec
 
 if TYPE_CHECKING:
     from ..deprecated import *  # noqa: F403

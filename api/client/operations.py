@@ -8,25 +8,17 @@ Keys and values are bytes, or str, which is encoded as UTF-8. Index values can h
 
 from collections.abc import Iterable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
-from datetime import date, timedelta
-from decimal import Decimal
-from enum import Enum, auto
 from typing import Generic, Literal, TypeAlias, TypedDict
-from uuid import UUID
 
 from typing_extensions import TypeVar
 
-Text: TypeAlias = bytes | str
-IndexValue: TypeAlias = Text | int | float | Decimal | date | UUID
-"""It can also be a bool, which is an int, or a datetime, which is a date."""
+from ..arguments import Duration, Text
+from ..index_values import IndexValue
 
 Indexes: TypeAlias = Mapping[str, IndexValue | Iterable[IndexValue]]
 
 Written_co = TypeVar("Written_co", default=Text, covariant=True)
 """The type of a value in an operation: bytes or str, unless a view encodes it."""
-
-Duration: TypeAlias = float | timedelta
-"""A number is in seconds."""
 
 Consistency: TypeAlias = Literal["linearizable", "stale"]
 """Which writes a read must include: every write acknowledged before the call, or those that any one replica has."""
@@ -140,12 +132,6 @@ class StartsWith:
 IndexSelection: TypeAlias = IndexValue | Between | StartsWith
 Where: TypeAlias = Mapping[str, IndexSelection]
 """Further conditions of a query, by the name of their index. A record must have a matching entry in each."""
-
-
-class NoDefault(Enum):
-    """Marks an argument that was not given. Any other value, also None, can be a default."""
-
-    NO_DEFAULT = auto()
 
 
 class MutationOptions(TypedDict, total=False):

@@ -12,8 +12,7 @@ from typing_extensions import TypeVar
 
 from ...ring.node import NodeDescriptor
 from ..errors import RingholdError
-from .index_values import decode_index_value
-from .operations import IndexValue
+from ..index_values import IndexValue, decode_index_value
 
 Value = TypeVar("Value", default=bytes, covariant=True)  # noqa: PLC0105 (programs see the name)
 """The type of `Record.value`: bytes, unless a codec has decoded it."""

@@ -11,8 +11,11 @@ from support.nodes import NodeProcess, wait_until
 from support.releases import FORMAT_2
 
 from ringhold import AsyncClient, Client
-from ringhold.api.client import async_recipes, async_waiter, blocking_recipes, blocking_waiter
-from ringhold.api.client.async_waiter import KEY_SUFFIX
+from ringhold.api.client._async import recipes as async_recipes
+from ringhold.api.client._async import waiter as async_waiter
+from ringhold.api.client._async.waiter import KEY_SUFFIX
+from ringhold.api.client._blocking import recipes as blocking_recipes
+from ringhold.api.client._blocking import waiter as blocking_waiter
 
 TTL_S = 600
 """No test waits for it."""

@@ -8,8 +8,8 @@ import pytest
 from support.nodes import NodeProcess
 
 from ringhold import AccessDenied, AsyncClient, Client, DeleteUser
-from ringhold.api.client import tokens
-from ringhold.api.client.contexts import ConnectionSettings
+from ringhold.api.client._transport import tokens
+from ringhold.api.client._transport.contexts import ConnectionSettings
 
 
 class Rotation:

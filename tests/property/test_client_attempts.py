@@ -6,7 +6,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringhold.api.client.calls import (
+from ringhold.api.client._core.calls import (
     TIMEOUTS,
     AttemptFailed,
     Call,
@@ -17,9 +17,9 @@ from ringhold.api.client.calls import (
     Sleep,
     SleepEnded,
 )
-from ringhold.api.client.cluster_operations import DecommissionNode
-from ringhold.api.client.config import ClientConfig
-from ringhold.api.client.core import ClientCore
+from ringhold.api.client._core.client_core import ClientCore
+from ringhold.api.client._core.cluster_operations import DecommissionNode
+from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client.operations import Delete, Get, Increment, Set
 from ringhold.api.errors import CLASS_BY_REASON, InDoubt, RingholdError, Unavailable, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2

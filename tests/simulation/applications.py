@@ -27,11 +27,11 @@ from ringhold import (
     Set,
     WithPrevious,
 )
-from ringhold.api.client.calls import AttemptFailed, Call, ResponseReceived, SendRequest
-from ringhold.api.client.core import Pages
+from ringhold.api.client._core.calls import AttemptFailed, Call, ResponseReceived, SendRequest
+from ringhold.api.client._core.client_core import Pages
+from ringhold.api.client._core.wire import branch_of, comparison_of, set_request
 from ringhold.api.client.operations import Conditional
 from ringhold.api.client.results import Record, TransactionResult
-from ringhold.api.client.wire import branch_of, comparison_of, set_request
 from ringhold.api.errors import TRANSIENT_ERRORS
 from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest, TransactRequest, WatchRequest
 from ringhold.node.statemachine.contract import load_state

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from itertools import product
 from typing import Any
 
-from ringhold.api.client.calls import Call
-from ringhold.api.client.config import ClientConfig
-from ringhold.api.client.core import ClientCore
-from ringhold.api.client.watch_stream import WatchState
+from ringhold.api.client._core.calls import Call
+from ringhold.api.client._core.client_core import ClientCore
+from ringhold.api.client._core.config import ClientConfig
+from ringhold.api.client._core.watch_stream import WatchState
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
 
 from .applications import ApplicationClient, Observations

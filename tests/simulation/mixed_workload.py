@@ -26,8 +26,8 @@ from ringhold import (
     Touch,
     WithPrevious,
 )
-from ringhold.api.client import wire
-from ringhold.api.client.calls import Call
+from ringhold.api.client._core import wire
+from ringhold.api.client._core.calls import Call
 from ringhold.api.client.operations import Conditional, Mutation, condition_of
 from ringhold.api.client.results import Record, TransactionResult
 from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest, TransactRequest

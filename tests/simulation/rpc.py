@@ -15,9 +15,9 @@ from google.protobuf.message import Message
 from google.rpc.status_pb2 import Status
 from xxhash import xxh3_64_hexdigest
 
-from ringhold.api.client.channels import METHODS
-from ringhold.api.client.config import ClientConfig
-from ringhold.api.client.watch_stream import WatchMultiplexer
+from ringhold.api.client._core.config import ClientConfig
+from ringhold.api.client._core.watch_stream import WatchMultiplexer
+from ringhold.api.client._transport.channels import METHODS
 from ringhold.api.errors import RingholdError, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.api.status import from_status, to_status

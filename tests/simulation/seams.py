@@ -11,7 +11,7 @@ from sys import modules
 from types import ModuleType
 from typing import Any
 
-from ringhold.api.client import watch_stream
+from ringhold.api.client._core import watch_stream
 from ringhold.node.datadir import verification
 from ringhold.node.gateway.delete_range import RangeDeletes
 from ringhold.node.gateway.leader import peer_service

@@ -10,7 +10,7 @@ from simulation.loop import simulate, wait_until
 from support.events import ignore
 from support.ring_nodes import with_node
 
-from ringhold.api.client.retry_state import MutationRetryState
+from ringhold.api.client._core.retry_state import MutationRetryState
 from ringhold.api.errors import InvalidRequest, TimedOut
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, ReplicaRecord

@@ -11,9 +11,9 @@ from math import inf
 from typing import TypeAlias
 
 from ringhold import Change, Compacted
-from ringhold.api.client.async_connections import AsyncSignal
-from ringhold.api.client.watch_stream import WatchMultiplexer, WatchState
-from ringhold.api.client.wire import change_of
+from ringhold.api.client._async.connections import AsyncSignal
+from ringhold.api.client._core.watch_stream import WatchMultiplexer, WatchState
+from ringhold.api.client._core.wire import change_of
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
 from ringhold.api.watch_token import WatchToken, decode_watch_token
 from ringhold.ring.hashing import partition_of

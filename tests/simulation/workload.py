@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from ringhold.api.client.calls import (
+from ringhold.api.client._core.calls import (
     AttemptFailed,
     Call,
     Fail,
@@ -19,8 +19,8 @@ from ringhold.api.client.calls import (
     SendRequest,
     SleepEnded,
 )
-from ringhold.api.client.config import ClientConfig
-from ringhold.api.client.core import ClientCore, Pages
+from ringhold.api.client._core.client_core import ClientCore, Pages
+from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client.operations import Consistency, Delete, Get, Operation, Set
 from ringhold.api.client.results import Match, Record, Resolution
 from ringhold.api.client.results import RequestOutcome as Resolved

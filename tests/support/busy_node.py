@@ -5,8 +5,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
 
-from ringhold.api.client.calls import AttemptFailed, Call, Fail, ResponseReceived, SendRequest, Sleep, SleepEnded
-from ringhold.api.client.core import ClientCore
+from ringhold.api.client._core.calls import AttemptFailed, Call, Fail, ResponseReceived, SendRequest, Sleep, SleepEnded
+from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.errors import RingholdError, error_for
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2

@@ -3,11 +3,19 @@
 import random
 from typing import Any
 
-from ringhold.api.client.batch import BatchCall
-from ringhold.api.client.calls import AttemptFailed, Call, Finish, ResponseReceived, SendRequest, Sleep, SleepEnded
-from ringhold.api.client.config import ClientConfig
-from ringhold.api.client.core import ClientCore
-from ringhold.api.client.split_batch import SplitBatch
+from ringhold.api.client._core.batch import BatchCall
+from ringhold.api.client._core.calls import (
+    AttemptFailed,
+    Call,
+    Finish,
+    ResponseReceived,
+    SendRequest,
+    Sleep,
+    SleepEnded,
+)
+from ringhold.api.client._core.client_core import ClientCore
+from ringhold.api.client._core.config import ClientConfig
+from ringhold.api.client._core.split_batch import SplitBatch
 from ringhold.api.errors import RingholdError, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.api.status import to_operation_error

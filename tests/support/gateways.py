@@ -10,7 +10,7 @@ from simulation.history import History, Page, PageMatch, Query, Read
 
 from ringhold import KeyNotFound, RingholdError, Tls
 from ringhold.api.channels import open_channel
-from ringhold.api.client.tls import ClientTls
+from ringhold.api.client._transport.tls import ClientTls
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 from ringhold.api.status import from_rpc_error
 

@@ -15,8 +15,9 @@ from ..parsers import RecordCommand
 from .records import PANEL, KeyEnd, KeyPrefix, KeyStart, Stale, consistency_of, key_range
 
 if TYPE_CHECKING:
+    from ...arguments import NoDefault
     from ...client import Results
-    from ...client.operations import IndexValue, NoDefault
+    from ...index_values import IndexValue
     from ..views.records import ListView
 
 Item = TypeVar("Item")
@@ -211,7 +212,7 @@ def find_records(
 
 def selected(value: "IndexValue | None") -> "IndexValue | NoDefault":
     """An optional argument for the client, which refuses None."""
-    from ...client.operations import NoDefault
+    from ...arguments import NoDefault
 
     return NoDefault.NO_DEFAULT if value is None else value
 

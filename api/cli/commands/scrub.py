@@ -93,10 +93,10 @@ def scrub_node(options: ClientOptions, address: str, name: str, rate: int) -> Sc
     import grpc
 
     from ...channels import open_channel
-    from ...client.access import credentials
-    from ...client.channels import channel_options
-    from ...client.config import ClientConfig
-    from ...client.tls import ClientTls
+    from ...client._core.access import credentials
+    from ...client._core.config import ClientConfig
+    from ...client._transport.channels import channel_options
+    from ...client._transport.tls import ClientTls
     from ...proto.ringhold.v1.cluster_pb2 import ScrubRequest
     from ...proto.ringhold.v1.cluster_pb2_grpc import ClusterStub
     from ...status import from_rpc_error

@@ -50,7 +50,7 @@ def watch_records(
     Give a KEY, a prefix or an index entry. If omitted, watches all records. The changes of a key are in order. The
     watch continues by itself when nodes fail.
     """
-    from ...client.operations import NoDefault
+    from ...arguments import NoDefault
     from ..change_stream import parse_watch_token, print_changes, stored_token
 
     if (key, prefix, index).count(None) < 2:

@@ -29,8 +29,8 @@ if TYPE_CHECKING:
     from rich.table import Table
     from rich.text import Text
 
+    from ...arguments import Duration
     from ...client import Change, IndexSize, Match, MutationResult, Record, Resolution, Results
-    from ...client.operations import Duration
 
 Item = TypeVar("Item")
 

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from ...client._core.wire import result_of
 from ...client.results import UnhealthyReplica
-from ...client.wire import result_of
 from ..output import Json, OutputView, borderless_table, count_text, size_text, stacked, styled, tab_separated
 from .cluster import unhealthy_text
 

@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
+from ...arguments import to_bytes
 from ...client import Delete, Get, Increment, Operation, Record, Set, Touch, TransactionResult
-from ...client.arguments import to_bytes
 from ..output import OutputView, stacked, styled, tab_separated
 from ..words import quoted_word
 from .records import delete_view, increment_view, operation_read_view, set_view, touch_view

@@ -12,9 +12,9 @@ from urllib.parse import unquote_to_bytes
 import msgspec
 
 from ....api.client import operations
-from ....api.client.index_values import encode_index_range, encode_index_value
 from ....api.durations import parse_ttl
 from ....api.errors import InvalidRequest
+from ....api.index_values import encode_index_range, encode_index_value
 from ....api.json_forms import TypeName, parse_index_value, parse_token
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2

@@ -5,7 +5,7 @@ from contextlib import suppress
 from fuzz.choices import Choices
 from xxhash import xxh3_64_digest, xxh32_digest
 
-from ringhold.api.client import pages
+from ringhold.api.client._core import pages
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.json_forms import token_text
 from ringhold.node.gateway.queries import page_token

@@ -6,7 +6,7 @@ from contextlib import suppress
 from ringhold.api.cli.errors import CommandFailed
 from ringhold.api.cli.transaction_format import parse_transaction
 from ringhold.api.cli.words import quoted_word, split_words
-from ringhold.api.client import wire
+from ringhold.api.client._core import wire
 from ringhold.api.errors import InvalidRequest
 
 

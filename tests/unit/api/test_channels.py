@@ -15,8 +15,8 @@ from support.relay import relay_to
 
 from ringhold import AsyncClient, Client, RingholdError
 from ringhold.api.channels import Options, keepalive, open_async_channel
-from ringhold.api.client.channels import channel_options
-from ringhold.api.client.config import ClientConfig
+from ringhold.api.client._core.config import ClientConfig
+from ringhold.api.client._transport.channels import channel_options
 from ringhold.api.limits import Limits
 from ringhold.node.config import GrpcImplementation
 from ringhold.node.peers import grpc_snapshots, peer_channel, raft_websocket

@@ -20,7 +20,7 @@ from support.client_core import (
     topology,
 )
 
-from ringhold.api.client.calls import (
+from ringhold.api.client._core.calls import (
     AttemptFailed,
     Call,
     Event,
@@ -31,9 +31,9 @@ from ringhold.api.client.calls import (
     Sleep,
     SleepEnded,
 )
-from ringhold.api.client.cluster_operations import CordonNode
-from ringhold.api.client.config import ClientConfig
-from ringhold.api.client.core import ClientCore
+from ringhold.api.client._core.client_core import ClientCore
+from ringhold.api.client._core.cluster_operations import CordonNode
+from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client.operations import Delete, Get, Set
 from ringhold.api.client.results import Record
 from ringhold.api.errors import ClusterMismatch, InDoubt, RingholdError, TimedOut, cluster_mismatch

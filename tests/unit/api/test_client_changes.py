@@ -29,7 +29,7 @@ from ringhold import (
     UncordonNode,
 )
 from ringhold.api.changes import OPERATIONS_MAX, check_change
-from ringhold.api.client.calls import AttemptFailed, Fail, Finish, ResponseReceived, Sleep, SleepEnded
+from ringhold.api.client._core.calls import AttemptFailed, Fail, Finish, ResponseReceived, Sleep, SleepEnded
 from ringhold.api.errors import error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.ring.topology import NODES_MAX, REPLICATION_FACTOR_MAX

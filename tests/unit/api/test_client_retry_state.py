@@ -2,7 +2,7 @@
 
 import pytest
 
-from ringhold.api.client.retry_state import ChangeRetryState, MutationRetryState, ReadRetryState
+from ringhold.api.client._core.retry_state import ChangeRetryState, MutationRetryState, ReadRetryState
 from ringhold.api.errors import InDoubt, error_for
 
 

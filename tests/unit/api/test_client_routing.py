@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from ringhold.api.client.config import ClientConfig
-from ringhold.api.client.routing import Routing
+from ringhold.api.client._core.config import ClientConfig
+from ringhold.api.client._core.routing import Routing
 from ringhold.api.errors import ClusterMismatch, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.api.proto.ringhold.v1.kv_pb2 import Header

@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 from support.client_core import ENDPOINTS, PARTITIONS, batch_results, core_with_topology, error, keys_of, new_core
 
-from ringhold.api.client.calls import Finish, ResponseReceived, SendRequest
+from ringhold.api.client._core.calls import Finish, ResponseReceived, SendRequest
+from ringhold.api.client._core.retry_groups import OperationResult
+from ringhold.api.client._core.split_batch import SPLIT_OPERATIONS_MIN, SplitBatch
 from ringhold.api.client.operations import Delete, Get, Operation, Set
-from ringhold.api.client.retry_groups import OperationResult
-from ringhold.api.client.split_batch import SPLIT_OPERATIONS_MIN, SplitBatch
 from ringhold.api.errors import RingholdError, Unavailable
 from ringhold.api.limits import Limits
 from ringhold.ring.hashing import partition_of

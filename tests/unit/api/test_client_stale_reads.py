@@ -2,9 +2,9 @@
 
 import random
 
-from ringhold.api.client.calls import AttemptFailed, Finish, ResponseReceived, SendRequest
-from ringhold.api.client.config import ClientConfig
-from ringhold.api.client.core import ClientCore
+from ringhold.api.client._core.calls import AttemptFailed, Finish, ResponseReceived, SendRequest
+from ringhold.api.client._core.client_core import ClientCore
+from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.errors import error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 

@@ -10,7 +10,7 @@ from support.node_certificates import certificates, tls_of
 from support.relay import relay_to
 
 from ringhold import AsyncClient, Client, InvalidRequest, Tls, Unavailable, Unsupported
-from ringhold.api.client.tls import ClientTls
+from ringhold.api.client._transport.tls import ClientTls
 
 
 @pytest.fixture(scope="module")

@@ -40,7 +40,7 @@ from ringhold import (
     Unavailable,
     Unsupported,
 )
-from ringhold.api.client.calls import Call
+from ringhold.api.client._core.calls import Call
 from ringhold.api.errors import error_for
 from ringhold.ring.hashing import partition_of
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from ringhold import Client, InvalidRequest
-from ringhold.api.client.contexts import ConnectionSettings, connection_settings, environment_settings
+from ringhold.api.client._transport.contexts import ConnectionSettings, connection_settings, environment_settings
 
 FILE = """
 context = "staging"

@@ -5,7 +5,7 @@ import tracemalloc
 import pytest
 
 from ringhold import Client, Tls
-from ringhold.api.client.contexts import read_text
+from ringhold.api.client._transport.contexts import read_text
 from ringhold.api.limits import MIB
 from ringhold.node.cli.settings import settings_in_file
 from ringhold.node.tls.creation import hosts_in

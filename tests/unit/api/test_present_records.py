@@ -1,7 +1,7 @@
 """The present records of a watch and its changes give each key's states in order."""
 
 from ringhold import Change, ChangeKind, Record
-from ringhold.api.client.present_records import PresentRecords
+from ringhold.api.client._core.present_records import PresentRecords
 from ringhold.api.watch_token import WatchToken
 from ringhold.ring.hashing import partition_of
 

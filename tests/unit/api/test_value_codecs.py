@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from pydantic import BaseModel, ConfigDict, Field
 
 from ringhold import Codec
-from ringhold.api.client.value_codecs import CODECS
+from ringhold.api.client._core.value_codecs import CODECS
 
 JSON = CODECS["json"]
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)

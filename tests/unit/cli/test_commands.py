@@ -18,8 +18,8 @@ from ringhold import Client
 from ringhold.api.cli.commands import queries
 from ringhold.api.cli.errors import shell_quote
 from ringhold.api.cli.output import count_text
-from ringhold.api.client.index_values import IndexValueType
 from ringhold.api.errors import error_for
+from ringhold.api.index_values import IndexValueType
 from ringhold.api.json_forms import TypeName
 
 

@@ -8,7 +8,7 @@ import pytest
 from support.command_line import CommandResult, RunCommand, command_runner
 from support.fake_server import FakeCluster, fake_cluster
 
-from ringhold.api.client.contexts import ConnectionSettings, read_contexts
+from ringhold.api.client._transport.contexts import ConnectionSettings, read_contexts
 from ringhold.api.errors import InvalidRequest
 from ringhold.gossip.cluster_secrets import ClusterSecrets, is_proof, prove
 from ringhold.node.cli.settings import settings_in_file

@@ -8,8 +8,8 @@ from support.small_cluster import NOT_SENT, PARTITIONS, SmallCluster, SmallNode,
 from support.virtual_time import eventually, virtual_time
 
 from ringhold.api.cli.views.cluster import health_lines, unreachable_lines
+from ringhold.api.client._core.wire import result_of
 from ringhold.api.client.results import ClusterStatus, UnhealthyReplica, UnreachableNode
-from ringhold.api.client.wire import result_of
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, ScrubState
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ringhold.api.proto.ringhold.v1 import kv_pb2

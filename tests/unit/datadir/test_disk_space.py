@@ -19,8 +19,8 @@ from support.gate import Gate
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.cli.views.cluster import notes
+from ringhold.api.client._core.wire import result_of
 from ringhold.api.client.results import ClusterStatus
-from ringhold.api.client.wire import result_of
 from ringhold.api.errors import Overloaded, error_for
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2

@@ -9,8 +9,8 @@ from support.small_cluster import SmallCluster, small_cluster
 from support.virtual_time import virtual_time
 
 from ringhold import Between, InvalidRequest, StartsWith
+from ringhold.api.client._core.wire import query_request, set_request
 from ringhold.api.client.operations import Where
-from ringhold.api.client.wire import query_request, set_request
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.statemachine import queries

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from support.small_cluster import SmallCluster, small_cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api.client.wire import set_request
+from ringhold.api.client._core.wire import set_request
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.leader import peer_service

@@ -1,0 +1,969 @@
+"""The client for asyncio. After a change run `make client`, which writes _blocking/client.py from this module."""
+
+import asyncio
+import random
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from types import TracebackType
+from typing import Any, Literal, Self, TypeVar, Unpack, overload
+
+from ....ring.access import AccessOperation
+from ...arguments import Duration, NoDefault, Text, check_bool, check_updated, selector, to_bytes, wrong_type
+from ...errors import TRANSIENT_ERRORS, ConditionNotMet, Incomplete, InDoubt, KeyNotFound, RingholdError
+from ...index_values import IndexValue
+from ...proto.ringhold.v1.kv_pb2 import ListIndexesRequest, TransactRequest, WatchRequest
+from .._core import wire
+from .._core.access import AccessChange, AccessList, AuthenticatedUser, new_token, token_operation, user_operation
+from .._core.calls import Call, Fail, Finish, SendRequest, Sleep, SleepEnded
+from .._core.client_core import ClientCore
+from .._core.cluster_operations import (
+    ClusterOperation,
+    CordonNode,
+    DecommissionNode,
+    RecommissionNode,
+    RemoveNode,
+    SetReplicationFactor,
+    UncordonNode,
+)
+from .._core.config import ClientConfig
+from .._core.conflicts import conflict_pauses
+from .._core.pages import Pages
+from .._core.retry_groups import OperationResult
+from .._core.value_codecs import CODECS, Codec, CodecName, Decoded
+from .._transport.channels import now_s
+from .._transport.contexts import environment_settings
+from .._transport.tls import ClientTls, Tls
+from .._transport.tokens import TokenSupply
+from ..operations import (
+    Compare,
+    Consistency,
+    DeleteOptions,
+    FindOptions,
+    IncrementOptions,
+    Indexes,
+    IndexSelection,
+    Operation,
+    ScanOptions,
+    SetOptions,
+    UpdateOptions,
+    Where,
+    condition_of,
+)
+from ..results import (
+    ClusterChange,
+    ClusterStatus,
+    ClusterTopology,
+    Explanation,
+    Found,
+    IndexSize,
+    Match,
+    Record,
+    Resolution,
+    TransactionResult,
+    WithPrevious,
+)
+from .connections import AsyncConnections
+from .recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
+from .view import AsyncView
+from .watch import AsyncWatch, PresentPage
+
+Result = TypeVar("Result")
+Default = TypeVar("Default")
+Item = TypeVar("Item", covariant=True)  # noqa: PLC0105 (programs see the name)
+
+
+class AsyncClient:
+    """A client for asyncio. The tasks of an event loop can share one client, and should keep it while they run.
+
+    `endpoints` are the gRPC addresses (host:port) of two or more nodes. The client learns the others from the cluster.
+    Without them, environment variables and the user's configuration file say how to connect; see docs/client.md.
+    It connects at the first call. Each call returns a result or raises an error of `ringhold.api.errors` within
+    `timeout`, in seconds or as a timedelta.
+
+    Keys and values are bytes, or str, which is encoded as UTF-8. Index values are bytes, str, numbers,
+    bools, dates, datetimes or UUIDs. Results are always bytes; `Match.decoded_index_value` is the value itself.
+
+    `tls` turns on TLS: a `Tls` names the files, True means the CAs of the system. `token` is needed if the cluster has
+    users. It may be a function, which is called again after a minute and when a node refuses its token.
+    """
+
+    def __init__(
+        self,
+        endpoints: Sequence[str] | str | None = None,
+        *,
+        tls: Tls | bool = False,
+        token: str | Callable[[], str] | None = None,
+        timeout: Duration = 10.0,
+        config: ClientConfig | None = None,
+    ) -> None:
+        if endpoints is None:
+            settings = environment_settings()
+            endpoints, tls, token = settings.endpoints, tls or settings.tls or False, token or settings.token_source()
+        token, tokens = (None, TokenSupply(token)) if callable(token) else (token, None)
+        self._core = ClientCore(
+            endpoints=endpoints, token=token, timeout=timeout, config=config, rng=random.SystemRandom()
+        )
+        self._connections = AsyncConnections(config=self._core.config, tls=ClientTls.load(tls), tokens=tokens)
+
+    def __repr__(self) -> str:
+        return f"<AsyncClient of {', '.join(self._core.endpoints)}: {self._connections}>"
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Closes all connections. Later calls raise ValueError. A forked process closes only its own."""
+        await self._connections.close()
+
+    @overload
+    async def get(
+        self, key: Text, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
+    ) -> Record: ...
+
+    @overload
+    async def get(
+        self,
+        key: Text,
+        *,
+        default: Default,
+        consistency: Consistency = "linearizable",
+        timeout: Duration | None = None,
+    ) -> Record | Default: ...
+
+    async def get(
+        self,
+        key: Text,
+        *,
+        default: Any = NoDefault.NO_DEFAULT,
+        consistency: Consistency = "linearizable",
+        timeout: Duration | None = None,
+    ) -> Any:
+        """Returns the record of `key`. If there is none, returns `default`, or raises KeyNotFound if it is not given.
+
+        The read includes every write that was acknowledged before the call. With consistency="stale" any replica may
+        answer, even if there is no leader. Then `stale` is true, and the answer includes every write that was
+        acknowledged at least `behind_ms` before the call; this holds for the record and for KeyNotFound.
+        """
+        try:
+            return await self._run(self._core.get(key, timeout, consistency))
+        except KeyNotFound:
+            if default is NoDefault.NO_DEFAULT:
+                raise
+            return default
+
+    async def exists(
+        self, key: Text, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
+    ) -> bool:
+        """Returns whether `key` has a record. The node sends the whole record, so this costs as much as `get`."""
+        return await self.get(key, default=None, consistency=consistency, timeout=timeout) is not None
+
+    async def get_many(
+        self, keys: Iterable[Text], *, consistency: Consistency = "linearizable", timeout: Duration | None = None
+    ) -> list[Record | None]:
+        """Returns the record of each key, in the order of the keys. It is None if the key does not exist.
+
+        The keys are read in batches, each within `timeout`. Raises an error if one of the keys can't be read.
+        """
+        records: list[Record | None] = []
+        for gets in self._core.batches_of_gets(keys, consistency):
+            for get, result in zip(gets, await self.batch(gets, timeout=timeout), strict=True):
+                match result:
+                    case KeyNotFound():
+                        records.append(None)
+                    case RingholdError(reason="ANSWER_TOO_LARGE"):  # the response had no room for this record
+                        records.append(await self.get(get.key, default=None, consistency=consistency, timeout=timeout))
+                    case RingholdError():
+                        raise result
+                    case Record():
+                        records.append(result)
+        return records
+
+    @overload
+    async def set(
+        self,
+        key: Text,
+        value: Text,
+        indexes: Indexes | None = None,
+        *,
+        return_previous: Literal[False] = False,
+        **options: Unpack[SetOptions],
+    ) -> int: ...
+
+    @overload
+    async def set(
+        self,
+        key: Text,
+        value: Text,
+        indexes: Indexes | None = None,
+        *,
+        return_previous: Literal[True],
+        **options: Unpack[SetOptions],
+    ) -> WithPrevious: ...
+
+    async def set(
+        self,
+        key: Text,
+        value: Text,
+        indexes: Indexes | None = None,
+        *,
+        ttl: Duration | None = None,
+        keep_ttl: bool = False,
+        if_absent: bool = False,
+        if_present: bool = False,
+        if_version: int | None = None,
+        return_previous: bool = False,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        timeout: Duration | None = None,
+    ) -> int | WithPrevious:
+        """Creates the record of `key`, or replaces its value and all index entries. Returns the new version.
+
+        `indexes` maps the name of an index to one value or to several. With `if_absent`, `if_present` or `if_version`
+        nothing changes unless there is no record, there is one, or it has this version; then ConditionNotMet is raised,
+        which has the `current_version`.
+
+        The record expires after `ttl`, in seconds or as a timedelta. Without it, it does not, even if it had a TTL.
+        With `keep_ttl` a record that exists expires when it would have, and `ttl` is only for a new one.
+
+        With `return_previous` the result is a pair of the version and the record before, None if there was none.
+
+        Raises InDoubt if the outcome is unknown. Then either call `set` again with the `request_id` and `anchor` of the
+        error, which takes effect at most once, or call `resolve`.
+        """
+        condition = condition_of(if_absent, if_present, if_version)
+        if return_previous is not False and check_bool("return_previous", return_previous):
+            request = wire.set_request(key, value, indexes, ttl, keep_ttl)
+            return await self._run(self._core.mutate_with_previous(request, request_id, anchor, timeout, condition))
+        return await self._run(
+            self._core.set(
+                key,
+                value,
+                indexes,
+                request_id=request_id,
+                anchor=anchor,
+                timeout=timeout,
+                condition=condition,
+                ttl=ttl,
+                keep_ttl=keep_ttl,
+            )
+        )
+
+    @overload
+    async def delete(
+        self, key: Text, *, return_previous: Literal[False] = False, **options: Unpack[DeleteOptions]
+    ) -> int: ...
+
+    @overload
+    async def delete(
+        self, key: Text, *, return_previous: Literal[True], **options: Unpack[DeleteOptions]
+    ) -> WithPrevious: ...
+
+    async def delete(
+        self,
+        key: Text,
+        *,
+        if_present: bool = False,
+        if_version: int | None = None,
+        return_previous: bool = False,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        timeout: Duration | None = None,
+    ) -> int | WithPrevious:
+        """Removes `key`. Returns the version of the removal, or 0 if the key did not exist.
+
+        See `set` for the conditions, `return_previous` and InDoubt.
+        """
+        condition = condition_of(False, if_present, if_version)
+        if return_previous is not False and check_bool("return_previous", return_previous):
+            request = wire.delete_request(key)
+            return await self._run(self._core.mutate_with_previous(request, request_id, anchor, timeout, condition))
+        return await self._run(self._core.delete(key, request_id, anchor, timeout, condition))
+
+    @overload
+    async def increment(
+        self, key: Text, by: int = 1, *, return_previous: Literal[False] = False, **options: Unpack[IncrementOptions]
+    ) -> int: ...
+
+    @overload
+    async def increment(
+        self, key: Text, by: int = 1, *, return_previous: Literal[True], **options: Unpack[IncrementOptions]
+    ) -> WithPrevious: ...
+
+    async def increment(
+        self,
+        key: Text,
+        by: int = 1,
+        *,
+        ttl: Duration | None = None,
+        if_absent: bool = False,
+        if_present: bool = False,
+        if_version: int | None = None,
+        return_previous: bool = False,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        timeout: Duration | None = None,
+    ) -> int | WithPrevious:
+        """Adds `by`, which may be negative, to the number in the record of `key`. Returns the new number.
+
+        The value is the number in decimal digits. A key without a record counts from 0, and expires after `ttl`. A
+        record that exists keeps its index entries and its TTL. Raises Conflict if the value is not a number, or if the
+        sum does not fit into 64 bits. See `set` for the conditions, `return_previous` and InDoubt.
+        """
+        condition = condition_of(if_absent, if_present, if_version)
+        if return_previous is not False and check_bool("return_previous", return_previous):
+            request = wire.increment_request(key, by, ttl)
+            return await self._run(self._core.mutate_with_previous(request, request_id, anchor, timeout, condition))
+        return await self._run(self._core.increment(key, by, request_id, anchor, timeout, condition, ttl))
+
+    @overload
+    async def update(
+        self,
+        key: Text,
+        function: Callable[[bytes], Text],
+        *,
+        indexes: Indexes | Callable[[bytes], Indexes] | None = None,
+        **options: Unpack[UpdateOptions],
+    ) -> bytes: ...
+
+    @overload
+    async def update(
+        self,
+        key: Text,
+        function: Callable[[bytes | Default], Text],
+        *,
+        default: Default,
+        indexes: Indexes | Callable[[bytes], Indexes] | None = None,
+        **options: Unpack[UpdateOptions],
+    ) -> bytes: ...
+
+    async def update(
+        self,
+        key: Text,
+        function: Callable[[Any], Text],
+        *,
+        default: Any = NoDefault.NO_DEFAULT,
+        indexes: Indexes | Callable[[bytes], Indexes] | None = None,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
+    ) -> bytes:
+        """Replaces the value of `key` by `function(value)`, without losing a change of others. Returns the new value.
+
+        The record keeps its TTL. It keeps its index entries, unless `indexes` has others, or is a function that makes
+        them of the new value. If there is no record, `function` gets `default`, and the new one expires after `ttl`.
+        Without `default` that raises KeyNotFound.
+
+        If somebody else changes the record first, `function` is called again. ConditionNotMet is raised if that still
+        happens after `timeout`. After InDoubt, use `resolve`: another `update` might apply the function twice.
+        """
+        if not callable(function):
+            raise wrong_type("function", "a function of the present value", function)
+        checked = wire.set_request(key, b"", None if callable(indexes) else indexes, ttl)
+        deadline, pauses = now_s() + self._core.call_timeout_s(timeout), conflict_pauses()
+        while True:
+            found = await self.get(key, default=default if default is NoDefault.NO_DEFAULT else None, timeout=timeout)
+            record = found if isinstance(found, Record) else None
+            value = to_bytes("the new value", check_updated(function(record.value if record else default)))
+            kept = record.indexes if record and indexes is None else wire.indexes_of(checked.indexes)
+            entries = indexes(value) if callable(indexes) else kept
+            options: SetOptions = {"if_version": record.version} if record else {"if_absent": True, "ttl": ttl}
+            options |= {"keep_ttl": True, "timeout": timeout}
+            try:
+                await self.set(key, value, entries, **options)
+            except ConditionNotMet:
+                if now_s() >= deadline:
+                    raise
+                await asyncio.sleep(next(pauses))
+            else:
+                return value
+
+    async def touch(
+        self,
+        key: Text,
+        ttl: Duration | None,
+        *,
+        if_version: int | None = None,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Lets the record of `key` expire after `ttl` from now, or never if it is None. Returns its unchanged version.
+
+        Raises KeyNotFound if there is no record. See `set` for the condition and for InDoubt.
+        """
+        condition = condition_of(False, False, if_version)
+        return await self._run(self._core.touch(key, ttl, request_id, anchor, timeout, condition))
+
+    def transact(self) -> "AsyncTransaction":
+        """Begins a transaction on keys with the same hash tag. Nothing is sent before its `commit`."""
+        self._connections.check_usable()
+        return AsyncTransaction(self._core, self._run)
+
+    async def resolve(
+        self,
+        error: InDoubt | None = None,
+        *,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        key: Text | None = None,
+        timeout: Duration | None = None,
+    ) -> Resolution:
+        """Determines the outcome of a mutation that raised `error`. If it has not been applied yet, it never will be.
+
+        Instead of the error, its `request_id`, `anchor` and `key` can be passed, for example by another process. Raises
+        InvalidRequest if one of them is missing. Raises Unavailable or Overloaded if there was no answer in time: the
+        outcome is still unknown, and the call can be repeated.
+        """
+        return await self._run(self._core.resolve(error, request_id, anchor, key, timeout))
+
+    async def batch(
+        self, operations: Iterable[Operation], *, request_id: bytes | None = None, timeout: Duration | None = None
+    ) -> list[OperationResult]:
+        """Executes operations and returns one result for each, in their order.
+
+        That of a Get is a Record, that of an Increment the new number, that of other mutations a version. An operation
+        that failed has an error as its result.
+
+        Mutations of the same key take effect in their order, unless they have a request_id of their own. A Get may or
+        may not observe the other operations. Raises an error only if no operation was applied.
+        """
+        batch = self._core.batch(operations, request_id, timeout)
+        return batch.results(await self._connections.run_all(batch.calls, self._outcome_of))
+
+    @overload
+    def find(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        with_records: Literal[True] = True,
+        **query: Unpack[FindOptions],
+    ) -> "AsyncMatches[Record]": ...
+
+    @overload
+    def find(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        with_records: Literal[False],
+        **query: Unpack[FindOptions],
+    ) -> "AsyncMatches[None]": ...
+
+    @overload
+    def find(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        with_records: bool,
+        **query: Unpack[FindOptions],
+    ) -> "AsyncMatches[Record | None]": ...
+
+    def find(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        prefix: Text | None = None,
+        start: IndexValue | None = None,
+        end: IndexValue | None = None,
+        where: Where | None = None,
+        limit: int | None = None,
+        descending: bool = False,
+        with_records: bool = True,
+        allow_partial: bool = False,
+        page_size: int = 200,
+        page_token: str | None = None,
+        consistency: Consistency = "linearizable",
+        timeout: Duration | None = None,
+    ) -> "AsyncMatches[Any]":
+        """Finds keys in index `name` by `value`, by `prefix`, or by start <= value < end. Without these, finds all.
+
+        `value` can also be `Between` or `StartsWith`. None raises TypeError, so that a missing value does not find all.
+        A range only finds values of the type of its bounds, where int, float and Decimal are one type.
+
+        `where` maps the names of further indexes to a value, `Between` or `StartsWith`. All of them must match. Each
+        entry of `name` is examined, so it should be the index with the fewest matches.
+
+        The matches are ordered by index value, then by key. The iterator fetches pages on demand, each within
+        `timeout`. It raises Incomplete if a partition does not answer. With `allow_partial` it continues without the
+        partition and adds it to `missing_partitions`. With consistency="stale" any replica of a partition may answer;
+        see `behind_ms` of the iterator.
+
+        `page_token` continues the same query after the `next_page_token` of an iterator, also in another process.
+        """
+        self._connections.check_usable()
+        page_timeout_s = self._core.call_timeout_s(timeout)
+        pages = self._core.find(
+            name,
+            selector("value", value, prefix, start, end),
+            prefix=prefix,
+            start=start,
+            end=end,
+            limit=limit,
+            descending=descending,
+            with_records=with_records,
+            allow_partial=allow_partial,
+            page_size=page_size,
+            consistency=consistency,
+            where=where,
+        )
+        pages.begin(page_token)
+        return AsyncMatches(pages, lambda: self._page(pages, page_timeout_s))
+
+    @overload
+    def scan(self, *, keys_only: Literal[False] = False, **scan: Unpack[ScanOptions]) -> "AsyncResults[Record]": ...
+
+    @overload
+    def scan(self, *, keys_only: Literal[True], **scan: Unpack[ScanOptions]) -> "AsyncResults[bytes]": ...
+
+    @overload
+    def scan(self, *, keys_only: bool, **scan: Unpack[ScanOptions]) -> "AsyncResults[Record | bytes]": ...
+
+    def scan(
+        self,
+        *,
+        prefix: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
+        keys_only: bool = False,
+        descending: bool = False,
+        limit: int | None = None,
+        allow_partial: bool = False,
+        page_size: int = 200,
+        page_token: str | None = None,
+        consistency: Consistency = "linearizable",
+        segment: tuple[int, int] | None = None,
+        timeout: Duration | None = None,
+    ) -> "AsyncResults[Any]":
+        """Returns the records whose keys have a `prefix`, or start <= key < end. Without these, returns all.
+
+        They are ordered by key. With `keys_only` the iterator has only the keys. It fetches pages like that of `find`,
+        with the same options.
+
+        With `segment=(number, total)` it returns only one of `total` disjoint parts of these records, so that several
+        scans can run in parallel. `total` is a power of two, at most the number of partitions, which is fastest.
+        """
+        self._connections.check_usable()
+        page_timeout_s = self._core.call_timeout_s(timeout)
+        pages = self._core.scan(
+            prefix=prefix,
+            start=start,
+            end=end,
+            keys_only=keys_only,
+            descending=descending,
+            limit=limit,
+            allow_partial=allow_partial,
+            page_size=page_size,
+            consistency=consistency,
+            segment=segment,
+        )
+        pages.begin(page_token)
+        return AsyncResults(pages, lambda: self._page(pages, page_timeout_s))
+
+    async def count(
+        self,
+        *,
+        prefix: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Returns the number of records whose keys have a `prefix`, or start <= key < end. Without these, counts all.
+
+        The cluster counts page by page, each within `timeout`. A record that is created or deleted in the meantime
+        may be counted or not. Raises Incomplete if a partition does not answer.
+        """
+        request = wire.scan_request(prefix, start, end)
+        request.count_only = True
+        return sum([page.count async for page in self._all_pages(request, timeout)])
+
+    async def count_matches(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        prefix: Text | None = None,
+        start: IndexValue | None = None,
+        end: IndexValue | None = None,
+        where: Where | None = None,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Returns the number of matches that `find` has. They are counted like the records of `count`."""
+        request = wire.query_request(name, selector("value", value, prefix, start, end), prefix, start, end, where)
+        request.count_only = True
+        return sum([page.count async for page in self._all_pages(request, timeout)])
+
+    async def indexes(self, *, timeout: Duration | None = None) -> dict[str, IndexSize]:
+        """Returns the indexes that have entries, by name. All entries are counted, like the records of `count`."""
+        sizes: dict[str, IndexSize] = {}
+        async for page in self._all_pages(ListIndexesRequest(), timeout):
+            for index in page.indexes:
+                before = sizes.get(index.name, IndexSize(0, 0))
+                sizes[index.name] = IndexSize(before.entries + index.entries, before.size_bytes + index.bytes)
+        return dict(sorted(sizes.items()))
+
+    async def delete_range(
+        self,
+        *,
+        prefix: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
+        dry_run: bool = False,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Removes the records whose keys have a `prefix`, or start <= key < end. Returns their number.
+
+        With `dry_run` they are only counted. They are removed page by page, each within `timeout`. A record that is
+        written in the meantime may be removed or not. Raises Incomplete if only some may be removed: call it again.
+        """
+        timeout_s = self._core.call_timeout_s(timeout)
+        request, count = wire.delete_range_request(prefix, start, end, dry_run), 0
+        try:
+            async for page in self._all_pages(request, timeout_s):
+                count += page.count
+        except TRANSIENT_ERRORS as error:
+            if dry_run or not request.page_token:
+                raise
+            message = f"at least {count} records were deleted, and others may be left ({error.reason})"
+            raise Incomplete("INCOMPLETE", message, {**error.details, "deleted": str(count)}) from error
+        return count
+
+    async def watch(
+        self,
+        key: Text | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        prefix: Text | None = None,
+        index: tuple[str, IndexValue] | None = None,
+        token: bytes | None = None,
+        with_previous: bool = False,
+        with_present: bool = False,
+        timeout: Duration | None = None,
+    ) -> AsyncWatch:
+        """Watches a `key`, the keys with a `prefix`, or the records with an `index` entry. Without these, watches all.
+
+        The iterator has every change after this call, or after the `token` of an earlier watch with the same selection.
+        It continues by itself when nodes fail. With `timeout` it raises an error after that time without an answer.
+        All watches of a client share one stream.
+
+        With `with_present` and without a token, it begins with the records that exist, each as a change of kind SET.
+        """
+        self._connections.check_usable()
+        if not isinstance(token, bytes | None):
+            raise wrong_type("token", "bytes", token)
+        request = wire.watch_request(selector("key", key, prefix, index), prefix, index, with_previous)
+        has_present = check_bool("with_present", with_present) and not token
+        watch = await AsyncWatch[bytes](
+            request=request,
+            token=token or b"",
+            connections=self._connections,
+            run_stream=lambda: self._run(self._core.watch_stream(self._connections.watches)),
+            timeout_s=self._core.call_timeout_s(timeout),
+            outlasts_failures=timeout is None,
+        ).started()
+        if has_present:
+            watch.begin_with(self._present_pages(request, timeout))
+        return watch
+
+    def namespace(self, prefix: Text) -> AsyncView[bytes]:
+        """Returns a view of the keys with a prefix, which it adds to arguments and removes from results."""
+        self._connections.check_usable()
+        return AsyncView(client=self, prefix=to_bytes("prefix", prefix), codec=CODECS["bytes"])
+
+    @overload
+    def with_codec(self, codec: Codec[Decoded]) -> AsyncView[Decoded]: ...
+
+    @overload
+    def with_codec(self, codec: CodecName) -> AsyncView[Any]: ...
+
+    def with_codec(self, codec: Codec[Any] | CodecName) -> AsyncView[Any]:
+        """Returns a view that converts values: "bytes", "text", "json", "msgpack", or by a `Codec`."""
+        return self.namespace(b"").with_codec(codec)
+
+    # `make client` adds `mapping` here. The methods of a dictionary can only block.
+
+    def lock(self, name: Text, ttl: Duration = 10.0) -> AsyncLock:
+        """Returns a lock under the key `name`, not yet acquired. If its holder fails, it is free after `ttl`."""
+        self._connections.check_usable()
+        return AsyncLock(client=self, name=name, ttl=ttl)
+
+    def election(self, name: Text, ttl: Duration = 10.0) -> AsyncElection:
+        """Returns the election under the key `name`. If its leader fails, another one is elected after `ttl`."""
+        return AsyncElection(self.lock(name, ttl))
+
+    def counter(self, name: Text) -> AsyncCounter:
+        """Returns the counter under the key `name`."""
+        self._connections.check_usable()
+        return AsyncCounter(self, name)
+
+    def rate_limiter(self, name: Text, limit: int, per: Duration) -> AsyncRateLimiter:
+        """Returns the rate limiter under the key `name`, which grants `limit` permits in each window of `per`."""
+        self._connections.check_usable()
+        return AsyncRateLimiter(client=self, name=name, limit=limit, per=per)
+
+    async def topology(self, *, timeout: Duration | None = None) -> ClusterTopology:
+        """Returns the nodes, and the replicas and the leader of each partition, as one of the nodes knows them."""
+        return await self._run(self._core.topology(timeout))
+
+    async def status(self, *, timeout: Duration | None = None) -> ClusterStatus:
+        """Returns the health and the load of the cluster and of every node."""
+        return await self._run(self._core.status(timeout))
+
+    async def change(
+        self, *operations: ClusterOperation, dry_run: bool = False, timeout: Duration | None = None
+    ) -> ClusterChange:
+        """Applies all of the operations to the cluster, or none of them. Returns the replicas that will move.
+
+        The call returns when the change is committed. Replicas move after that; `status` reports the progress. With
+        `dry_run` the cluster is not changed. Operations are idempotent. Raises InvalidRequest if an operation is
+        invalid or names an unknown node, ChangeRefused if the cluster does not allow the change in its present state,
+        and InDoubt if there was no answer: then the call can be repeated safely.
+        """
+        return await self._run(self._core.change(operations, dry_run, timeout))
+
+    async def plan(
+        self,
+        *,
+        add: int = 0,
+        remove: str | Iterable[str] = (),
+        decommission: str | Iterable[str] = (),
+        replication_factor: int | None = None,
+        timeout: Duration | None = None,
+    ) -> ClusterChange:
+        """Returns what `change` would do, without changing the cluster.
+
+        `add` is a number of new nodes. `remove` and `decommission` are names of nodes; `remove` may name live ones.
+        """
+        return await self._run(self._core.plan(add, remove, decommission, replication_factor, timeout))
+
+    async def decommission(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
+        """Moves all replicas off a node, then removes it permanently. See `change` for errors."""
+        return await self.change(DecommissionNode(node), timeout=timeout)
+
+    async def recommission(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
+        """Cancels the decommissioning of a node that has not been removed yet."""
+        return await self.change(RecommissionNode(node), timeout=timeout)
+
+    async def remove_node(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
+        """Removes a dead node and rebuilds its replicas on other nodes. Raises ChangeRefused if the node is alive."""
+        return await self.change(RemoveNode(node), timeout=timeout)
+
+    async def cordon(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
+        """Stops placing new replicas on a node. It keeps the ones that it has."""
+        return await self.change(CordonNode(node), timeout=timeout)
+
+    async def uncordon(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
+        """Allows new replicas on a cordoned node again."""
+        return await self.change(UncordonNode(node), timeout=timeout)
+
+    async def set_replication_factor(self, number: int, *, timeout: Duration | None = None) -> ClusterChange:
+        """Sets the number of replicas of each partition. With fewer nodes there is one replica per node."""
+        return await self.change(SetReplicationFactor(number), timeout=timeout)
+
+    async def explain(self, key: Text, *, timeout: Duration | None = None) -> Explanation:
+        """Returns where `key` is stored and the size of its record. Succeeds if the key does not exist."""
+        return await self._run(self._core.explain(key, timeout))
+
+    async def whoami(self, *, timeout: Duration | None = None) -> AuthenticatedUser:
+        """Returns the user of this client, and what it may do."""
+        return await self._run(self._core.whoami(timeout))
+
+    async def list_access(self, *, timeout: Duration | None = None) -> AccessList:
+        """Returns all users, roles and tokens. Only administrators may call it."""
+        return await self._run(self._core.list_access(timeout))
+
+    async def change_access(self, *operations: AccessOperation, timeout: Duration | None = None) -> AccessChange:
+        """Creates, replaces and deletes users, roles and tokens: all of the operations or none of them.
+
+        See `change` for errors. The call returns when the nodes use the new rules. As long as there are no users,
+        everybody may do everything. The first user must have the role `admin`, and must be created on the machine of a
+        node.
+        """
+        return await self._run(self._core.change_access(operations, timeout))
+
+    async def create_user(self, name: str, *, roles: Iterable[str] = (), timeout: Duration | None = None) -> str:
+        """Creates a user with a token, and returns the token. An existing user gets the new roles and another token."""
+        token = new_token()
+        operations = user_operation(name, roles), token_operation(token, name, None, "")
+        await self.change_access(*operations, timeout=timeout)
+        return token
+
+    async def create_token(
+        self,
+        user: str,
+        *,
+        expires_in_s: float | None = None,
+        description: str = "",
+        timeout: Duration | None = None,
+    ) -> str:
+        """Creates a token of a user and returns it. Nodes know only its hash, so it can't be shown again."""
+        token = new_token()
+        await self.change_access(token_operation(token, user, expires_in_s, description), timeout=timeout)
+        return token
+
+    def _present_pages(self, watched: WatchRequest, timeout: Duration | None) -> Callable[[], Awaitable[PresentPage]]:
+        """The function that reads the next page of the records that a watch selects, also after an error."""
+        if watched.HasField("prefix"):
+            return self.scan(prefix=watched.prefix, timeout=timeout).next_page
+        if watched.HasField("index"):
+            matches = self.find(watched.index.name, watched.index.value, timeout=timeout)
+            return matches.converted(lambda match: match.record).next_page
+        is_read = False
+
+        async def only_page() -> PresentPage:
+            nonlocal is_read
+            record = None if is_read else await self.get(watched.key, default=None, timeout=timeout)
+            is_read = True
+            return None if record is None else [record]
+
+        return only_page
+
+    async def _page(self, pages: Pages, timeout_s: float) -> list[Any] | None:
+        call = self._core.page(pages, timeout_s)
+        if call is None:
+            return None
+        return await self._run(call)
+
+    async def _all_pages(self, request: Any, timeout: Duration | None) -> AsyncIterator[Any]:
+        while True:
+            page = await self._run(self._core.plain_page(request, timeout))
+            yield page
+            if not page.next_page_token:
+                return
+            request.page_token = page.next_page_token
+
+    async def _outcome_of(self, call: Call[Result]) -> Result | RingholdError:
+        try:
+            return await self._run(call)
+        except RingholdError as error:
+            return error
+
+    async def _run(self, call: Call[Result]) -> Result:
+        effect = self._connections.start(call)
+        while True:
+            match effect:
+                case SendRequest():
+                    event = await self._connections.send(effect)
+                case Finish():
+                    return effect.result
+                case Fail():
+                    raise effect.error
+                case Sleep():
+                    await asyncio.sleep(effect.seconds)
+                    event = SleepEnded()
+            effect = self._connections.handle(call, event)
+
+
+class AsyncTransaction:
+    """Comparisons, and the operations to execute if all of them hold and if not, in one atomic step."""
+
+    def __init__(
+        self, core: ClientCore, run: Callable[[Call[TransactionResult]], Awaitable[TransactionResult]]
+    ) -> None:
+        self._core = core
+        self._run = run
+        self._parts = TransactRequest()
+
+    def when(self, *comparisons: Compare) -> Self:
+        """Adds comparisons."""
+        self._parts.when.extend([wire.comparison_of(each) for each in comparisons])
+        return self
+
+    def then(self, *operations: Operation) -> Self:
+        """Adds operations for the case that all comparisons hold. Each observes those before it."""
+        self._parts.then.extend(wire.branch_of(operations))
+        return self
+
+    def otherwise(self, *operations: Operation) -> Self:
+        """Adds operations for the case that a comparison does not hold."""
+        self._parts.otherwise.extend(wire.branch_of(operations))
+        return self
+
+    async def commit(
+        self, *, request_id: bytes | None = None, anchor: int | None = None, timeout: Duration | None = None
+    ) -> TransactionResult:
+        """Executes the transaction. If an operation is refused, raises its error, and nothing changes.
+
+        Raises InvalidRequest (CROSS_PARTITION) for keys of several partitions. See `AsyncClient.set` for InDoubt.
+        """
+        return await self._run(self._core.transact(self._parts, request_id, anchor, timeout))
+
+
+class AsyncResults(AsyncIterator[Item]):
+    """An iterator over the results of a query or a scan. It fetches them in pages."""
+
+    def __init__(self, pages: Pages, next_page: Callable[[], Awaitable[list[Any] | None]]) -> None:
+        self._pages = pages
+        self._next_page = next_page
+        self._fetched: deque[Any] = deque()
+        self._convert: Callable[[Any], Item] | None = None
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._pages}>"
+
+    @property
+    def missing_partitions(self) -> tuple[int, ...]:
+        """The partitions that did not answer. Always empty unless `allow_partial` was set."""
+        return self._pages.missing_partitions
+
+    @property
+    def stale(self) -> bool:
+        """Whether the query was made with consistency="stale"."""
+        return self._pages.stale
+
+    @property
+    def behind_ms(self) -> int | None:
+        """The maximum of `Record.behind_ms` over the pages so far. None if it is unknown for one of them."""
+        return self._pages.behind_ms
+
+    @property
+    def next_page_token(self) -> str | None:
+        """The `page_token` that continues after the last result that was returned. None if no result can follow.
+
+        It is text that needs no escapes in a URL. It is not secret: it may reveal the key of a neighbouring record.
+        """
+        return self._pages.token_at(self._fetched[0]) if self._fetched else self._pages.token_after_page()
+
+    def converted(self, convert: Callable[[Any], Any]) -> "AsyncResults[Any]":
+        """From now on returns what `convert` makes of each result. Views use it."""
+        self._convert = convert
+        return self
+
+    async def next_page(self) -> list[Item] | None:
+        """Returns the next results, with one call at most. The list may be empty. Returns None after the last one."""
+        if not self._fetched:
+            if (page := await self._next_page()) is None:
+                return None
+            self._fetched.extend(page)
+        rest = list(self._fetched if self._convert is None else map(self._convert, self._fetched))
+        self._fetched.clear()
+        return rest
+
+    async def __anext__(self) -> Item:
+        while not self._fetched:
+            page = await self._next_page()
+            if page is None:
+                raise StopAsyncIteration
+            self._fetched.extend(page)
+        result: Item = self._fetched.popleft()
+        return result if self._convert is None else self._convert(result)
+
+
+class AsyncMatches(AsyncResults[Match[Found]]):
+    """An iterator over the matches of a query."""
+
+    @property
+    def examined(self) -> int:
+        """The number of index entries that the nodes have read so far."""
+        return self._pages.examined
+
+    def within(self, prefix: bytes, page_token: str | None, convert: Callable[[Any], Any]) -> "AsyncMatches[Any]":
+        """Restricts a new query to the keys of a view, which also its tokens then belong to."""
+        self._pages.begin(page_token, prefix)
+        self._convert = convert
+        return self

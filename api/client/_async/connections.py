@@ -1,0 +1,347 @@
+"""The I/O of AsyncClient on grpc.aio. _blocking/connections.py has the same methods for Client."""
+
+import asyncio
+import os
+import sys
+import threading
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from math import inf
+from typing import Any, TypeVar, cast
+from weakref import WeakSet
+
+import grpc
+
+from ...channels import ChannelTls, open_async_channel
+from ...proto.ringhold.v1.kv_pb2 import BatchRequest, WatchRequest
+from .._core.calls import AttemptFailed, Call, Effect, Event, ResponseReceived, SendRequest
+from .._core.config import ClientConfig
+from .._core.routing import Metadata
+from .._core.watch_stream import WatchMultiplexer, silent_stream
+from .._core.wire import OPERATION_KINDS
+from .._transport.channel_pool import ChannelPool
+from .._transport.channels import Stubs, channel_options, now_s, stubs_on
+from .._transport.lifetime import CANCELLATION_S, ENDING, FORKS, check_same_process
+from .._transport.tls import ClientTls
+from .._transport.tokens import TokenSupply
+from .shared_calls import Coalescer
+
+Result = TypeVar("Result")
+Outcome = TypeVar("Outcome")
+
+
+@dataclass(frozen=True, slots=True)
+class Connection:
+    """The channel to one node, with its stubs by request type."""
+
+    channel: grpc.aio.Channel
+    stubs: Stubs
+    coalescer: Coalescer
+
+    async def close(self) -> None:
+        self.coalescer.cancel()
+        await self.channel.close()
+        await self.coalescer.wait_closed()
+
+
+class AsyncConnections:
+    """The connections of one AsyncClient. Each event loop has its own; a lock guards the state that all calls share."""
+
+    def __init__(self, *, config: ClientConfig, tls: ClientTls | None, tokens: TokenSupply | None) -> None:
+        self._config = config
+        self._tls = tls
+        self._tokens = tokens
+        self._is_closed = False
+        self._pid = os.getpid()
+        self._lock = threading.RLock()
+        self._by_loop: dict[asyncio.AbstractEventLoop, LoopConnections] = {}
+
+    def __str__(self) -> str:
+        return "closed" if self._is_closed else "open"
+
+    @property
+    def watches(self) -> WatchMultiplexer:
+        """Those of the running loop. Without one, only the token of a watch can be read."""
+        try:
+            return self._here().watches
+        except (RuntimeError, ValueError):
+            return WatchMultiplexer()
+
+    def check_usable(self) -> None:
+        """Raises ValueError after `close`, RuntimeError if a fork has made calls unsafe."""
+        self._notice_fork()
+        if self._is_closed:
+            raise ValueError("the client is closed")
+        FORKS.check(is_blocking=False)
+        if sys.is_finalizing():
+            raise RuntimeError(ENDING)
+
+    def _notice_fork(self) -> None:
+        if self._pid != os.getpid():
+            FORKS.notice_fork()
+            self._pid, self._lock, self._by_loop = os.getpid(), threading.RLock(), {}
+
+    def _here(self) -> "LoopConnections":
+        """The connections of the running loop. Raises what `check_usable` raises."""
+        loop = asyncio.get_running_loop()
+        if loop not in self._by_loop or self._pid != os.getpid():
+            self.check_usable()
+            with self._lock:
+                self._by_loop = {other: each for other, each in self._by_loop.items() if not other.is_closed()}
+                self._by_loop[loop] = LoopConnections(self._config, self._tls)
+        return self._by_loop[loop]
+
+    async def close(self) -> None:
+        """Closes the connections of this process. Those of another loop are closed when it runs."""
+        self._notice_fork()
+        self._is_closed, by_loop, self._by_loop = True, self._by_loop, {}
+        here = by_loop.pop(asyncio.get_running_loop(), None)
+        for loop, connections in by_loop.items():
+            with suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(connections.end)
+        if here is not None and not sys.is_finalizing():
+            await here.close()
+
+    def run_in_background(self, step: Callable[[], Awaitable[float | None]]) -> None:
+        """Repeats the calls of the stream of `watches`, until `close` at most."""
+        self._here().background = AsyncRepeater(0.0, step)
+
+    async def run_all(
+        self, calls: Sequence[Call[Result]], run: Callable[[Call[Result]], Awaitable[Outcome]]
+    ) -> list[Outcome]:
+        """Runs the calls side by side. Returns what `run` returns for each of them."""
+        return [await run(calls[0])] if len(calls) == 1 else await asyncio.gather(*map(run, calls))
+
+    def start(self, call: Call[Result]) -> Effect[Result]:
+        """Returns the first effect of `call`."""
+        if self._pid != os.getpid() or sys.is_finalizing():  # another thread may hold the lock forever
+            self.check_usable()
+        with self._lock:
+            return call.start(now_s())
+
+    def handle(self, call: Call[Result], event: Event) -> Effect[Result]:
+        """Returns the next effect of `call`."""
+        with self._lock:
+            return call.handle(event, now_s())
+
+    def send(self, send: SendRequest) -> Awaitable[Event]:
+        """Returns the response or the error, within `send.timeout_s`."""
+        return self._here().send(send) if self._tokens is None else self._send_with_token(send, self._tokens)
+
+    async def _send_with_token(self, send: SendRequest, tokens: TokenSupply) -> Event:
+        outcome: SendRequest | Event = tokens.authorize(send)
+        while isinstance(outcome, SendRequest):
+            sent_at = now_s()
+            outcome = tokens.after(outcome, await self._here().send(outcome), sent_at)
+        return outcome
+
+
+class LoopConnections:
+    """The connections of a client on the running event loop. Concurrent requests to a node can share a gRPC call."""
+
+    def __init__(self, config: ClientConfig, tls: ClientTls | None) -> None:
+        self._config = config
+        self._pool = ChannelPool(tls, self._connect)
+        self._metadata: Metadata = ()
+        self._converted_metadata = grpc.aio.Metadata()
+        """What grpc.aio makes of the metadata. It would do so for each call, though all have the same."""
+        self._is_closed = False
+        self._loop = asyncio.get_running_loop()
+        self._calls: set[grpc.aio.Call] = set()
+        self._cut_calls: WeakSet[grpc.aio.Call] = WeakSet()
+        self._cancelled_at = -inf
+        self.watches = WatchMultiplexer()
+        self.background: AsyncRepeater | None = None
+        FORKS.loops.add(self)
+        FORKS.loop_threads.add(threading.get_ident())
+        if len(FORKS.loop_threads) > 1:
+            # When its last channel is freed, grpc.aio closes a socket that the loop of another thread may be reading,
+            # which then prints a traceback. This reference is never given back.
+            grpc.aio.init_grpc_aio()
+        # A loop announces its end only to asynchronous generators, by calling their `aclose`. It holds them weakly.
+        if (add_generator := sys.get_asyncgen_hooks().firstiter) is not None:
+            add_generator(cast("AsyncGenerator[None, None]", self))
+
+    async def aclose(self) -> None:
+        """The loop ends. Running calls continue, because the program's own generators may be cleaning up."""
+        self._pool.take_all()
+        FORKS.has_garbage = True
+        await self._let_cancelled_calls_end()
+
+    def end(self) -> None:
+        """Ends the watches. The channels close after their last calls."""
+        self._is_closed = FORKS.has_garbage = True
+        self.watches.end_all(ValueError("the client is closed"))
+        self._pool.take_all()
+
+    async def close(self) -> None:
+        connections = self._pool.take_all()
+        self.end()
+        for connection in connections:
+            await connection.close()
+        if self.background is not None:
+            await self.background.stop()
+        await self._let_cancelled_calls_end()
+
+    async def _let_cancelled_calls_end(self) -> None:
+        """gRPC reports their end to this loop, and can't be asked about it. If it is closed, the next logs an error."""
+        if (left_s := self._cancelled_at + CANCELLATION_S - now_s()) > 0:
+            await asyncio.sleep(left_s)
+
+    def cut_calls(self) -> bool:
+        """See `AsyncCalls`. A loop in another thread does it itself, and then waits for the fork."""
+        if not self._calls or self._loop.is_closed():
+            return False
+        if self._loop.is_running() and not is_current(self._loop):
+            self._loop.call_soon_threadsafe(self._pause_for_fork)
+        else:
+            self._cut_calls.update(call for call in self._calls if call.cancel())
+        return True
+
+    def _pause_for_fork(self) -> None:
+        if FORKS.is_forking:
+            self.cut_calls()
+            FORKS.wait()
+
+    async def _answer(self, call: Any, waiting: Awaitable[Any]) -> Any:
+        """What the call returns or reads. Raises grpc.RpcError, also if a fork has cancelled it."""
+        self._calls.add(call)
+        try:
+            return await waiting
+        except asyncio.CancelledError:
+            self._cancelled_at, task = now_s(), asyncio.current_task()
+            if call not in self._cut_calls or task is None or task.cancelling():
+                raise
+            empty = grpc.aio.Metadata()
+            raise grpc.aio.AioRpcError(grpc.StatusCode.CANCELLED, empty, empty, "the process forks") from None
+        finally:
+            self._calls.discard(call)
+
+    def send(self, send: SendRequest) -> Awaitable[Event]:
+        if send.may_coalesce and self._config.coalesce and type(send.request) in OPERATION_KINDS:
+            return (self._pool.opened.get(send.address) or self._pool.open(send.address)).coalescer.send(send)
+        return self._run_stream(send) if type(send.request) is WatchRequest else self._send_alone(send)
+
+    async def _run_stream(self, send: SendRequest) -> Event:
+        """Passes the messages of `watches`, for as long as they need the stream."""
+        unsent: asyncio.Queue[WatchRequest | None] = asyncio.Queue()
+
+        async def requests() -> AsyncIterator[WatchRequest]:
+            while (request := await unsent.get()) is not None:
+                yield request
+
+        connection = self._pool.opened.get(send.address) or self._pool.open(send.address)
+        stream = connection.stubs[WatchRequest](requests(), metadata=send.metadata)
+        self.watches.connect(unsent.put_nowait)
+        try:
+            while True:
+                async with asyncio.timeout(self._config.watch_silence_s_max):
+                    response = await self._answer(stream, stream.read())
+                if response is grpc.aio.EOF:
+                    return silent_stream()
+                if not self.watches.accept(response):
+                    return ResponseReceived(None)
+        except TimeoutError:
+            return silent_stream()
+        except grpc.RpcError as error:
+            return AttemptFailed(self._pool.record_failure(send.address, error))
+        finally:
+            self._cancelled_at = now_s()
+            stream.cancel()
+            unsent.put_nowait(None)
+
+    async def _send_alone(self, send: SendRequest) -> Event:
+        stub = (self._pool.opened.get(send.address) or self._pool.open(send.address)).stubs[type(send.request)]
+        if send.metadata is not self._metadata:
+            self._metadata, self._converted_metadata = send.metadata, grpc.aio.Metadata(*send.metadata)
+        call = stub(send.request, timeout=send.timeout_s, metadata=self._converted_metadata)
+        try:
+            return ResponseReceived(await self._answer(call, call))
+        except grpc.RpcError as error:
+            return AttemptFailed(self._pool.record_failure(send.address, error))
+
+    def _send_batch(self, stub: Callable[..., Any], request: BatchRequest, **options: object) -> Awaitable[Any]:
+        call = stub(request, **options)
+        return self._answer(call, call)
+
+    def _connect(self, address: str, tls: ChannelTls | None) -> Connection:
+        if self._is_closed:
+            raise ValueError("the client is closed")
+        channel = open_async_channel(address, channel_options(self._config), tls=tls, use_proxy=self._config.use_proxy)
+        FORKS.add_channel(channel, is_blocking=False)
+        stubs = stubs_on(channel)
+        coalescer = Coalescer(
+            config=self._config,
+            batch=partial(self._send_batch, stubs[BatchRequest]),
+            send_alone=self._send_alone,
+            to_error=partial(self._pool.record_failure, address),
+        )
+        return Connection(channel, stubs, coalescer)
+
+
+def is_current(loop: asyncio.AbstractEventLoop) -> bool:
+    """Whether the loop runs in this thread."""
+    try:
+        return asyncio.get_running_loop() is loop
+    except RuntimeError:
+        return False
+
+
+class AsyncSignal:
+    """Wakes a reader. It stays set until it is cleared."""
+
+    def __init__(self) -> None:
+        self._event = asyncio.Event()
+
+    def set(self) -> None:
+        self._event.set()
+
+    def clear(self) -> None:
+        self._event = asyncio.Event()  # an event belongs to the first loop that waits for it
+
+    async def wait(self, seconds: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None if seconds == inf else seconds):
+                await self._event.wait()
+
+
+class AsyncRepeater:
+    """Runs `step` in a task, again and again. It returns the pause before the next time, or None to end."""
+
+    def __init__(self, pause_s: float, step: Callable[[], Awaitable[float | None]]) -> None:
+        self._pid = os.getpid()
+        self._task = asyncio.create_task(self._run(pause_s, step))
+
+    async def _run(self, pause_s: float | None, step: Callable[[], Awaitable[float | None]]) -> None:
+        while pause_s is not None:
+            await asyncio.sleep(pause_s)
+            pause_s = await step()
+
+    async def stop(self) -> None:
+        """No further step begins. Waits for the running one, if it is on this loop. Raises RuntimeError in a fork."""
+        check_same_process(self._pid)
+        if not is_current(loop := self._task.get_loop()):
+            with suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(self._task.cancel)
+            return
+        self._task.cancel()
+        (ended,) = await asyncio.gather(self._task, return_exceptions=True)
+        if isinstance(ended, Exception):
+            raise ended
+
+
+async def run_to_end(step: Callable[[], Awaitable[Result]], patience_s: float) -> Result:
+    """Runs `step` in a task that a cancellation of the caller does not end.
+
+    A caller that is cancelled still waits for `patience_s`, because its client may be closed next.
+    """
+    task = asyncio.ensure_future(step())
+    try:
+        return await asyncio.shield(task)
+    except asyncio.CancelledError:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(patience_s):
+                await asyncio.shield(asyncio.gather(task, return_exceptions=True))
+        raise

@@ -1,0 +1,262 @@
+"""Locks, elections, counters and rate limiters. See docs/guide/recipes.md."""
+
+import asyncio
+import secrets
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Self
+from weakref import WeakMethod
+
+from ...arguments import Duration, Text, check_int, check_seconds, to_bytes, to_ttl_ms
+from ...errors import TRANSIENT_ERRORS, ConditionNotMet, InDoubt, InvalidRequest, RingholdError, error_for, format_key
+from .._transport.channels import now_s
+from ..operations import Compare, Delete, Get, Increment, Set
+from ..results import Holder, Record
+from .connections import AsyncRepeater, run_to_end
+from .waiter import AsyncWaiter
+
+if TYPE_CHECKING:
+    from .client import AsyncClient
+
+SAFE_SHARE = 0.8
+"""A holder relies on this share of the TTL. Its clock may be 10 % slow and that of the leader 10 % fast (P7)."""
+
+RENEWALS_PER_TTL = 4
+RETRY_PAUSE_S = 0.1
+CLEANUP_S_MAX = 1.0
+"""How long `acquire` tries to leave the queue, or to undo an interrupted attempt. If that fails, the record expires."""
+
+PATIENCE_S = 5.0
+"""How long a caller that is cancelled waits for the end of a call that takes or frees the lock."""
+
+
+class AsyncLock:
+    """A lease with a fencing token (Kleppmann, "How to do distributed locking"). It is not reentrant.
+
+    Those who wait get it in the order in which they have come. It is renewed as long as the program refers to it.
+
+    Safety: the record is created only if there is none, so there is at most one. Its version is the token, and the
+    versions of a partition only grow. It is renewed only with this version, and deleted only with its random id.
+
+    A holder that pauses for longer than the TTL loses the lock, and may still act before it notices. So the protected
+    resource must refuse a token that is lower than one that it has seen, or be changed in a transaction with `guard`.
+    """
+
+    def __init__(self, *, client: "AsyncClient", name: Text, ttl: Duration) -> None:
+        self.key = to_bytes("name", name)
+        self.token = 0
+        """The fencing token of the last acquisition. It is above those of all earlier holders."""
+        self._client = client
+        self._ttl_s = to_ttl_ms(ttl) / 1000
+        self._value = b""
+        self._held_until = -inf
+        self._renewals: AsyncRepeater | None = None
+        self._renewal_error: Exception | None = None
+
+    def __repr__(self) -> str:
+        return f"<AsyncLock {format_key(self.key)}: {f'held with token {self.token}' if self.is_held else 'not held'}>"
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the record can't have expired yet. It is counted from the sending of the last successful renewal."""
+        return now_s() < self._held_until
+
+    @property
+    def guard(self) -> Compare:
+        """Holds in a transaction exactly as long as this acquisition has the lock."""
+        return Compare(self.key, value=self._value)
+
+    async def holder(self) -> Holder | None:
+        """Returns the present holder, None if there is none."""
+        record = await self._client.get(self.key, default=None)
+        return None if record is None else Holder(record.value.partition(b" ")[2], record.version)
+
+    async def acquire(self, wait: Duration | None = None, *, name: Text = b"") -> bool:
+        """Takes the lock, and renews it until `release`. Returns False if it is not free within `wait`.
+
+        Without `wait` there is no limit. `holder` reports the `name`. Raises an error if the cluster does not answer
+        within the timeout of the client.
+        """
+        if self._renewals is not None:
+            raise RuntimeError("this lock is acquired already: release it first, or create one for each holder")
+        deadline = inf if wait is None else now_s() + check_seconds("wait", wait)
+        value = secrets.token_hex(16).encode() + b" " + to_bytes("name", name)
+        waiter, is_settled = AsyncWaiter(self._client, self.key), False
+        try:
+            is_taken = await waiter.is_queue_empty() and await self._take(value)
+            while not is_taken and await waiter.wait_for_turn(deadline):
+                is_taken = await self._take(value)
+            if is_taken:
+                renew = partial(renew_unless_dropped, WeakMethod(self._renew))
+                self._renewals = AsyncRepeater(self._until_renewal_s(), renew)
+            await waiter.leave(CLEANUP_S_MAX)
+            is_settled = True
+        finally:
+            if not is_settled:  # by an error or a cancellation
+                await run_to_end(partial(self._give_up, waiter, value), PATIENCE_S)
+        return is_taken
+
+    async def release(self) -> bool:
+        """Frees the lock, even if the caller is cancelled. Returns False if it was lost before.
+
+        If this raises an error, the lock expires.
+        """
+        renewals, self._renewals, value = self._renewals, None, self._value
+        if renewals is None:
+            raise RuntimeError("this lock is not acquired")
+
+        async def stop_and_remove() -> bool:
+            await renewals.stop()
+            self._held_until = -inf
+            return await self._remove(value, None)
+
+        return await run_to_end(stop_and_remove, PATIENCE_S)
+
+    async def __aenter__(self) -> Self:
+        await self.acquire()
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        """Raises Conflict (LOCK_LOST) if the lock was not held throughout."""
+        if not await self.release() and kind is None:
+            message = f"the lock {format_key(self.key)} was lost before its release, so others may have held it"
+            raise error_for("LOCK_LOST", message, {"token": str(self.token)}) from self._renewal_error
+
+    async def _take(self, value: bytes) -> bool:
+        sent_at = now_s()
+        try:
+            # If the Set were cancelled, it could arrive after the removal that is to undo it.
+            create = partial(self._client.set, self.key, value, ttl=self._ttl_s, if_absent=True)
+            self.token = await run_to_end(create, PATIENCE_S)
+        except ConditionNotMet:
+            return False
+        self._value, self._held_until, self._renewal_error = value, sent_at + SAFE_SHARE * self._ttl_s, None
+        if not self.is_held:  # the answer was late
+            await self._renew()
+        if not self.is_held:
+            await self._remove(value, None)
+        return self.is_held
+
+    async def _give_up(self, waiter: AsyncWaiter, value: bytes) -> None:
+        """Undoes an `acquire` that was interrupted at any point."""
+        if self._value == value:
+            renewals, self._renewals = self._renewals, None
+            if renewals is not None:
+                await renewals.stop()
+            self._held_until = -inf
+        with suppress(ValueError):  # the client is closed
+            with suppress(RingholdError):
+                await self._remove(value, CLEANUP_S_MAX)
+            await waiter.leave(CLEANUP_S_MAX)
+
+    async def _renew(self) -> float | None:
+        """Returns the time until the next renewal, None if there can be none."""
+        sent_at, token = now_s(), self.token
+        try:
+            await self._client.touch(self.key, self._ttl_s, if_version=token)
+        except (*TRANSIENT_ERRORS, InDoubt) as error:
+            self._renewal_error = error
+            return RETRY_PAUSE_S
+        except (RingholdError, ValueError) as error:  # the record is gone, or the right, or the client is closed
+            if token == self.token:
+                self._renewal_error, self._held_until = error, -inf
+            return None
+        if token != self.token or self._held_until == -inf:  # a signal handler has released it, without waiting
+            return None
+        self._held_until = sent_at + SAFE_SHARE * self._ttl_s
+        return self._until_renewal_s()
+
+    def _until_renewal_s(self) -> float:
+        return max(0.0, self._held_until - (SAFE_SHARE - 1 / RENEWALS_PER_TTL) * self._ttl_s - now_s())
+
+    async def _remove(self, value: bytes, timeout_s: float | None) -> bool:
+        removal = self._client.transact().when(Compare(self.key, value=value)).then(Delete(self.key))
+        return (await removal.commit(timeout=timeout_s)).succeeded
+
+
+async def renew_unless_dropped(method: "WeakMethod[Callable[[], Awaitable[float | None]]]") -> float | None:
+    """The reference is weak, so that a lock which nobody can release expires."""
+    renew = method()
+    return None if renew is None else await renew()
+
+
+class AsyncElection:
+    """The leader is the holder of a lock, and its term is the fencing token. See `AsyncLock` for pauses."""
+
+    def __init__(self, lock: AsyncLock) -> None:
+        self.lock = lock
+
+    @property
+    def is_leader(self) -> bool:
+        """See `AsyncLock.is_held`. A candidate that has lost its leadership resigns before it campaigns again."""
+        return self.lock.is_held
+
+    async def campaign(self, name: Text, wait: Duration | None = None) -> Holder | None:
+        """Returns this candidate when it is the leader, None if it is not within `wait`."""
+        is_elected = await self.lock.acquire(wait, name=name)
+        return Holder(to_bytes("name", name), self.lock.token) if is_elected else None
+
+    async def resign(self) -> bool:
+        """Lets another candidate lead. Returns False if the leadership was lost before."""
+        return await self.lock.release()
+
+    async def leader(self) -> Holder | None:
+        """Returns the present leader, None if there is none."""
+        return await self.lock.holder()
+
+
+class AsyncCounter:
+    """A number of 64 bits. Each addition is one command, which counts once even if it is retried (P3).
+
+    It has no holder, so a client that pauses affects no other.
+    """
+
+    def __init__(self, client: "AsyncClient", name: Text) -> None:
+        self.key = to_bytes("name", name)
+        self._client = client
+
+    async def add(self, by: int = 1) -> int:
+        """Returns the new number. Raises the errors of `AsyncClient.increment`."""
+        return await self._client.increment(self.key, by)
+
+    async def value(self) -> int:
+        """Returns the number, 0 if nothing was added."""
+        record = await self._client.get(self.key, default=None)
+        return 0 if record is None else int(record.value)
+
+
+class AsyncRateLimiter:
+    """Grants `limit` permits in each window of `per`. A window begins with its first request.
+
+    Safety: one transaction either creates the record of a window or increments it, so each request gets its own number.
+    A TTL never ends early, so a failure can only lengthen a window. Around the end of a window there can be twice as
+    many permits. A client that pauses may use its permit in a later window.
+    """
+
+    def __init__(self, *, client: "AsyncClient", name: Text, limit: int, per: Duration) -> None:
+        if check_int("limit", limit) < 1:
+            raise InvalidRequest("ARGUMENT_INVALID", f"limit is {limit}, it must be at least 1")
+        self.key = to_bytes("name", name)
+        self._client = client
+        self._limit = limit
+        self._window_s = to_ttl_ms(check_seconds("per", per)) / 1000
+
+    async def acquire(self, wait: Duration | None = None) -> bool:
+        """Takes a permit. Returns False if there is none within `wait`. Without `wait` there is no limit."""
+        deadline = inf if wait is None else now_s() + check_seconds("wait", wait)
+        request = self._client.transact().when(Compare(self.key, exists=False))
+        request.then(Set(self.key, b"1", ttl=self._window_s), Get(self.key)).otherwise(
+            Increment(self.key), Get(self.key)
+        )
+        while True:
+            _, window = (await request.commit()).results
+            assert isinstance(window, Record)
+            if int(window.value) <= self._limit:
+                return True
+            if window.ttl_s is None:
+                raise InvalidRequest("ARGUMENT_INVALID", f"{format_key(self.key)} has no TTL, so it is no rate limiter")
+            if now_s() + window.ttl_s > deadline:
+                return False
+            await asyncio.sleep(window.ttl_s)

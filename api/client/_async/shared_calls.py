@@ -1,0 +1,111 @@
+"""Sends the shared calls of coalescing.py to one node over grpc.aio, with futures and timers."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from math import inf
+from typing import Any
+
+import grpc
+
+from ...errors import RingholdError
+from .._core.calls import ATTEMPT_S_MIN, Event, SendRequest
+from .._core.coalescing import CoalescedOperation, CoalescingQueue, SharedCall
+from .._core.config import ClientConfig
+from .._transport.channels import now_s
+
+TIMER_S_MIN = 0.001
+"""The event loop's clock may differ from the client's: a timer that fires too early is set again, after this time."""
+
+
+class Coalescer:
+    """Sends operations to one node and lets concurrent ones share a call.
+
+    `batch` is the stub of the Batch method. `send_alone` sends an operation as a call of its own. `to_error` converts
+    the error of a failed call.
+    """
+
+    def __init__(
+        self,
+        *,
+        config: ClientConfig,
+        batch: Callable[..., Any],
+        send_alone: Callable[[SendRequest], Awaitable[Event]],
+        to_error: Callable[[grpc.RpcError], RingholdError],
+    ) -> None:
+        self._config = config
+        self._batch = batch
+        self._send_alone = send_alone
+        self._to_error = to_error
+        self._queue = CoalescingQueue(config)
+        self._metadata: Sequence[tuple[str, str]] = ()
+        self._loop = asyncio.get_running_loop()
+        self._is_flush_scheduled = False
+        self._overdue_timer: asyncio.TimerHandle | None = None
+        self._calls: set[asyncio.Task[None]] = set()
+
+    async def send(self, send: SendRequest) -> Event:
+        """Returns the event that a call of its own would have ended with, within `send.timeout_s`."""
+        future: asyncio.Future[Event | None] = self._loop.create_future()
+        self._metadata = send.metadata
+        operation = self._queue.add(send.request, send.timeout_s, future, now_s())
+        if operation is None:
+            return await self._send_alone(send)
+        self._schedule_flush()
+        # The timeout of the shared call ends an attempt that has the full attempt timeout. A shorter one needs a timer.
+        timer = None
+        if send.timeout_s < self._config.attempt_timeout_s:
+            timer = self._loop.call_later(send.timeout_s, operation.expire)
+        try:
+            event = await future
+            return event if event is not None else await self._send_alone(_with_remaining_time(send, operation))
+        finally:
+            if timer is not None:
+                timer.cancel()
+            if operation.is_sent_alone:
+                self._record_finished(1)
+
+    def cancel(self) -> None:
+        """Cancels all operations that have not been sent."""
+        self._queue.cancel()
+
+    async def wait_closed(self) -> None:
+        """Waits until all calls have ended. They end when the channel is closed."""
+        await asyncio.gather(*self._calls, return_exceptions=True)
+
+    def _schedule_flush(self) -> None:
+        """Flushes after this turn of the event loop, which may add more operations, or when a batch is overdue."""
+        if self._is_flush_scheduled:
+            return
+        if self._queue.has_sendable_batch():
+            self._is_flush_scheduled = True
+            self._loop.call_soon(self._flush)
+        elif self._overdue_timer is None and (wait_s := self._queue.overdue_in_s(now_s())) < inf:
+            self._overdue_timer = self._loop.call_later(max(TIMER_S_MIN, wait_s), self._flush)
+
+    def _flush(self) -> None:
+        self._is_flush_scheduled = False
+        if self._overdue_timer is not None:
+            self._overdue_timer.cancel()
+            self._overdue_timer = None
+        for call in self._queue.take_sendable(now_s()):
+            task = self._loop.create_task(self._run(call))
+            self._calls.add(task)
+            task.add_done_callback(self._calls.discard)
+        self._schedule_flush()
+
+    async def _run(self, call: SharedCall) -> None:
+        try:
+            call.complete(await self._batch(call.request(), timeout=call.timeout_s, metadata=self._metadata))
+        except grpc.RpcError as error:
+            call.fail(self._to_error(error))
+        finally:
+            call.cancel()  # has an effect only if the channel was closed during the call
+            self._record_finished(len(call.operations))
+
+    def _record_finished(self, operations: int) -> None:
+        self._queue.record_finished(operations)
+        self._schedule_flush()
+
+
+def _with_remaining_time(send: SendRequest, operation: CoalescedOperation) -> SendRequest:
+    return SendRequest(send.address, send.request, max(ATTEMPT_S_MIN, operation.deadline - now_s()), send.metadata)

@@ -1,0 +1,290 @@
+"""Namespaces and codecs. See docs/guide/namespaces-and-codecs.md."""
+
+from collections.abc import Callable, Iterable
+from copy import deepcopy
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, Unpack, cast, overload
+
+from ...arguments import Duration, NoDefault, Text, check_keys, check_updated, selector, to_bytes
+from ...errors import InvalidRequest, RingholdError, format_key
+from ...keys import prefix_end
+from .._core.value_codecs import Codec, CodecName, Decoded, codec_of
+from .._core.wire import delete_range_request
+from ..operations import (
+    CommitOptions,
+    Compare,
+    Delete,
+    DeleteOptions,
+    FindOptions,
+    Get,
+    Increment,
+    IncrementOptions,
+    Indexes,
+    IndexSelection,
+    MatchOptions,
+    MutationOptions,
+    RangeOptions,
+    ReadOptions,
+    ScanOptions,
+    Set,
+    SetOptions,
+    Touch,
+    UpdateOptions,
+    WatchOptions,
+)
+from ..results import Change, Match, Record, TransactionResult
+from .watch import AsyncWatch
+
+if TYPE_CHECKING:
+    from .client import AsyncClient, AsyncMatches, AsyncResults
+
+Other = TypeVar("Other")
+
+
+class AsyncView(Generic[Decoded]):
+    """The records under a `prefix`, with values that a `codec` converts. The methods are those of `AsyncClient`.
+
+    Keys in arguments and results are without the prefix. Errors have the whole key, which `resolve` needs.
+    """
+
+    def __init__(self, *, client: "AsyncClient", prefix: bytes, codec: Codec[Decoded]) -> None:
+        self.client = client
+        self.prefix = prefix
+        self.codec = codec
+
+    def __repr__(self) -> str:
+        return f"<AsyncView of {format_key(self.prefix)} in {self.client!r}>"
+
+    def namespace(self, prefix: Text) -> "AsyncView[Decoded]":
+        """The view of a longer prefix."""
+        return AsyncView(client=self.client, prefix=self.prefix + to_bytes("prefix", prefix), codec=self.codec)
+
+    @overload
+    def with_codec(self, codec: Codec[Other]) -> "AsyncView[Other]": ...
+
+    @overload
+    def with_codec(self, codec: CodecName) -> "AsyncView[Any]": ...
+
+    def with_codec(self, codec: Codec[Any] | CodecName) -> "AsyncView[Any]":
+        """The same records with another codec."""
+        return AsyncView(client=self.client, prefix=self.prefix, codec=codec_of(codec))
+
+    def key(self, key: Text) -> bytes:
+        """The whole key, for methods that only the client has."""
+        return self.prefix + to_bytes("key", key)
+
+    @overload
+    async def get(self, key: Text, **options: Unpack[ReadOptions]) -> Record[Decoded]: ...
+
+    @overload
+    async def get(self, key: Text, *, default: Other, **options: Unpack[ReadOptions]) -> Record[Decoded] | Other: ...
+
+    async def get(self, key: Text, *, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[ReadOptions]) -> Any:
+        found = await self.client.get(self.key(key), default=default, **options)
+        return default if found is default else self._record(found)
+
+    async def exists(self, key: Text, **options: Unpack[ReadOptions]) -> bool:
+        return await self.client.exists(self.key(key), **options)
+
+    async def get_many(self, keys: Iterable[Text], **options: Unpack[ReadOptions]) -> list[Record[Decoded] | None]:
+        records = await self.client.get_many(map(self.key, check_keys(keys)), **options)
+        return [None if each is None else self._record(each) for each in records]
+
+    async def set(
+        self, key: Text, value: Decoded, indexes: Indexes | None = None, **options: Unpack[SetOptions]
+    ) -> int:
+        return await self.client.set(self.key(key), self.codec.encode(value), indexes, **options)
+
+    async def delete(self, key: Text, **options: Unpack[DeleteOptions]) -> int:
+        return await self.client.delete(self.key(key), **options)
+
+    async def increment(self, key: Text, by: int = 1, **options: Unpack[IncrementOptions]) -> int:
+        return await self.client.increment(self.key(key), by, **options)
+
+    async def touch(self, key: Text, ttl: Duration | None, **options: Unpack[MutationOptions]) -> int:
+        return await self.client.touch(self.key(key), ttl, **options)
+
+    @overload
+    async def update(
+        self,
+        key: Text,
+        function: Callable[[Decoded], Decoded],
+        *,
+        indexes: Indexes | Callable[[Decoded], Indexes] | None = None,
+        **options: Unpack[UpdateOptions],
+    ) -> Decoded: ...
+
+    @overload
+    async def update(
+        self,
+        key: Text,
+        function: Callable[[Decoded | Other], Decoded],
+        *,
+        default: Other,
+        indexes: Indexes | Callable[[Decoded], Indexes] | None = None,
+        **options: Unpack[UpdateOptions],
+    ) -> Decoded: ...
+
+    async def update(
+        self,
+        key: Text,
+        function: Callable[[Any], Decoded],
+        *,
+        default: Any = NoDefault.NO_DEFAULT,
+        indexes: Indexes | Callable[[Decoded], Indexes] | None = None,
+        **options: Unpack[UpdateOptions],
+    ) -> Decoded:
+        """`function` may change its argument, and return it: each call gets an object of its own."""
+        whole_key = self.key(key)
+        new: Any = None
+
+        def changed(stored: bytes | NoDefault | None) -> bytes:
+            nonlocal new
+            new = function(self._decode(whole_key, stored) if isinstance(stored, bytes) else deepcopy(default))
+            return self.codec.encode(check_updated(new))
+
+        entries = (lambda _: indexes(new)) if callable(indexes) else indexes
+        missing = default if default is NoDefault.NO_DEFAULT else None
+        await self.client.update(whole_key, changed, default=missing, indexes=entries, **options)
+        return cast("Decoded", new)
+
+    async def batch(
+        self,
+        operations: Iterable[Get | Set[Decoded] | Delete | Increment | Touch],
+        *,
+        request_id: bytes | None = None,
+        timeout: Duration | None = None,
+    ) -> list[Record[Decoded] | int | RingholdError]:
+        """A value that can't be decoded gives InvalidRequest as its result, so that the other results are not lost."""
+        whole = [whole_operation(self, each) for each in operations]
+        results: list[Record[Decoded] | int | RingholdError] = []
+        for result in await self.client.batch(whole, request_id=request_id, timeout=timeout):
+            try:
+                results.append(self._record(result) if isinstance(result, Record) else result)
+            except ValueError as error:
+                message = f"the codec can't decode the value: {error}"
+                results.append(InvalidRequest("ARGUMENT_INVALID", message))
+        return results
+
+    def transact(self) -> "AsyncViewTransaction[Decoded]":
+        """The hash tag may be in the prefix, or in the keys."""
+        return AsyncViewTransaction(self, self._record)
+
+    def scan(self, **options: Unpack[ScanOptions]) -> "AsyncResults[Record[Decoded]]":
+        self._select(options)
+        return self.client.scan(keys_only=False, **options).converted(self._record)
+
+    def keys(self, **options: Unpack[ScanOptions]) -> "AsyncResults[bytes]":
+        """A scan that returns only the keys."""
+        self._select(options)
+        return self.client.scan(keys_only=True, **options).converted(lambda key: key.removeprefix(self.prefix))
+
+    async def count(self, **options: Unpack[RangeOptions]) -> int:
+        self._select(options)
+        return await self.client.count(**options)
+
+    async def delete_range(self, *, dry_run: bool = False, **options: Unpack[RangeOptions]) -> int:
+        start, end = options.get("start"), options.get("end")
+        delete_range_request(options.get("prefix"), start, end, dry_run)  # checks it before the namespace fills it in
+        self._select(options)
+        return await self.client.delete_range(dry_run=dry_run, **options)
+
+    def find(
+        self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[FindOptions]
+    ) -> "AsyncMatches[Record[Decoded]]":
+        """All namespaces share the indexes. The matches of others are fetched, too, and are left out here."""
+        token = options.pop("page_token", None)
+        return self.client.find(name, value, with_records=True, **options).within(self.prefix, token, self._match)
+
+    async def count_matches(
+        self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]
+    ) -> int:
+        """With a prefix, the keys of all matches are fetched, because the nodes would count those of others, too."""
+        if not self.prefix:
+            return await self.client.count_matches(name, value, **options)
+        count = 0
+        async for match in self.client.find(name, value, with_records=False, **options):
+            count += match.key.startswith(self.prefix)
+        return count
+
+    async def watch(
+        self,
+        key: Text | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        prefix: Text | None = None,
+        **options: Unpack[WatchOptions],
+    ) -> AsyncWatch[Decoded]:
+        only = selector("key", key, prefix, options.get("index"))
+        if prefix is not None or (only is None and options.get("index") is None):
+            prefix = self.key(b"" if prefix is None else prefix)
+        whole_key = NoDefault.NO_DEFAULT if only is None else self.key(only)
+        return (await self.client.watch(whole_key, prefix=prefix, **options)).converted(self._change)
+
+    def _select(self, options: RangeOptions) -> None:
+        """Turn a selection within the namespace into one of whole keys."""
+        prefix, start, end = options.get("prefix"), options.get("start"), options.get("end")
+        if prefix is not None or (start is None and end is None):
+            options["prefix"] = self.key(b"" if prefix is None else prefix)
+        else:
+            options["start"] = self.key(b"" if start is None else start)
+            options["end"] = prefix_end(self.prefix) or None if end is None else self.key(end)
+
+    def _decode(self, whole_key: bytes, value: bytes) -> Decoded:
+        try:
+            return self.codec.decode(value)
+        except ValueError as error:
+            error.add_note(f"in the value of {format_key(whole_key)}")
+            raise
+
+    def _record(self, record: Record[Any]) -> Record[Decoded]:
+        return replace(record, key=record.key.removeprefix(self.prefix), value=self._decode(record.key, record.value))
+
+    def _match(self, match: Match) -> Match[Record[Decoded]]:
+        record = self._record(match.record)
+        return Match(record.key, match.index_value, record, match.stale, match.behind_ms)
+
+    def _change(self, change: Change[Any]) -> Change[Decoded] | None:
+        if not change.key.startswith(self.prefix):
+            return None
+        record, previous = (None if each is None else self._record(each) for each in (change.record, change.previous))
+        return replace(change, key=change.key.removeprefix(self.prefix), record=record, previous=previous)
+
+
+class AsyncViewTransaction(Generic[Decoded]):
+    """A transaction with the keys and values of a view. The methods are those of `AsyncTransaction`."""
+
+    def __init__(self, view: AsyncView[Decoded], decode: Callable[[Record], Record[Decoded]]) -> None:
+        self._view = view
+        self._decode = decode
+        self._whole = view.client.transact()
+
+    def when(self, *comparisons: Compare[Any]) -> Self:
+        """A value is compared as the bytes that the codec makes of it."""
+        self._whole.when(*[whole_operation(self._view, each) for each in comparisons])
+        return self
+
+    def then(self, *operations: Get | Set[Decoded] | Delete | Increment | Touch) -> Self:
+        self._whole.then(*[whole_operation(self._view, each) for each in operations])
+        return self
+
+    def otherwise(self, *operations: Get | Set[Decoded] | Delete | Increment | Touch) -> Self:
+        self._whole.otherwise(*[whole_operation(self._view, each) for each in operations])
+        return self
+
+    async def commit(self, **options: Unpack[CommitOptions]) -> TransactionResult[Decoded]:
+        done = await self._whole.commit(**options)
+        try:
+            results = [self._decode(each) if isinstance(each, Record) else each for each in done.results]
+        except ValueError as error:
+            error.add_note(f"the transaction has been executed, with succeeded={done.succeeded}")
+            raise
+        return TransactionResult(done.succeeded, tuple(results))
+
+
+def whole_operation(view: AsyncView[Any], operation: Any) -> Any:
+    """An operation or a comparison with its whole key and its encoded value. The client refuses any other object."""
+    if isinstance(operation, Set) or (isinstance(operation, Compare) and operation.value is not None):
+        return replace(operation, key=view.key(operation.key), value=view.codec.encode(operation.value))
+    if isinstance(operation, Get | Delete | Increment | Touch | Compare):
+        return replace(operation, key=view.key(operation.key))
+    return operation

@@ -1,0 +1,124 @@
+"""The queue of those who wait for a lock. See docs/guide/recipes.md.
+
+It is one record next to the lock, with the tickets of the waiters in order. It only decides who tries next: the record
+of the lock alone excludes, so clients of earlier releases, which know no queue, are excluded, too.
+
+Only the first waiter renews the queue. If it fails, the whole queue expires, and those who are still there enter their
+tickets again, in the same order. So any number of failed waiters delay the lock by one TTL of the queue.
+"""
+
+import asyncio
+import secrets
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from ...errors import Compacted, ConditionNotMet, RingholdError
+from .._core.conflicts import conflict_pauses
+from .._transport.channels import now_s
+from ..results import Record
+
+if TYPE_CHECKING:
+    from .client import AsyncClient
+
+KEY_SUFFIX = b"\x00waiters"
+"""A suffix keeps the key within the rights for the lock."""
+
+QUEUE_TTL_S = 5.0
+"""Raising it: a failed waiter delays the others for longer. Lowering it: a slow first waiter may lose one turn."""
+
+RENEWAL_INTERVAL_S = QUEUE_TTL_S / 4
+NUMBER_DIGITS = 16
+
+
+class AsyncWaiter:
+    """One acquisition in the queue. Its ticket is a number, above those before it, and a random id."""
+
+    def __init__(self, client: "AsyncClient", lock_key: bytes) -> None:
+        self._client = client
+        self._lock_key = lock_key
+        self._key = lock_key + KEY_SUFFIX
+        self._ticket = b""
+
+    async def is_queue_empty(self) -> bool:
+        return not await self._client.exists(self._key)
+
+    async def wait_for_turn(self, deadline: float) -> bool:
+        """Returns True when this waiter is the first one and has seen the lock free, False at the deadline."""
+        while now_s() < deadline:
+            with suppress(Compacted):  # the next round finds out what has happened
+                if not await self._enter(deadline):
+                    await self._wait_behind_others(deadline)
+                elif await self._wait_for_release(deadline):
+                    return True
+        return False
+
+    async def leave(self, timeout_s: float) -> None:
+        """Takes the ticket out of the queue, if there is one. If that fails, the queue expires when it is its turn."""
+        if self._ticket:
+            with suppress(RingholdError):
+                await self._change(self._without_ticket, now_s() + timeout_s, timeout_s)
+
+    async def _enter(self, deadline: float) -> bool:
+        """Makes sure that the ticket is in the queue. Returns whether it is the first one."""
+        tickets = await self._change(self._with_ticket, deadline, None)
+        return tickets[:1] == [self._ticket]
+
+    def _with_ticket(self, tickets: list[bytes]) -> list[bytes]:
+        if not self._ticket:
+            number = int(tickets[-1][:NUMBER_DIGITS]) + 1 if tickets else 0
+            self._ticket = b"%0*d-%s" % (NUMBER_DIGITS, number, secrets.token_hex(8).encode())
+        return sorted({*tickets, self._ticket})
+
+    def _without_ticket(self, tickets: list[bytes]) -> list[bytes]:
+        return [each for each in tickets if each != self._ticket]
+
+    async def _wait_behind_others(self, deadline: float) -> None:
+        """Here and below the watch begins before the read, so it misses no change."""
+        async with await self._client.watch(self._key) as watch:
+            queue = await self._client.get(self._key, default=None)
+            while self._ticket in tickets_in(queue)[1:] and (change := await watch.poll(deadline - now_s())):
+                queue = change.record
+
+    async def _wait_for_release(self, deadline: float) -> bool:
+        """Returns False at the deadline, and if a waiter with an earlier ticket has entered it again."""
+        async with await self._client.watch(self._lock_key) as watch:
+            while await self._client.exists(self._lock_key):
+                if now_s() >= deadline or not await self._enter(deadline):
+                    return False
+                await watch.poll(min(RENEWAL_INTERVAL_S, deadline - now_s()))
+        return True
+
+    async def _change(
+        self, changed: Callable[[list[bytes]], list[bytes]], deadline: float, timeout_s: float | None
+    ) -> list[bytes]:
+        """Returns the new tickets; none if others have been faster until the deadline."""
+        pauses = conflict_pauses()
+        while True:
+            queue = await self._client.get(self._key, default=None, timeout=timeout_s)
+            tickets = changed(tickets_in(queue))
+            with suppress(ConditionNotMet):
+                await self._store(queue, tickets, timeout_s)
+                return tickets
+            if now_s() >= deadline:
+                return []
+            await asyncio.sleep(next(pauses))
+
+    async def _store(self, queue: Record | None, tickets: list[bytes], timeout_s: float | None) -> None:
+        """Raises ConditionNotMet if the queue has changed. The first waiter renews it, also when it leaves."""
+        before, value = tickets_in(queue), b" ".join(tickets)
+        left_s = (queue and queue.ttl_s) or QUEUE_TTL_S
+        is_first = [self._ticket] in (before[:1], tickets[:1])
+        if tickets == before and not (is_first and left_s < QUEUE_TTL_S - RENEWAL_INTERVAL_S / 2):
+            return
+        if queue is None:
+            await self._client.set(self._key, value, ttl=QUEUE_TTL_S, if_absent=True, timeout=timeout_s)
+        elif tickets:
+            ttl_s = QUEUE_TTL_S if is_first else left_s
+            await self._client.set(self._key, value, ttl=ttl_s, if_version=queue.version, timeout=timeout_s)
+        else:
+            await self._client.delete(self._key, if_version=queue.version, timeout=timeout_s)
+
+
+def tickets_in(queue: Record | None) -> list[bytes]:
+    return [] if queue is None else queue.value.split()

@@ -1,0 +1,352 @@
+"""The I/O of Client on blocking gRPC channels. _async/connections.py has the same methods for AsyncClient.
+
+A signal handler may call the client while the thread that it has interrupted holds a lock, of this module or of gRPC.
+So the locks are reentrant, and such a handler never waits for another thread, which may need them.
+"""
+
+import concurrent.futures
+import os
+import sys
+import threading
+import time
+import traceback
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
+
+import grpc
+
+from ...channels import ChannelTls, open_channel
+from ...errors import error_for
+from ...proto.ringhold.v1.kv_pb2 import WatchRequest
+from ...system import WAIT_S_MAX
+from .._core.calls import AttemptFailed, Call, Effect, Event, ResponseReceived, SendRequest
+from .._core.config import ClientConfig
+from .._core.watch_stream import WatchMultiplexer, silent_stream
+from .._transport.channel_pool import ChannelPool
+from .._transport.channels import Stubs, channel_options, now_s, stubs_on
+from .._transport.lifetime import ATTEMPT_PATIENCE_S, ENDING, FORKS, check_same_process
+from .._transport.tls import ClientTls
+from .._transport.tokens import TokenSupply
+from . import greenlets
+
+Result = TypeVar("Result")
+Outcome = TypeVar("Outcome")
+
+HOLDING_LOCKS = (
+    *(f"BlockingConnections.{name}" for name in ("start", "handle", "_attempt", "_disconnect", "_cancel_stream")),
+    "WatchMultiplexer.",
+)
+"""The functions in which a thread may hold a lock."""
+
+SIGNAL_DELAY_S_MAX = 0.5
+"""A signal that one of gRPC's threads receives, or that comes just before a wait, does not end the main thread's wait.
+Its handler runs only after it."""
+
+
+class BlockingChannel(NamedTuple):
+    channel: grpc.Channel
+    stubs: Stubs
+
+
+class BlockingConnections:
+    """The connections of one Client. A lock guards them, and the state that the calls of all threads share."""
+
+    def __init__(self, *, config: ClientConfig, tls: ClientTls | None, tokens: TokenSupply | None) -> None:
+        self._config = config
+        self._tokens = tokens
+        self._is_closed = False
+        self._locks_by_pid: dict[int, threading.RLock] = {}
+        self._begin_in_process(tls)
+
+    def _begin_in_process(self, tls: ClientTls | None) -> None:
+        """Sets all that a forked process can't share with its parent."""
+        self._lock = self._locks_by_pid.setdefault(os.getpid(), threading.RLock())
+        self._pool = ChannelPool(tls, partial(connect, self._config))
+        self._watches = WatchMultiplexer()
+        self._background: BlockingRepeater | None = None
+        self._stream_thread: int | None = None
+        self._stream: Any = None
+        self._pid = os.getpid()
+
+    def _notice_fork(self) -> None:
+        if self._pid != os.getpid():
+            with self._locks_by_pid.setdefault(os.getpid(), threading.RLock()):
+                if self._pid != os.getpid():
+                    FORKS.notice_fork()
+                    self._locks_by_pid.pop(self._pid)
+                    self._begin_in_process(self._pool.tls)
+
+    def __str__(self) -> str:
+        return "closed" if self._is_closed else "open"
+
+    @property
+    def watches(self) -> WatchMultiplexer:
+        self._notice_fork()
+        return self._watches
+
+    def check_usable(self) -> None:
+        """Raises ValueError after `close`, RuntimeError if a fork or the end of the process has made calls unsafe."""
+        self._notice_fork()
+        if self._is_closed:
+            raise ValueError("the client is closed")
+        FORKS.check(is_blocking=True)
+        if sys.is_finalizing():  # a thread that was stopped keeps its locks
+            if FORKS.has_attempts or not self._lock.acquire(blocking=False):
+                raise RuntimeError(ENDING)
+            self._lock.release()
+
+    def close(self) -> None:
+        """Closes the connections of this process."""
+        self._is_closed = True
+        if sys.is_finalizing():
+            return
+        self.watches.end_all(ValueError("the client is closed"))
+        if interrupts_a_call():
+            self._pool.take_all()  # they close when that call has ended, and the stream ends at its next message
+            return
+        attempt = (threading.get_ident(), ATTEMPT_PATIENCE_S, self._cancel_stream)
+        try:
+            FORKS.enter(attempt)
+            self._cancel_stream()
+            self._disconnect()
+        finally:
+            FORKS.leave(attempt)
+        if self._background is not None:
+            self._background.stop()
+
+    def run_in_background(self, step: Callable[[], float | None]) -> None:
+        """Repeats the calls of the stream of `watches`, until `close` at most."""
+
+        def run_stream() -> float | None:
+            self._stream_thread = threading.get_ident()
+            return step()
+
+        try:
+            greenlets.check_streams_work()
+            self._background = BlockingRepeater(0.0, run_stream)
+        except RuntimeError:
+            self._watches = WatchMultiplexer()  # the old one waits for this stream
+            raise
+
+    def run_all(self, calls: Sequence[Call[Result]], run: Callable[[Call[Result]], Outcome]) -> list[Outcome]:
+        """Runs the calls side by side: the first one here, each other one in a thread. Returns what `run` returns."""
+        first, *others = calls
+        if not others or sys.is_finalizing() or interrupts_a_call():
+            return [*map(run, calls)]
+        running = [in_thread(partial(run, call)) for call in others]
+        return [run(first), *(result() for result in running)]
+
+    def start(self, call: Call[Result]) -> Effect[Result]:
+        """Returns the first effect of `call`."""
+        self.check_usable()  # before the lock: in a forked process another thread may hold it forever
+        with self._lock:
+            return call.start(now_s())
+
+    def handle(self, call: Call[Result], event: Event) -> Effect[Result]:
+        """Returns the next effect of `call`."""
+        with self._lock:
+            return call.handle(event, now_s())
+
+    def send(self, send: SendRequest) -> Event:
+        """Returns the response or the error, within `send.timeout_s`."""
+        if self._tokens is None:
+            return self._attempt(send)
+        outcome: SendRequest | Event = self._tokens.authorize(send)
+        while isinstance(outcome, SendRequest):
+            sent_at = now_s()
+            outcome = self._tokens.after(outcome, self._attempt(outcome), sent_at)
+        return outcome
+
+    def _attempt(self, send: SendRequest) -> Event:
+        if type(send.request) is WatchRequest:
+            run, attempt = self._run_stream, (threading.get_ident(), 0.0, self._cancel_stream)
+        else:
+            run, attempt = self._run_unary, (threading.get_ident(), ATTEMPT_PATIENCE_S, self._disconnect)
+        try:
+            FORKS.enter(attempt)
+            self.check_usable()
+            return run(send)
+        except grpc.RpcError as error:
+            with self._lock:
+                return AttemptFailed(self._pool.record_failure(send.address, error))
+        finally:
+            FORKS.leave(attempt)
+
+    def _run_unary(self, send: SendRequest) -> Event:
+        """Raises grpc.RpcError."""
+        with self._lock:
+            opened = self._pool.opened.get(send.address) or self._pool.open(send.address)
+        stub = opened.stubs[type(send.request)]
+        try:
+            return ResponseReceived(stub(send.request, timeout=send.timeout_s, metadata=send.metadata))
+        except ValueError:
+            if self._pool.opened.get(send.address) is opened:
+                raise
+            return AttemptFailed(error_for("NO_ENDPOINT", "the connection was closed before the request was sent"))
+
+    def _run_stream(self, send: SendRequest) -> Event:
+        """Passes the messages of `watches`, for as long as they need the stream. Raises grpc.RpcError.
+
+        It has a channel of its own, which shares the connection: only closing a channel waits for gRPC's threads.
+        """
+        if threading.get_ident() != self._stream_thread:  # a greenlet of the parent, which the fork has copied
+            return ResponseReceived(None)
+        unsent, silence_s = UnsentRequests(), self._config.watch_silence_s_max
+        channel, stubs = self._pool.open_unshared(send.address)
+        stream = self._stream = stubs[WatchRequest](iter(unsent), metadata=send.metadata)
+        received_at = now_s()
+
+        def cancel_if_silent() -> float | None:
+            if (left_s := received_at + silence_s - now_s()) > 0:
+                return left_s
+            stream.cancel()
+            return None
+
+        watchdog = BlockingRepeater(silence_s, cancel_if_silent)  # a blocking read has no timeout
+        self._watches.connect(unsent.put)
+        try:
+            for response in () if self._is_closed else stream:
+                received_at = now_s()
+                if not self._watches.accept(response):
+                    return ResponseReceived(None)
+        except grpc.RpcError:
+            if not stream.cancelled():
+                raise
+        finally:
+            self._stream = None
+            watchdog.stop()
+            stream.cancel()
+            unsent.put(None)
+            channel.close()
+        return ResponseReceived(None) if self._is_closed or FORKS.is_forking else silent_stream()
+
+    def _cancel_stream(self) -> None:
+        if (stream := self._stream) is not None:
+            stream.cancel()
+
+    def _disconnect(self) -> None:
+        with self._lock:
+            channels = self._pool.take_all()
+        for channel, _ in channels:
+            channel.close()
+
+
+def connect(config: ClientConfig, address: str, tls: ChannelTls | None) -> BlockingChannel:
+    if has_greenlets := greenlets.is_patched_by_gevent():
+        greenlets.prepare_for_channel(len(FORKS.channels))
+    channel = open_channel(address, channel_options(config), tls=tls, use_proxy=config.use_proxy)
+    FORKS.add_channel(channel, is_blocking=True)
+    return BlockingChannel(channel, greenlets.yielding(stubs_on(channel)) if has_greenlets else stubs_on(channel))
+
+
+def in_thread(work: Callable[[], Outcome]) -> Callable[[], Outcome]:
+    """Starts `work`. Returns a function that waits for its result, or runs it if no thread could be started.
+
+    Python refuses an executor once the main thread has ended, so also in `atexit`.
+    """
+    try:
+        executor = concurrent.futures.ThreadPoolExecutor(1, "ringhold-batch")
+        running = executor.submit(work)
+    except RuntimeError:
+        return work
+    executor.shutdown(wait=False)
+    return running.result
+
+
+def interrupts_a_call() -> bool:
+    """Whether a signal handler or a finalizer runs while this thread may hold a lock that other threads need."""
+    return any(frame.f_code.co_qualname.startswith(HOLDING_LOCKS) for frame, _ in traceback.walk_stack(None))
+
+
+class BlockingSignal:
+    """Wakes a reader. It stays set until it is cleared. Unlike with `threading.Event`, a signal handler may set it."""
+
+    def __init__(self) -> None:
+        self._unset = threading.Lock()
+        self.clear()
+
+    def set(self) -> None:
+        with suppress(RuntimeError):  # it is set already
+            self._unset.release()
+
+    def clear(self) -> None:
+        self._unset.acquire(blocking=False)
+
+    def wait(self, seconds: float) -> None:
+        """Waits for a watch, which another thread serves. May return early. Raises RuntimeError if it can't wait."""
+        if sys.is_finalizing():
+            raise RuntimeError(ENDING)
+        if interrupts_a_call():
+            raise RuntimeError(
+                "a signal handler that has interrupted a call can't wait for a watch or a lock: "
+                "let it set a flag, and wait outside of it"
+            )
+        self.sleep(min(seconds, SIGNAL_DELAY_S_MAX))
+
+    def sleep(self, seconds: float) -> bool:
+        """Returns whether it is set. May return early."""
+        if is_set := self._unset.acquire(timeout=min(seconds, WAIT_S_MAX)):
+            self.set()
+        return is_set
+
+
+class UnsentRequests:
+    """The requests of a stream, until None. The queues of the standard library are either not reentrant, or block all
+    greenlets."""
+
+    def __init__(self) -> None:
+        self._requests: deque[WatchRequest | None] = deque()
+        self._signal = BlockingSignal()
+
+    def put(self, request: WatchRequest | None) -> None:
+        self._requests.append(request)
+        self._signal.set()
+
+    def __iter__(self) -> Iterator[WatchRequest]:
+        while True:
+            self._signal.clear()
+            if not self._requests:
+                self._signal.sleep(WAIT_S_MAX)
+            elif (request := self._requests.popleft()) is None:
+                return
+            else:
+                yield request
+
+
+class BlockingRepeater:
+    """Runs `step` in a thread, again and again. It returns the pause before the next time, or None to end.
+
+    Raises RuntimeError if no thread can be started.
+    """
+
+    def __init__(self, pause_s: float, step: Callable[[], float | None]) -> None:
+        if sys.is_finalizing():  # starting the thread would wait forever
+            raise RuntimeError(ENDING)
+        self._pid = os.getpid()
+        self._stopped = BlockingSignal()
+        self._thread = threading.Thread(target=self._run, args=(pause_s, step), name="ringhold-repeater", daemon=True)
+        self._thread.start()
+
+    def _run(self, pause_s: float | None, step: Callable[[], float | None]) -> None:
+        while pause_s is not None:
+            due_at = now_s() + pause_s
+            while not (is_stopped := self._stopped.sleep(max(0.0, due_at - now_s()))) and now_s() < due_at:
+                pass
+            pause_s = None if is_stopped or self._pid != os.getpid() else step()
+        while self._pid != os.getpid():  # a greenlet that a fork has copied: its end would print a KeyError
+            time.sleep(WAIT_S_MAX)
+
+    def stop(self) -> None:
+        """No further step begins. Waits for the running one, if that is safe. Raises RuntimeError in a fork."""
+        check_same_process(self._pid)
+        self._stopped.set()
+        if not (self._thread is threading.current_thread() or sys.is_finalizing() or interrupts_a_call()):
+            self._thread.join()
+
+
+def run_to_end(step: Callable[[], Result], _patience_s: float) -> Result:
+    """Nothing cancels a thread."""
+    return step()

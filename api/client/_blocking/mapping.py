@@ -1,0 +1,91 @@
+"""A view as a dictionary. See docs/guide/namespaces-and-codecs.md."""
+
+from collections.abc import ItemsView, Iterator, MutableMapping, ValuesView
+from typing import Any
+
+from ...arguments import NoDefault, check_str
+from ...errors import ConditionNotMet
+from .._core.value_codecs import Decoded
+from .view import View
+
+
+class RecordMapping(MutableMapping[str, Decoded]):
+    """The values of a view by their keys, in the order of the keys. Nothing is cached.
+
+    `setdefault` and `pop` are atomic. An assignment replaces the index entries and the TTL of a record, too. Bytes of a
+    key that are not UTF-8 appear as surrogates, as in file names (PEP 383).
+    """
+
+    def __init__(self, view: View[Decoded]) -> None:
+        self.view = view
+
+    def __repr__(self) -> str:
+        return f"<RecordMapping of {self.view!r}>"
+
+    def __getitem__(self, key: str) -> Decoded:
+        return self.view.get(encoded(key)).value
+
+    def __setitem__(self, key: str, value: Decoded) -> None:
+        self.view.set(encoded(key), value)
+
+    def __delitem__(self, key: str) -> None:
+        if not self.view.delete(encoded(key)):
+            raise KeyError(key)
+
+    def __iter__(self) -> Iterator[str]:
+        return map(decoded, self.view.keys())
+
+    def __len__(self) -> int:
+        return self.view.count()
+
+    def items(self) -> ItemsView[str, Decoded]:
+        return ScannedItems(self)
+
+    def values(self) -> ValuesView[Decoded]:
+        return ScannedValues(self)
+
+    def clear(self) -> None:
+        self.view.delete_range(prefix=b"")
+
+    def setdefault(self, key: str, default: Any = None) -> Any:
+        while (found := self.view.get(encoded(key), default=None)) is None:
+            try:
+                self.view.set(encoded(key), default, if_absent=True)
+            except ConditionNotMet:
+                continue
+            return default
+        return found.value
+
+    def pop(self, key: str, default: Any = NoDefault.NO_DEFAULT) -> Any:
+        _, previous = self.view.client.delete(self.view.key(encoded(key)), return_previous=True)
+        if previous is not None:
+            return self.view.codec.decode(previous.value)
+        if default is NoDefault.NO_DEFAULT:
+            raise KeyError(key)
+        return default
+
+
+class ScannedItems(ItemsView[str, Decoded]):
+    """Reads pages of records. The base class would read each key again, and fail if it was deleted since."""
+
+    _mapping: RecordMapping[Decoded]
+
+    def __iter__(self) -> Iterator[tuple[str, Decoded]]:
+        return ((decoded(record.key), record.value) for record in self._mapping.view.scan())
+
+
+class ScannedValues(ValuesView[Decoded]):
+    """See `ScannedItems`."""
+
+    _mapping: RecordMapping[Decoded]
+
+    def __iter__(self) -> Iterator[Decoded]:
+        return (record.value for record in self._mapping.view.scan())
+
+
+def encoded(key: str) -> bytes:
+    return check_str("key", key).encode(errors="surrogateescape")
+
+
+def decoded(key: bytes) -> str:
+    return key.decode(errors="surrogateescape")

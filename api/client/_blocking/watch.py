@@ -1,0 +1,167 @@
+# Written by `make client` from _async/watch.py: change that module instead.
+"""The iterator of a watch. See docs/guide/watches.md."""
+
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
+from functools import partial
+from math import inf
+from typing import Any, Generic, Self, TypeAlias
+
+from ...arguments import Duration, check_seconds
+from ...errors import TRANSIENT_ERRORS, RingholdError
+from ...proto.ringhold.v1.kv_pb2 import WatchRequest
+from .._core.present_records import PresentRecords
+from .._core.watch_stream import WatchMultiplexer, WatchState
+from .._core.wire import change_of
+from .._transport.channels import now_s
+from ..results import Change, Record, Value
+from .connections import BlockingConnections, BlockingSignal
+
+RETRY_PAUSE_S = 1.0
+
+PresentPage: TypeAlias = list[Record] | None
+"""None follows the last one."""
+
+
+class Watch(Iterator[Change[Value]], Generic[Value]):
+    """The changes of selected records, each once, and those of a key in order. It has one reader at a time.
+
+    It ends on the node within a second after it is closed or dropped. Reading raises Compacted if it has fallen too far
+    behind.
+    """
+
+    def __init__(
+        self,
+        *,
+        request: WatchRequest,
+        token: bytes,
+        connections: BlockingConnections,
+        run_stream: Callable[[], None],
+        timeout_s: float,
+        outlasts_failures: bool,
+    ) -> None:
+        self._signal = BlockingSignal()
+        self._state = WatchState(request, self._signal.set, token, token)
+        self._connections = connections
+        self._run_stream = run_stream
+        self._timeout_s = timeout_s
+        self._outlasts_failures = outlasts_failures
+        self._convert: Callable[[Change], Change[Any] | None] = lambda change: change
+        self._present: PresentRecords | None = None
+        self._read_present: Callable[[], PresentPage] | None = None
+        self._unread_present: deque[Record] = deque()
+
+    def __repr__(self) -> str:
+        state = self._state
+        return f"<Watch by {state.request.WhichOneof('match')}: {'closed' if state.is_closed else 'open'}>"
+
+    def __del__(self) -> None:
+        self._state.is_closed = True
+
+    @property
+    def token(self) -> bytes:
+        """The position after the last change that was returned. A new watch with it continues exactly there.
+
+        With `with_present` it is empty until the watch has passed the present records. They can only be read again.
+        """
+        token = self._connections.watches.token_of(self._state)
+        is_exact = self._present is None or (self._read_present is None and self._present.are_before(token))
+        return token if is_exact else b""
+
+    def started(self) -> Self:
+        """Returns when the watch has a position. The client calls it."""
+        try:
+            if not self._state.token:
+                self._wait(-inf, self._timeout_s)
+        finally:
+            self._state.is_closed = not self._state.token
+        return self
+
+    def begin_with(self, read_present: Callable[[], PresentPage]) -> None:
+        """Returns the records of these pages first. The client calls it after `started`."""
+        self._present, self._read_present = PresentRecords(self.token), read_present
+
+    def converted(self, convert: Callable[[Change], Change[Any] | None]) -> "Watch[Any]":
+        """From now on returns what `convert` makes of each change, unless that is None. Views use it."""
+        self._convert = convert
+        return self
+
+    def close(self) -> None:
+        """Ends the iteration, also for a reader that is waiting."""
+        self._state.is_closed = True
+        self._signal.set()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def poll(self, wait: Duration = 0) -> Change[Value] | None:
+        """Returns the next change, or None if none arrives within `wait`. Never None before a present record.
+
+        Raises Unavailable, Incomplete or Overloaded if the cluster does not answer in time. The watch stays usable.
+        """
+        return self._read(now_s() + check_seconds("wait", wait), self._timeout_s)
+
+    def __next__(self) -> Change[Value]:
+        while not self._state.is_closed:
+            try:
+                if (change := self._read(inf, inf if self._outlasts_failures else self._timeout_s)) is not None:
+                    return change
+            except TRANSIENT_ERRORS:  # the node has too many watches, or a present page has failed; nothing is lost
+                if not self._outlasts_failures:
+                    raise
+                time.sleep(RETRY_PAUSE_S)
+        raise StopIteration
+
+    def _read(self, deadline: float, timeout_s: float) -> Change[Value] | None:
+        while found := self._next_present() or self._next_change(deadline, timeout_s):
+            if (change := self._convert(found)) is not None:
+                return change
+        return None
+
+    def _next_present(self) -> Change | None:
+        while self._present is not None and self._read_present is not None and not self._state.is_closed:
+            if self._unread_present:
+                return self._present.change_of(self._unread_present.popleft())
+            if (page := self._read_present()) is None:
+                self._read_present = None
+            else:
+                self._unread_present += page
+        return None
+
+    def _next_change(self, deadline: float, timeout_s: float) -> Change | None:
+        state = self._state
+        while True:
+            if not state.unread:
+                self._wait(deadline, timeout_s)
+            if state.is_closed or not state.unread:
+                return None
+            change = change_of(state.unread.popleft())
+            if self._present is None or not self._present.include(change):
+                return change
+
+    def _wait(self, deadline: float, timeout_s: float) -> None:
+        """See `WatchMultiplexer.wait_s`."""
+        watches = self._connections.watches
+        while not self._state.is_closed:
+            self._connections.check_usable()
+            self._signal.clear()
+            wait_s = watches.wait_s(self._state, deadline, timeout_s, now_s())
+            if not wait_s:
+                return
+            if watches.claim_stream():
+                self._connections.run_in_background(partial(keep_stream, watches, self._run_stream))
+            self._signal.wait(wait_s)
+
+
+def keep_stream(watches: WatchMultiplexer, run_stream: Callable[[], None]) -> float | None:
+    """Runs one call of the stream. Returns the pause before the next one, None if no watch is left."""
+    try:
+        run_stream()
+    except (RingholdError, ValueError) as error:  # the latter if the client is closed
+        if not isinstance(error, TRANSIENT_ERRORS):  # of these the call has told the watches
+            watches.end_all(error)
+    return 0.0 if watches.is_needed() else None

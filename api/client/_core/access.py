@@ -1,0 +1,124 @@
+"""Users, roles and tokens in the client: making tokens, and the results of `list_access`, `change_access` and `whoami`.
+
+See docs/guide/access.md.
+"""
+
+import secrets
+import time
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from hashlib import sha256
+
+from ....ring.access import AccessOperation, Grant, InvalidAccessRules, Role, Token, User
+from ...access import grants_of, message_of, operations_of, role_of
+from ...arguments import check_seconds, check_str, wrong_type
+from ...errors import InvalidRequest
+from ...proto.ringhold.v1 import auth_pb2
+
+TOKEN_BYTES = 32
+TOKEN_PREFIX = "rh_"  # noqa: S105 - by which tools that search for leaked secrets recognise a token
+
+
+@dataclass(frozen=True, slots=True)
+class TokenDescription:
+    """A token as nodes know it. `expires_at_ms` is in milliseconds since the Unix epoch, 0 if it never expires."""
+
+    id: str
+    user: str
+    expires_at_ms: int
+    description: str
+
+
+@dataclass(frozen=True, slots=True)
+class AccessList:
+    """All users, roles and tokens. The role `admin` exists in every cluster and is not listed."""
+
+    users: tuple[User, ...]
+    roles: tuple[Role, ...]
+    tokens: tuple[TokenDescription, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class AccessChange:
+    """The effect of a change. The nodes in `unconfirmed_nodes` may still use the old rules."""
+
+    epoch: int
+    unconfirmed_nodes: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class AuthenticatedUser:
+    """The user of a client, and what it may do. `user` is empty if the cluster has no users: everything is allowed.
+
+    The limits are those of `Role`.
+    """
+
+    user: str
+    grants: tuple[Grant, ...]
+    requests_per_s_max: int = 0
+    written_bytes_per_s_max: int = 0
+
+
+def new_token() -> str:
+    """A secret with 256 random bits."""
+    return TOKEN_PREFIX + secrets.token_urlsafe(TOKEN_BYTES)
+
+
+def check_token(token: str | None) -> str | None:
+    """Raises TypeError or InvalidRequest if an HTTP header can't carry the token. The message does not contain it."""
+    if token is None:
+        return None
+    if not isinstance(token, str):
+        raise wrong_type("token", "a str, or a plain function that returns one", token)
+    if not token or not token.isascii() or not token.isprintable() or " " in token:
+        raise InvalidRequest("ARGUMENT_INVALID", "the token is empty, or has characters that no token has")
+    return token
+
+
+def user_operation(name: str, roles: Iterable[str]) -> User:
+    """The operation that creates a user or replaces its roles."""
+    if isinstance(roles, str | bytes) or not isinstance(roles, Iterable):
+        raise wrong_type("roles", "a list of names", roles)
+    return User(check_str("name", name), tuple(check_str("the name of a role", role) for role in roles))
+
+
+def credentials(token: str | None) -> Sequence[tuple[str, str]]:
+    """The metadata by which nodes recognise the user."""
+    return () if token is None else (("authorization", f"Bearer {token}"),)
+
+
+def token_operation(token: str, user: str, expires_in_s: float | None, description: str) -> Token:
+    """The operation that creates a token. It has only the hash, so the secret is not sent."""
+    check_str("user", user)
+    check_str("description", description)
+    expires_at_ms = 0
+    if expires_in_s is not None:
+        if check_seconds("expires_in_s", expires_in_s) <= 0:
+            raise InvalidRequest("ARGUMENT_INVALID", f"expires_in_s is {expires_in_s}, it must be positive")
+        expires_at_ms = int((time.time() + expires_in_s) * 1000)
+    try:
+        return Token(sha256(token.encode()).digest(), user, expires_at_ms, description)
+    except InvalidAccessRules as error:
+        raise InvalidRequest("CHANGE_INVALID", str(error)) from error
+
+
+def change_access_request(operations: tuple[AccessOperation, ...]) -> auth_pb2.ChangeAccessRequest:
+    """Raises InvalidRequest if an operation is invalid in every cluster, TypeError if it is none."""
+    request = auth_pb2.ChangeAccessRequest(operations=map(message_of, operations))
+    operations_of(request)
+    return request
+
+
+def authenticated_user_of(answer: auth_pb2.WhoAmIResponse) -> AuthenticatedUser:
+    limits = answer.requests_per_s_max, answer.written_bytes_per_s_max
+    return AuthenticatedUser(answer.user, grants_of(answer.grants), *limits)
+
+
+def access_list_of(answer: auth_pb2.ListAccessResponse) -> AccessList:
+    return AccessList(
+        users=tuple(User(user.name, tuple(user.roles)) for user in answer.users),
+        roles=tuple(map(role_of, answer.roles)),
+        tokens=tuple(
+            TokenDescription(token.id, token.user, token.expires_at_ms, token.description) for token in answer.tokens
+        ),
+    )

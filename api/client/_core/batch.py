@@ -1,0 +1,195 @@
+"""The state machine of a batch: failed operations are retried, the results of the others are kept.
+
+Like a single mutation (see calls.py), a batch needs an anchor for each partition before it can send mutations to it.
+"""
+
+from collections.abc import Mapping, Sequence
+
+from ...errors import KeyNotFound, RingholdError, error_for
+from ...proto.ringhold.v1 import kv_pb2
+from ..operations import Operation
+from .calls import ENDPOINT_FAILURES, Call, CallContext, Effect, Fail, Finish
+from .retry_groups import OperationResult, RetryGroup, group_operations
+from .retry_state import MutationRetryState, ReadRetryState, log_time_in
+from .wire import OPERATION_KINDS, add_operation, error_in, explained, record_of
+
+
+class BatchCall(Call[list[OperationResult]]):
+    """Returns one result for each operation, in their order. Fails as a whole only if nothing was applied.
+
+    `partitions` are those of the operations. If None, they are computed when the topology is known.
+    """
+
+    def __init__(
+        self,
+        context: CallContext,
+        timeout_s: float,
+        operations: Sequence[Operation],
+        request_id: bytes,
+        partitions: Sequence[int | None] | None = None,
+    ) -> None:
+        self._operations = operations
+        self._request = kv_pb2.BatchRequest(request_id=request_id)
+        self._requests = [add_operation(self._request, operation) for operation in operations]
+        self._keys = [request.key for request in self._requests]
+        super().__init__(context, self._keys[0] if self._keys else None, timeout_s)
+        self._attempt_timeout_s = context.config.bulk_attempt_timeout_s
+        self._request_id = request_id
+        self._partitions = partitions
+        self._groups: list[RetryGroup] = []
+        self._sent: list[RetryGroup] = []
+        self._has_requested_anchors = False
+        self._preparation = ReadRetryState()
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of the request."""
+        return self._request.ByteSize()
+
+    def start(self, now: float) -> Effect[list[OperationResult]]:
+        return super().start(now) if self._requests else Finish([])
+
+    def _attempt(self, now: float) -> Effect[list[OperationResult]]:
+        if not self._groups:
+            routing = self._context.routing
+            partitions = self._partitions or [routing.partition_of(key) for key in self._keys]
+            self._groups = group_operations(self._operations, self._keys, partitions, self._request_id)
+        without_anchor = self._groups_without_anchor(now)
+        if without_anchor and not self._has_requested_anchors:
+            # The response to a Get carries the log time of the partition, so one key of each group is read.
+            self._has_requested_anchors, self._sent = True, without_anchor
+            request = kv_pb2.BatchRequest()
+            for group in without_anchor:
+                request.operations.add().get.key = self._keys[group.positions[0]]
+            return self._send(request, now, self._handle_anchors, self._handle_preparation_error)
+        return self._send_operations(now)
+
+    # Anchors
+
+    def _groups_without_anchor(self, now: float) -> list[RetryGroup]:
+        """The incomplete groups that need an anchor, after the known log times have been used."""
+        for group in self._groups:
+            if isinstance(group.retries, MutationRetryState) and group.retries.anchor is None:
+                group.retries.anchor = self._context.routing.log_time_ms(group.partition, now)
+        return [group for group in self._groups if group.needs_anchor and not group.is_complete]
+
+    def _handle_anchors(self, response: kv_pb2.BatchResponse, now: float) -> Effect[list[OperationResult]]:
+        # A group that still has no anchor is left out of the next attempt, and requests one again after it.
+        for group, result in zip(self._sent, response.results, strict=False):
+            assert isinstance(group.retries, MutationRetryState)
+            error = self._error_of(group.positions[0], result, now) if result.HasField("error") else None
+            if error is None:
+                self._context.routing.observe_header(result.get.header, self._address, now)
+                group.retries.set_anchor(result.get.header.log_time_ms)
+            elif isinstance(error, KeyNotFound):
+                group.retries.set_anchor(log_time_in(error))
+            elif (final := ReadRetryState().record_error(error)) is not None:
+                group.record_error(final)
+            else:
+                group.retries.record_anchor_error(error)
+        return self._next_step(now)
+
+    def _handle_preparation_error(self, error: RingholdError, now: float) -> Effect[list[OperationResult]]:
+        """Handles a failed request for the topology or for anchors. No mutation was sent with it."""
+        self._has_requested_anchors = False
+        final = self._preparation.record_error(error)
+        if final is None:
+            return self._retry(error, now)
+        if all(group.has_no_effect for group in self._groups):
+            return Fail(final)
+        for group in self._groups:
+            if group.needs_anchor:
+                group.record_error(final)
+        return self._finish()
+
+    # Operations
+
+    def _send_operations(self, now: float) -> Effect[list[OperationResult]]:
+        self._has_requested_anchors = False
+        self._sent = [group for group in self._groups if not group.is_complete and not group.needs_anchor]
+        if not self._sent:
+            return self._finish_or_retry(self._preparation.deadline_error(), now)
+        for group in self._sent:
+            if isinstance(group.retries, MutationRetryState):
+                assert group.retries.anchor, "a group without an anchor is not sent"
+                for mutation in [self._requests[position] for position in group.positions]:
+                    assert not isinstance(mutation, kv_pb2.GetRequest)
+                    mutation.anchor = group.retries.anchor
+        return self._send(self._request_to_send(), now, self._handle_response, self._handle_error)
+
+    def _request_to_send(self) -> kv_pb2.BatchRequest:
+        """The whole request, or a copy with the operations that are sent again."""
+        if len(self._sent) == len(self._groups):
+            return self._request
+        operations = [self._request.operations[position] for position in self._sent_positions()]
+        return kv_pb2.BatchRequest(operations=operations, request_id=self._request_id)
+
+    def _sent_positions(self) -> list[int]:
+        return sorted(position for group in self._sent for position in group.positions)
+
+    def _handle_response(self, response: kv_pb2.BatchResponse, now: float) -> Effect[list[OperationResult]]:
+        positions = self._sent_positions()
+        if len(response.results) != len(positions):
+            return self._handle_error(error_for("UNKNOWN", "a batch response has the wrong number of results"), now)
+        received = dict(zip(positions, response.results, strict=True))
+        errors = [group.record_results(self._results_of(group, received, now)) for group in self._sent]
+        failures = [error for error in errors if error is not None]
+        if len(failures) == len(errors):
+            self._observe_failure(failures[0], now)
+        return self._finish_or_retry(failures[0] if failures else None, now)
+
+    def _observe_failure(self, error: RingholdError, now: float) -> None:
+        """Records that the endpoint answered, but completed nothing."""
+        if error.reason in ENDPOINT_FAILURES:
+            self._context.routing.mark_unreachable(self._address, now)
+        else:
+            self._context.routing.observe_error(None, self._address, error, now)
+
+    def _results_of(
+        self, group: RetryGroup, received: Mapping[int, kv_pb2.OperationResult], now: float
+    ) -> dict[int, OperationResult]:
+        """The results of a group. The last header is the newest: they come from one partition."""
+        results: dict[int, OperationResult] = {}
+        answer = None
+        for position in group.keys:
+            result, kind = received[position], OPERATION_KINDS[type(self._requests[position])]
+            if not result.HasField(kind):
+                results[position] = self._error_of(position, result, now)
+                continue
+            answer = getattr(result, kind)
+            if kind == "get":
+                results[position] = record_of(self._keys[position], answer)
+            else:
+                results[position] = answer.number if kind == "increment" else answer.version
+        if answer is not None:
+            self._context.routing.observe_header(answer.header, self._address, now)
+        return results
+
+    def _error_of(self, position: int, result: kv_pb2.OperationResult, now: float) -> RingholdError:
+        error = explained(error_in(result), self._requests[position])
+        partition = self._context.routing.partition_of(self._keys[position])
+        if partition is not None:
+            self._context.routing.observe_log_time(partition, log_time_in(error), now)
+        return error
+
+    def _handle_error(self, error: RingholdError, now: float) -> Effect[list[OperationResult]]:
+        if ReadRetryState().record_error(error) is not None and all(group.has_no_effect for group in self._groups):
+            return Fail(error)
+        errors = [group.record_error(error) for group in self._sent]
+        return self._finish_or_retry(next(filter(None, errors), None), now)
+
+    def _finish_or_retry(self, error: RingholdError | None, now: float) -> Effect[list[OperationResult]]:
+        if all(group.is_complete for group in self._groups):
+            return self._finish()
+        return self._retry(error or self._preparation.deadline_error(), now)
+
+    def _on_deadline(self) -> Effect[list[OperationResult]]:
+        return self._finish() if self._groups else Fail(self._preparation.deadline_error())
+
+    def _finish(self) -> Effect[list[OperationResult]]:
+        results: dict[int, OperationResult] = {}
+        for group in self._groups:
+            if not group.is_complete:
+                group.record_deadline()
+            results.update(group.results)
+        return Finish([results[position] for position in range(len(self._operations))])

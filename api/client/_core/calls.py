@@ -1,0 +1,487 @@
+"""State machines for the calls of a client: events in, effects out, no I/O.
+
+A call sends its request to the best endpoint, with an attempt timeout that is shorter than its deadline. After a
+failure its `RetryState` decides whether it tries again. The clients carry out the effects. See docs/client.md.
+"""
+
+import random
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Generic, TypeAlias, TypeVar
+
+from google.protobuf.message import Message
+
+from ...backoff import longest_pause_s
+from ...errors import ClusterMismatch, KeyNotFound, RingholdError, error_for, number_in
+from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest, TopologyResponse
+from ...proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, ScanRequest, TransactRequest
+from .config import ClientConfig
+from .retry_budget import RetryBudget
+from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_time_in, without_doubt
+from .routing import Routing
+from .wire import MutationRequest, explained
+
+Result = TypeVar("Result")
+
+ATTEMPT_S_MIN = 0.001
+"""No attempt is made if less time is left."""
+
+FAILOVERS_MAX = 4
+"""The number of unreachable endpoints after which a call pauses before it tries the next one."""
+
+ENDPOINT_FAILURES = frozenset(
+    {"NO_ENDPOINT", "CONNECTION_LOST", "NO_ANSWER", "UNKNOWN", "DRAINING", "NOT_READY", "NO_PEERS", "RULES_OUTDATED"}
+)
+"""Reasons that another endpoint may not have: the call moves on to the next one."""
+
+TIMEOUTS = frozenset({"NO_ANSWER", "NO_QUORUM", "IN_DOUBT", "INCOMPLETE"})
+"""Reasons of attempts that were given up because their time had passed, by the client or by the node."""
+
+
+FIRST_CONTACT_PAUSE_S = 0.01
+"""How often a call checks whether another call has found out which cluster the client belongs to."""
+
+ENDPOINT_CHECK_S_MAX = 0.5
+"""How long a given endpoint has to name its cluster. Higher: one that hangs delays a new client for longer. Lower: a
+busy node of another cluster is noticed later."""
+
+
+# The effects and events are not frozen, because creating a frozen dataclass costs three times as much.
+
+
+@dataclass(slots=True)
+class SendRequest:
+    """Effect: send `request` to `address`. ResponseReceived or AttemptFailed must follow within `timeout_s`.
+
+    `metadata` names the client's cluster. `may_coalesce` is true if a quick answer is expected. Then the request may
+    share a Batch with other requests.
+    """
+
+    address: str
+    request: Message
+    timeout_s: float
+    metadata: Sequence[tuple[str, str]] = ()
+    may_coalesce: bool = False
+
+
+@dataclass(slots=True)
+class Sleep:
+    """Effect: wait. SleepEnded must follow."""
+
+    seconds: float
+
+
+@dataclass(slots=True)
+class Finish(Generic[Result]):
+    """Effect: return the result to the caller."""
+
+    result: Result
+
+
+@dataclass(slots=True)
+class Fail:
+    """Effect: raise the error to the caller."""
+
+    error: RingholdError
+
+
+@dataclass(slots=True)
+class ResponseReceived:
+    response: Any
+
+
+@dataclass(slots=True)
+class AttemptFailed:
+    error: RingholdError
+
+
+@dataclass(slots=True)
+class SleepEnded:
+    pass
+
+
+Effect: TypeAlias = SendRequest | Sleep | Finish[Result] | Fail
+Event: TypeAlias = ResponseReceived | AttemptFailed | SleepEnded
+
+
+@dataclass(frozen=True, slots=True)
+class CallContext:
+    """What all calls of a client share."""
+
+    routing: Routing
+    config: ClientConfig
+    rng: random.Random
+    retry_budget: RetryBudget = field(default_factory=RetryBudget)
+
+
+class Call(ABC, Generic[Result]):
+    """The common part of reads, mutations and batches: deadline, choice of the endpoint, backoff.
+
+    `key` selects the partition whose leader is preferred. None if the call has no single key.
+    """
+
+    _deadline = 0.0
+    _rounds = 0
+    _known_partition: int | None = None
+    _address = ""
+    _was_refused = False
+    """Whether an attempt was refused as OVERLOADED."""
+    _is_refused = False
+    """Whether the last one was."""
+    _is_held = False
+    """Whether the last one was refused by the client itself."""
+    _has_other_failure = False
+    _kind: type = Message
+
+    def __init__(self, context: CallContext, key: bytes | None, timeout_s: float) -> None:
+        self._context = context
+        self._key = key
+        self._timeout_s = timeout_s
+        self._attempt_timeout_s = context.config.attempt_timeout_s
+        self._tried: set[str] = set()
+        self._on_response: Callable[[Any, float], Effect[Result]]
+        self._on_error: Callable[[RingholdError, float], Effect[Result]]
+
+    def start(self, now: float) -> Effect[Result]:
+        """Returns the first effect. The deadline is `now` plus the timeout of the call."""
+        self._deadline = now + self._timeout_s
+        if self._context.routing.mixed_endpoints_error is not None:
+            return Fail(self._context.routing.mixed_endpoints_error)
+        return self._next_step(now)
+
+    def handle(self, event: Event, now: float) -> Effect[Result]:
+        """Returns the next effect, given the event that followed the previous one."""
+        if isinstance(event, SleepEnded):
+            return self._retry_within_budget(now) if self._is_refused else self._next_step(now)
+        on_response, on_error = self._on_response, self._on_error
+        del self._on_response, self._on_error  # a reference cycle would keep the request until a garbage collection
+        match event:
+            case ResponseReceived():
+                self._context.routing.mark_reachable(self._address)
+                self._context.retry_budget.answers += 1
+                return on_response(event.response, now)
+            case AttemptFailed(error=ClusterMismatch() as error):
+                return self._leave_other_cluster(error, now)
+            case AttemptFailed():
+                self._record_failure(event.error, now)
+                return on_error(event.error, now)
+
+    @abstractmethod
+    def _attempt(self, now: float) -> Effect[Result]:
+        """Makes the next attempt."""
+
+    @abstractmethod
+    def _on_deadline(self) -> Effect[Result]:
+        """Ends the call because there is no time for another attempt."""
+
+    @abstractmethod
+    def _handle_error(self, error: RingholdError, now: float) -> Effect[Result]:
+        """Handles a failed attempt."""
+
+    @abstractmethod
+    def _handle_preparation_error(self, error: RingholdError, now: float) -> Effect[Result]:
+        """Handles a failed request that was sent before the first attempt."""
+
+    def _next_step(self, now: float) -> Effect[Result]:
+        """Makes the next attempt. Before it, requests the topology if it is outdated.
+
+        Nothing else is sent before a topology has named the cluster, so that no endpoint of another cluster answers.
+        """
+        routing = self._context.routing
+        if self._has_time(now):
+            # The timeout does not double: the rest of the time is for the attempt.
+            if routing.claim_topology_refresh(now):
+                return self._request_topology(now, self._context.config.attempt_timeout_s)
+            if not routing.cluster_id:
+                return Sleep(min(FIRST_CONTACT_PAUSE_S, self._deadline - now))
+            if routing.endpoints_to_check:
+                return self._request_topology(now, ENDPOINT_CHECK_S_MAX, routing.endpoints_to_check.pop())
+        return self._attempt_if_time_left(now)
+
+    def _request_topology(self, now: float, timeout_s: float, address: str | None = None) -> SendRequest:
+        """Requests the topology from an endpoint: the given one, or the best one."""
+        send = self._send(
+            TopologyRequest(), now, self._on_topology, self._on_topology_error, attempt_timeout_s=timeout_s
+        )
+        if address is not None:
+            send.address = self._address = address
+        return send
+
+    def _attempt_if_time_left(self, now: float) -> Effect[Result]:
+        if not self._has_time(now):
+            return self._on_deadline()
+        effect, budget = self._attempt(now), self._context.retry_budget
+        self._is_held = (
+            bool(budget.held_until) and isinstance(effect, SendRequest) and not self._has_other_failure
+        ) and budget.is_held(self._kind, self._address, now)
+        if self._is_held:
+            message = f"{self._address} is overloaded and has just refused such a request; this one was not sent"
+            return self.handle(AttemptFailed(error_for("OVERLOADED", message, {"retry_after_ms": "100"})), now)
+        return effect
+
+    def _has_time(self, now: float) -> bool:
+        return self._deadline - now >= ATTEMPT_S_MIN
+
+    def _send(
+        self,
+        request: Message,
+        now: float,
+        on_response: Callable[[Any, float], Effect[Result]],
+        on_error: Callable[[RingholdError, float], Effect[Result]],
+        *,
+        attempt_timeout_s: float | None = None,
+    ) -> SendRequest:
+        self._on_response, self._on_error, self._kind = on_response, on_error, type(request)
+        partition = self._partition()
+        self._address = self._choose_endpoint(partition, now)
+        has_no_failure = not self._tried and not self._has_other_failure
+        timeout_s = min(attempt_timeout_s or self._attempt_timeout_s, self._deadline - now)
+        may_coalesce = has_no_failure and self._may_coalesce(partition)
+        return SendRequest(self._address, request, timeout_s, self._context.routing.metadata, may_coalesce)
+
+    def _choose_endpoint(self, partition: int | None, now: float) -> str:
+        return self._context.routing.choose_endpoint(partition, self._tried, now)
+
+    def _may_coalesce(self, partition: int | None) -> bool:
+        """Whether the chosen endpoint can probably answer without asking another node."""
+        return self._context.routing.is_healthy_leader(partition, self._address)
+
+    def _retry(self, error: RingholdError, now: float) -> Effect[Result]:
+        """Tries the next endpoint at once if the last one was at fault, otherwise pauses first.
+
+        If the attempt ran out of time, the next one may take twice as long: repeated attempts would add to the load of
+        a cluster that is overloaded. So may the next one after OVERLOADED, which lets it wait longer than new calls.
+        """
+        self._is_refused = error.reason == "OVERLOADED"
+        if self._is_refused:
+            return self._pause_after_refusal(error, now)
+        self._has_other_failure = True
+        if error.reason in TIMEOUTS:
+            self._attempt_timeout_s *= 2
+        self._tried.add(self._address)
+        has_untried = self._context.routing.has_untried
+        if error.reason in ENDPOINT_FAILURES and len(self._tried) < FAILOVERS_MAX and has_untried(self._tried):
+            return self._next_step(now)
+        if not has_untried(self._tried):
+            self._tried.clear()
+        return self._pause(number_in(error.details, "retry_after_ms") or 0, now)
+
+    def _pause_after_refusal(self, error: RingholdError, now: float) -> Effect[Result]:
+        """The call stays with the leader: another gateway would only forward it there, at a higher cost."""
+        budget, retry_after_ms = self._context.retry_budget, number_in(error.details, "retry_after_ms") or 0
+        if not self._was_refused:
+            self._was_refused = True
+            budget.record_refused_call(now)
+        if self._is_out_of_budget(now):
+            if not self._is_held:
+                budget.held_until[self._kind, self._address] = now + retry_after_ms / 1000
+            return self._on_deadline()
+        self._attempt_timeout_s = min(2 * self._attempt_timeout_s, self._timeout_s)
+        return self._pause(retry_after_ms, now)
+
+    def _retry_within_budget(self, now: float) -> Effect[Result]:
+        if self._is_out_of_budget(now):
+            return self._on_deadline()
+        return self._next_step(now) if self._context.retry_budget.take_retry(now) else self._pause(0, now)
+
+    def _is_out_of_budget(self, now: float) -> bool:
+        """A call that has met another failure goes on, because it may have lost a node, or have an unknown outcome."""
+        return not self._has_other_failure and self._context.retry_budget.is_exhausted(now)
+
+    def _pause(self, retry_after_ms: int, now: float) -> Effect[Result]:
+        self._rounds += 1
+        config = self._context.config
+        backoff_s = longest_pause_s(self._rounds, config.backoff_s_min, config.backoff_s_max)
+        pause_s = max(backoff_s * self._context.rng.uniform(0.5, 1.0), retry_after_ms / 1000)
+        return Sleep(pause_s) if self._has_time(now + pause_s) else self._on_deadline()
+
+    def _partition(self) -> int | None:
+        """The partition of the key. It never changes, so it is computed once, when the partition count is known."""
+        if self._known_partition is None and self._key is not None:
+            self._known_partition = self._context.routing.partition_of(self._key)
+        return self._known_partition
+
+    def _on_topology(self, topology: TopologyResponse, now: float) -> Effect[Result]:
+        try:
+            self._context.routing.update_topology(topology, self._address, now)
+        except ClusterMismatch as error:
+            return self._leave_other_cluster(error, now)
+        return self._next_step(now)
+
+    def _on_topology_error(self, error: RingholdError, now: float) -> Effect[Result]:
+        if not self._context.routing.cluster_id:
+            return self._handle_preparation_error(error, now)
+        # The attempt is made with the old topology: another TopologyRequest could use up the rest of the time.
+        return self._attempt_if_time_left(now)
+
+    def _leave_other_cluster(self, error: ClusterMismatch, now: float) -> Effect[Result]:
+        """Tries the next endpoint. Fails if all endpoints, or some of the given ones, belong to another cluster."""
+        routing, error = self._context.routing, error.with_endpoint(self._address)
+        self._tried.add(self._address)
+        routing.mark_foreign(self._address, error, now)
+        if routing.mixed_endpoints_error is None and routing.has_untried(self._tried):
+            return self._next_step(now)
+        return self._handle_error(error, now)
+
+    def _record_failure(self, error: RingholdError, now: float) -> None:
+        if error.reason in ENDPOINT_FAILURES:
+            self._tried.add(self._address)
+            self._context.routing.mark_unreachable(self._address, now)
+            return
+        self._context.routing.mark_reachable(self._address)
+        partition = self._partition()
+        if partition is not None:
+            self._context.routing.observe_log_time(partition, log_time_in(error), now)
+        self._context.routing.observe_error(partition, self._address, error, now)
+
+
+class ReadCall(Call[Result]):
+    """A call that can be repeated. `parse` converts the response to the result.
+
+    A request that involves many nodes needs a longer `attempt_timeout_s` than that of the configuration.
+    """
+
+    def __init__(
+        self,
+        context: CallContext,
+        key: bytes | None,
+        timeout_s: float,
+        request: Message,
+        parse: Callable[[Any, float], Result],
+        *,
+        attempt_timeout_s: float | None = None,
+        retries: RetryState | None = None,
+    ) -> None:
+        super().__init__(context, key, timeout_s)
+        self._request = request
+        self._parse = parse
+        self._attempt_timeout_s = attempt_timeout_s or context.config.attempt_timeout_s
+        self._retries = retries or ReadRetryState()
+
+    def _attempt(self, now: float) -> Effect[Result]:
+        return self._send(self._request, now, self._handle_response, self._handle_error)
+
+    def _next_step(self, now: float) -> Effect[Result]:
+        if isinstance(self._request, TopologyRequest):
+            return self._attempt_if_time_left(now)
+        return super()._next_step(now)
+
+    def _handle_response(self, response: Any, now: float) -> Effect[Result]:
+        if self._key is not None:
+            self._context.routing.observe_header(response.header, self._address, now)
+        elif isinstance(response, TopologyResponse):
+            try:
+                self._context.routing.update_topology(response, self._address, now)
+            except ClusterMismatch as error:
+                return self._leave_other_cluster(error, now)
+        return Finish(self._parse(response, now))
+
+    def _handle_preparation_error(self, error: RingholdError, now: float) -> Effect[Result]:
+        final = self._retries.record_error(without_doubt(error))
+        return self._retry(error, now) if final is None else Fail(final)
+
+    def _handle_error(self, error: RingholdError, now: float) -> Effect[Result]:
+        final = self._retries.record_error(error)
+        if isinstance(final, KeyNotFound) and self._key is not None:
+            final = final.with_key(self._key)
+        return self._retry(error, now) if final is None else Fail(final)
+
+    def _on_deadline(self) -> Effect[Result]:
+        return Fail(self._retries.deadline_error())
+
+
+class ResolveCall(ReadCall[Result]):
+    """Determines the outcome of a mutation. Resolve is idempotent, so it is retried like a read."""
+
+    def _on_deadline(self) -> Effect[Result]:
+        last = self._retries.deadline_error()
+        message = f"the outcome is still unknown, resolve it again later: {last.message}"
+        return Fail(error_for(last.reason, message, last.details))
+
+
+class StaleReadCall(ReadCall[Result]):
+    """A read that any replica of the key's partition may answer."""
+
+    def _choose_endpoint(self, partition: int | None, now: float) -> str:
+        return self._context.routing.choose_replica_endpoint(partition, self._tried, now)
+
+    def _may_coalesce(self, partition: int | None) -> bool:
+        return self._context.routing.has_replica(partition, self._address)
+
+
+class SegmentCall(ReadCall[Result]):
+    """A page of a scan of a segment. It prefers the leader of the segment's first partition."""
+
+    def _partition(self) -> int | None:
+        assert isinstance(self._request, ScanRequest)
+        segment, partitions = self._request.segment, self._context.routing.partition_count
+        return segment.number * partitions // segment.total if partitions else None
+
+    def _may_coalesce(self, partition: int | None) -> bool:
+        return False
+
+
+class MutationCall(Call[Result]):
+    """A mutation or a transaction. It obtains an anchor, then sends the same request until its outcome is known."""
+
+    def __init__(
+        self,
+        context: CallContext,
+        key: bytes,
+        timeout_s: float,
+        request: MutationRequest | TransactRequest,
+        parse: Callable[[Any], Result],
+        request_id: bytes,
+        anchor: int | None,
+    ) -> None:
+        super().__init__(context, key, timeout_s)
+        self._parse = parse
+        self._request = request
+        self._retries = MutationRetryState(request_id, key, anchor)
+        self._anchor_retries = ReadRetryState()
+
+    def _attempt(self, now: float) -> Effect[Result]:
+        if self._retries.anchor is None:
+            self._retries.anchor = self._context.routing.log_time_ms(self._partition(), now)
+        if self._retries.anchor is None:
+            get = GetRequest(key=self._key)
+            return self._send(get, now, self._handle_anchor_response, self._handle_preparation_error)
+        self._request.request_id = self._retries.request_id
+        self._request.anchor = self._retries.anchor
+        return self._send(self._request, now, self._handle_response, self._handle_error)
+
+    def _handle_anchor_response(self, response: GetResponse, now: float) -> Effect[Result]:
+        self._context.routing.observe_header(response.header, self._address, now)
+        self._retries.set_anchor(response.header.log_time_ms)
+        return self._next_step(now)
+
+    def _handle_preparation_error(self, error: RingholdError, now: float) -> Effect[Result]:
+        if isinstance(error, KeyNotFound):
+            self._retries.set_anchor(log_time_in(error))
+            return self._next_step(now)
+        final = self._anchor_retries.record_error(error)
+        if final is not None:
+            return Fail(final)
+        self._retries.record_anchor_error(self._anchor_retries.deadline_error())
+        return self._retry(error, now)
+
+    def _handle_response(self, response: Any, now: float) -> Effect[Result]:
+        self._context.routing.observe_header(response.header, self._address, now)
+        return Finish(self._parse(response))
+
+    def _handle_error(self, error: RingholdError, now: float) -> Effect[Result]:
+        final = self._retries.record_error(explained(error, self._request))
+        if isinstance(final, KeyNotFound) and not isinstance(self._request, TransactRequest):
+            final = final.with_key(self._request.key)
+        return self._retry(error, now) if final is None else Fail(final)
+
+    def _on_deadline(self) -> Effect[Result]:
+        return Fail(self._retries.deadline_error())
+
+
+class PreviousRecordCall(MutationCall[Result]):
+    """A mutation that returns the record before it, which a Batch does not."""
+
+    def _may_coalesce(self, partition: int | None) -> bool:
+        return False

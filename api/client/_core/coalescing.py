@@ -1,0 +1,220 @@
+"""Decides which concurrent operations to one node share a Batch, and completes each with its own result. No I/O.
+
+A gRPC call costs the client far more CPU than one more operation in a Batch. An operation to an idle node is sent at
+once as a call of its own. While the number of operations in flight to a node is at the threshold or above it, further
+ones are collected and sent together in a Batch. Sharing must not change the result of an operation, so
+
+* every mutation keeps its own request_id and anchor, and is a command of its own at the node;
+* a Batch has at most one mutation of each key, and of each request_id;
+* an operation is sent again alone if an error concerns the Batch as a whole.
+
+See docs/client.md.
+"""
+
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from math import inf
+from typing import Any, Protocol
+
+from google.protobuf.message import Message
+
+from ...errors import RingholdError, error_for
+from ...proto.ringhold.v1 import kv_pb2
+from .calls import ATTEMPT_S_MIN, AttemptFailed, Event, ResponseReceived
+from .config import ClientConfig
+from .wire import OPERATION_KINDS, error_in
+
+WAITING_SHARE_MAX = 0.1
+"""The share of an attempt's timeout that an operation may spend in the queue. The rest is for the response."""
+
+BUSY_BYTES_MAX = 64 * 1024
+"""The size of a call that is collected while the node is busy with others. A node takes or refuses a call as a whole,
+and an overloaded one could not complete a larger one within an attempt."""
+
+
+class OperationFuture(Protocol):
+    """The part of asyncio.Future in use. The result None means that the caller must send the operation alone."""
+
+    def done(self) -> bool: ...
+    def set_result(self, event: Event | None, /) -> None: ...
+    def cancel(self) -> object: ...
+
+
+@dataclass(slots=True, eq=False)
+class CoalescedOperation:
+    """An operation in the queue or in flight.
+
+    `is_sent` is true once it has been sent in a Batch, `is_sent_alone` if it was the only operation of its batch and
+    the caller sends it as a call of its own.
+    """
+
+    request: Any
+    kind: str
+    deadline: float
+    future: OperationFuture
+    is_sent: bool = False
+    is_sent_alone: bool = False
+
+    def complete(self, event: Event | None) -> None:
+        """Sets the result, unless the caller has cancelled the operation or it has expired."""
+        if not self.future.done():
+            self.future.set_result(event)
+
+    def expire(self) -> None:
+        """Fails the operation because its deadline has passed."""
+        if self.is_sent:
+            self.complete(AttemptFailed(error_for("NO_ANSWER", "no answer came in time")))
+        else:
+            self.complete(AttemptFailed(error_for("TIMED_OUT", "the deadline passed before the operation was sent")))
+
+
+@dataclass(slots=True)
+class OpenBatch:
+    """Operations that will be sent together, and the keys and the request_ids of its mutations."""
+
+    opened_at: float
+    operations: list[CoalescedOperation] = field(default_factory=list)
+    size_bytes: int = 0
+    keys: set[bytes] = field(default_factory=set)
+    request_ids: set[bytes] = field(default_factory=set)
+
+    def claim_ids(self, mutation: Any) -> bool:
+        """Adds its key and its request_id. Returns False and adds nothing if one of them is already there."""
+        key, request_id = mutation.key, mutation.request_id
+        if key in self.keys or request_id in self.request_ids:
+            return False
+        self.keys.add(key)
+        self.request_ids.add(request_id)
+        return True
+
+
+@dataclass(frozen=True, slots=True)
+class SharedCall:
+    """A Batch call to send. One of `complete`, `fail` and `cancel` must follow."""
+
+    operations: Sequence[CoalescedOperation]
+    timeout_s: float
+
+    def request(self) -> kv_pb2.BatchRequest:
+        request = kv_pb2.BatchRequest()
+        add = request.operations.add
+        for operation in self.operations:
+            getattr(add(), operation.kind).CopyFrom(operation.request)
+        return request
+
+    def complete(self, response: kv_pb2.BatchResponse) -> None:
+        results = response.results
+        if len(results) != len(self.operations):
+            self.fail(error_for("UNKNOWN", "a batch response has the wrong number of results"))
+            return
+        for operation, result in zip(self.operations, results, strict=True):
+            if result.HasField(operation.kind):
+                operation.complete(ResponseReceived(getattr(result, operation.kind)))
+                continue
+            error = error_in(result)
+            # ANSWER_TOO_LARGE only says that the response had no room for the record, so it is read again, alone.
+            operation.complete(None if error.reason == "ANSWER_TOO_LARGE" else AttemptFailed(error))
+
+    def fail(self, error: RingholdError) -> None:
+        for operation in self.operations:
+            operation.complete(event_for_call_error(operation, error))
+
+    def cancel(self) -> None:
+        """Cancels the operations that have no result yet."""
+        for operation in self.operations:
+            operation.future.cancel()
+
+
+class CoalescingQueue:
+    """The operations that wait for one node, and the number of operations in flight to it."""
+
+    def __init__(self, config: ClientConfig) -> None:
+        self._config = config
+        self._wait_s_max = min(config.coalesced_wait_s_max, config.attempt_timeout_s * WAITING_SHARE_MAX)
+        self._batches: deque[OpenBatch] = deque()
+        self._in_flight = 0
+
+    def has_sendable_batch(self) -> bool:
+        """Whether a batch waits and the number of operations in flight is below the threshold."""
+        return bool(self._batches) and self._in_flight < self._config.coalescing_threshold
+
+    def overdue_in_s(self, now: float) -> float:
+        """Seconds until the oldest batch is sent regardless of the threshold. Infinite if no batch waits."""
+        return self._batches[0].opened_at + self._wait_s_max - now if self._batches else inf
+
+    def add(self, request: Message, timeout_s: float, future: OperationFuture, now: float) -> CoalescedOperation | None:
+        """Queues an operation; `future` receives its result. Returns None if it must be sent alone, at once."""
+        size = request.ByteSize()
+        if size > self._config.coalesced_operation_bytes_max:
+            return None
+        kind = OPERATION_KINDS[type(request)]
+        batch = self._batch_with_room(size, now)
+        if kind != "get" and not batch.claim_ids(request):
+            return None
+        operation = CoalescedOperation(request, kind, now + timeout_s, future)
+        batch.operations.append(operation)
+        batch.size_bytes += size
+        return operation
+
+    def take_sendable(self, now: float) -> list[SharedCall]:
+        """Removes the batches that are to be sent now. Their operations are in flight until `record_finished`.
+
+        The only operation of a batch is completed with None instead: its caller sends it alone.
+        """
+        calls: list[SharedCall] = []
+        while self._batches and (self.has_sendable_batch() or self.overdue_in_s(now) <= 0):
+            batch = self._batches.popleft()
+            operations = [operation for operation in batch.operations if not operation.future.done()]
+            if not operations:
+                continue
+            self._in_flight += len(operations)
+            if len(operations) == 1:
+                operations[0].is_sent_alone = True
+                operations[0].complete(None)
+            else:
+                calls.append(self._shared_call(operations, batch.opened_at, now))
+        return calls
+
+    def record_finished(self, operations: int) -> None:
+        """Records that a shared call with this number of operations, or a call of a single operation, has ended."""
+        self._in_flight -= operations
+
+    def cancel(self) -> None:
+        """Cancels all operations that have not been sent."""
+        while self._batches:
+            for operation in self._batches.popleft().operations:
+                operation.future.cancel()
+
+    def _batch_with_room(self, size: int, now: float) -> OpenBatch:
+        if self._batches:
+            last = self._batches[-1]
+            bytes_max = self._config.coalesced_bytes_max
+            if self._in_flight >= self._config.coalescing_threshold:
+                bytes_max = min(bytes_max, BUSY_BYTES_MAX)
+            fits = last.size_bytes + size <= bytes_max
+            if fits and len(last.operations) < self._config.coalesced_operations_max:
+                return last
+        self._batches.append(OpenBatch(now))
+        return self._batches[-1]
+
+    def _shared_call(self, operations: Sequence[CoalescedOperation], opened_at: float, now: float) -> SharedCall:
+        """Its timeout is that of an attempt, less the time in the queue, and ends at the latest deadline at most."""
+        for operation in operations:
+            operation.is_sent = True
+        attempt_s = self._config.attempt_timeout_s - (now - opened_at)
+        needed_s = max(operation.deadline for operation in operations) - now
+        return SharedCall(operations, max(ATTEMPT_S_MIN, min(attempt_s, needed_s)))
+
+
+def event_for_call_error(operation: CoalescedOperation, error: RingholdError) -> Event | None:
+    """The event for an operation whose Batch failed as a whole. None if it must be sent alone.
+
+    If the response was too large to be received, the mutations may have been applied.
+    """
+    if error.reason == "BATCH_TOO_LARGE" or (error.reason == "MESSAGE_TOO_LARGE" and operation.kind == "get"):
+        return None
+    if error.reason == "MESSAGE_TOO_LARGE":
+        message = f"the mutation may or may not have been applied: the answer to a batch was lost: {error.message}"
+        return AttemptFailed(error_for("IN_DOUBT", message))
+    return AttemptFailed(type(error)(error.reason, error.message, error.details))

@@ -1,0 +1,170 @@
+"""The state of a query or a scan between its pages, and the token with which another process continues it.
+
+    format (1) | checksum of the query (4) | size (4) and bytes of the node's token | position | xxh32 of all before (4)
+    position: nothing, or size of the index value (4) | index value | key
+
+A node's token only points to the start of a page, but a program may stop within one. Then the position is that of the
+first result that it has not got. The page is fetched again, and what lies before the position is left out. A count of
+results would not do: records may have come or gone since. See docs/guide/queries-and-ranges.md.
+"""
+
+from collections.abc import Callable
+from copy import copy
+from itertools import dropwhile
+from typing import Any, TypeAlias
+
+from xxhash import xxh32_digest
+
+from ...arguments import check_str
+from ...errors import InvalidRequest
+from ...json_forms import parse_token, token_text
+from ...proto.ringhold.v1 import kv_pb2
+from ..results import Match, Record
+from . import wire
+
+Position: TypeAlias = tuple[bytes, bytes]
+"""(index value, key). Results are in this order. Those of a scan have an empty index value."""
+
+FORMAT = b"\x02"
+"""The tokens of nodes begin with 1."""
+
+NUMBER_BYTES = 4
+SELECTING_FIELDS = frozenset({"index", "equals", "prefix", "range", "where", "descending", "segment"})
+"""The other fields of a query may differ from page to page."""
+
+
+class Pages:
+    """The state of one query: the next page token, the number of items left, and the missing partitions.
+
+    `items_of` returns the items of a page: matches, records or keys. `behind_ms` is the maximum
+    over the pages so far. It is None if it is unknown for one of them.
+    """
+
+    def __init__(
+        self,
+        *,
+        query: wire.PageRequest,
+        items_of: Callable[[Any], list[Any]],
+        limit: int | None = None,
+        page_size: int = 0,
+    ) -> None:
+        self._query = query
+        self._items_of = items_of
+        self._left = limit
+        self._page_size = page_size
+        self._key_prefix = b""
+        self._last_page_token = b""
+        """The node's token with which the last page was fetched."""
+        self._first: Position | None = None
+        """Items before this one are left out of the next page."""
+        self._has_ended = False
+        self.missing_partitions: tuple[int, ...] = ()
+        self.stale = False
+        self.behind_ms: int | None = 0
+        self.examined = 0
+        self._fetched = 0
+
+    def __str__(self) -> str:
+        state = "complete" if self._is_complete else "not yet complete"
+        what = f"index {self._query.index!r}" if isinstance(self._query, kv_pb2.GetByIndexRequest) else "a scan"
+        return f"of {what}: {self._fetched} fetched, {state}"
+
+    @property
+    def _is_complete(self) -> bool:
+        return self._has_ended or self._left == 0
+
+    def begin(self, token: str | None, key_prefix: bytes = b"") -> None:
+        """Begins at a token, if there is one, and keeps only the keys with a prefix. Raises InvalidRequest."""
+        self._key_prefix = key_prefix
+        if token is not None and check_str("page_token", token):
+            self._query.page_token, self._first = decode_token(token, self._checksum())
+
+    def next_request(self) -> wire.PageRequest | None:
+        """The request for the next page. None if there is none."""
+        if self._is_complete:
+            return None
+        if self._left is None or self._first is not None or self._key_prefix:
+            self._query.limit = self._page_size
+        else:
+            self._query.limit = min(self._page_size, self._left)
+        return self._query
+
+    def accept(self, page: wire.PageResponse) -> list[Any]:
+        """Records a page and returns its items."""
+        items = self._wanted(self._items_of(page))
+        self._last_page_token = self._query.page_token
+        if self._left is not None and len(items) > self._left:
+            self._first, items = position_of(items[self._left]), items[: self._left]
+        else:
+            self._first = None if items else self._first
+            self._query.page_token, self._has_ended = page.next_page_token, not page.next_page_token
+        self._left = None if self._left is None else self._left - len(items)
+        self._fetched += len(items)
+        self.examined += getattr(page, "examined", 0)
+        self.stale = self.stale or page.stale
+        behind_ms = wire.behind_ms_of(page)
+        is_known = self.behind_ms is not None and behind_ms is not None
+        self.behind_ms = max(self.behind_ms or 0, behind_ms or 0) if is_known else None
+        self.missing_partitions = tuple(sorted({*self.missing_partitions, *page.missing_partitions}))
+        return items
+
+    def token_at(self, item: Any) -> str:
+        """The token that continues with an item of the last page."""
+        return encode_token(self._checksum(), self._last_page_token, position_of(item))
+
+    def token_after_page(self) -> str | None:
+        """The token that continues after all items so far. None if no page follows."""
+        return None if self._has_ended else encode_token(self._checksum(), self._query.page_token, self._first)
+
+    def _wanted(self, items: list[Any]) -> list[Any]:
+        if self._key_prefix:
+            items = [each for each in items if each.key.startswith(self._key_prefix)]
+        if (first := self._first) is None:
+            return items
+        is_before = first.__lt__ if self._query.descending else first.__gt__
+        return list(dropwhile(lambda each: is_before(position_of(each)), items))
+
+    def _checksum(self) -> bytes:
+        selection = copy(self._query)
+        for field, _ in selection.ListFields():
+            if field.name not in SELECTING_FIELDS:
+                selection.ClearField(field.name)
+        return xxh32_digest(sized(self._key_prefix) + selection.SerializeToString(deterministic=True))
+
+
+def position_of(item: Match[Any] | Record | bytes) -> Position:
+    if isinstance(item, Match):
+        return item.index_value, item.key
+    return b"", item if isinstance(item, bytes) else item.key
+
+
+def encode_token(checksum: bytes, node_token: bytes, first: Position | None) -> str:
+    body = FORMAT + checksum + sized(node_token) + (b"" if first is None else sized(first[0]) + first[1])
+    return token_text(body + xxh32_digest(body))
+
+
+def decode_token(text: str, checksum: bytes) -> tuple[bytes, Position | None]:
+    """Raises InvalidRequest (BAD_PAGE_TOKEN). It detects mistakes. A forged token selects no other keys.
+
+    >>> decode_token(encode_token(b"1234", b"page", (b"Paris", b"ada")), b"1234")
+    (b'page', (b'Paris', b'ada'))
+    """
+    token = parse_token(text, "BAD_PAGE_TOKEN")
+    body = token[:-NUMBER_BYTES]
+    if token_text(token) != text or token[-NUMBER_BYTES:] != xxh32_digest(body) or not body.startswith(FORMAT):
+        raise InvalidRequest("BAD_PAGE_TOKEN", "the page token is damaged, or is not one of `find` or `scan`")
+    if not body.startswith(FORMAT + checksum):
+        message = "the page token belongs to another query: use the same index, selection, order and namespace"
+        raise InvalidRequest("BAD_PAGE_TOKEN", message)
+    node_token, position = split_sized(body.removeprefix(FORMAT + checksum))
+    return node_token, split_sized(position) if position else None
+
+
+def sized(part: bytes) -> bytes:
+    return len(part).to_bytes(NUMBER_BYTES) + part
+
+
+def split_sized(parts: bytes) -> tuple[bytes, bytes]:
+    """The first part, which `sized` has written, and the rest."""
+    end = NUMBER_BYTES + int.from_bytes(parts[:NUMBER_BYTES])
+    return parts[NUMBER_BYTES:end], parts[end:]

@@ -1,0 +1,104 @@
+"""Groups the operations of a batch that must be retried together.
+
+A read, or a mutation with a request_id of its own, is a group by itself. The mutations of one partition that share the
+batch's request_id form one command there, so they are one group: retrying only some of them would send another payload
+under the same request_id, which the partition rejects.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import TypeAlias
+
+from ...commands import command_id
+from ...errors import InDoubt, KeyNotFound, RingholdError
+from ..operations import Get, Operation
+from ..results import Record
+from .retry_state import MutationRetryState, ReadRetryState
+
+OperationResult: TypeAlias = Record | int | RingholdError
+"""The result of an operation of a batch: a Record of a Get, a version, the number of an Increment, or an error."""
+
+
+@dataclass(slots=True)
+class RetryGroup:
+    """`keys` and `results` are indexed by the position of the operation in the batch.
+
+    `results` holds the final results so far. The group is complete when an attempt has given one for each operation.
+    """
+
+    retries: ReadRetryState | MutationRetryState
+    partition: int | None
+    keys: dict[int, bytes]
+    results: dict[int, OperationResult] = field(default_factory=dict)
+    is_complete: bool = False
+
+    @property
+    def positions(self) -> list[int]:
+        return list(self.keys)
+
+    @property
+    def needs_anchor(self) -> bool:
+        return isinstance(self.retries, MutationRetryState) and self.retries.anchor is None
+
+    @property
+    def has_no_effect(self) -> bool:
+        """Whether it is certain that no attempt has had an effect."""
+        may_be_applied = isinstance(self.retries, MutationRetryState) and self.retries.may_be_applied
+        return not self.results and not may_be_applied
+
+    def record_results(self, results: Mapping[int, OperationResult]) -> RingholdError | None:
+        """Records the results of an attempt. Returns the error that requires a retry, None if the group is complete."""
+        final_errors: dict[str, RingholdError | None] = {}
+        retry_error: RingholdError | None = None
+        for position, result in results.items():
+            if not isinstance(result, RingholdError):
+                self.results[position] = result
+                continue
+            if result.reason not in final_errors:
+                final_errors[result.reason] = self.retries.record_error(result)
+            final = final_errors[result.reason]
+            if final is None:
+                retry_error = result
+            else:
+                # An error of the same kind has details of its own, such as the current version.
+                self.results[position] = self._with_key(position, result if final.reason == result.reason else final)
+        self.is_complete = retry_error is None
+        return retry_error
+
+    def record_error(self, error: RingholdError) -> RingholdError | None:
+        """Records that an attempt failed as a whole. Returns the same as `record_results`."""
+        return self.record_results(dict.fromkeys(self.positions, error))
+
+    def record_deadline(self) -> None:
+        """Gives each operation without a result the error for the passed deadline."""
+        for position in self.positions:
+            self.results.setdefault(position, self._with_key(position, self.retries.deadline_error()))
+
+    def _with_key(self, position: int, error: RingholdError) -> RingholdError:
+        """Adds the operation's key to KeyNotFound, and its key and the id of its command to InDoubt."""
+        if isinstance(error, KeyNotFound):
+            return error.with_key(self.keys[position])
+        if not isinstance(error, InDoubt):
+            return error
+        assert isinstance(self.retries, MutationRetryState)
+        number = self.positions.index(position)
+        return error.with_key(self.keys[position], command_id(self.retries.request_id, number))
+
+
+def group_operations(
+    operations: Sequence[Operation], keys: Sequence[bytes], partitions: Sequence[int | None], request_id: bytes
+) -> list[RetryGroup]:
+    """Groups the operations of a batch, given the key and the partition of each, and the request_id of the batch."""
+    groups: list[RetryGroup] = []
+    commands: dict[int | None, RetryGroup] = {}
+    for position, (operation, key, partition) in enumerate(zip(operations, keys, partitions, strict=True)):
+        if isinstance(operation, Get):
+            groups.append(RetryGroup(ReadRetryState(), partition, {position: key}))
+        elif operation.request_id:
+            retries = MutationRetryState(operation.request_id, key, operation.anchor)
+            groups.append(RetryGroup(retries, partition, {position: key}))
+        elif partition in commands:
+            commands[partition].keys[position] = key
+        else:
+            commands[partition] = RetryGroup(MutationRetryState(request_id, key), partition, {position: key})
+    return [*groups, *commands.values()]

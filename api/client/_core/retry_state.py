@@ -1,0 +1,182 @@
+"""Decides after each failed attempt whether a request is retried, and with which error it ends.
+
+Once an attempt at a mutation may have reached a leader, only an outcome from the group's log is final: later refusals
+do not prove that the first attempt was not applied. See docs/protocols/errors.md.
+"""
+
+from typing import Protocol
+
+from ...errors import (
+    TRANSIENT_ERRORS,
+    InDoubt,
+    KeyNotFound,
+    Overloaded,
+    RingholdError,
+    TimedOut,
+    Unavailable,
+    in_doubt,
+    number_in,
+)
+
+UNINFORMATIVE_REASONS = frozenset({"TIMED_OUT", "NO_ENDPOINT", "NOT_READY", "DRAINING"})
+"""Reasons that describe an endpoint and not the request."""
+
+ANCHOR_MIN = 1
+"""The anchor if the log time of the partition is unknown. The leader refuses it as too old and returns its log time."""
+
+LOGGED_REFUSALS = frozenset(
+    {"REQUEST_ID_REUSED", "REQUEST_ABORTED", "CONDITION_NOT_MET", "NOT_A_NUMBER", "NUMBER_OUT_OF_RANGE"}
+)
+"""Refusals that come from the group's log."""
+
+
+class RetryState(Protocol):
+    """What the attempts at one request have shown so far."""
+
+    def record_error(self, error: RingholdError) -> RingholdError | None:
+        """Records the error of an attempt. Returns the final error, or None if the request should be retried."""
+
+    def deadline_error(self) -> RingholdError:
+        """The error with which the request ends if there is no time for another attempt."""
+
+
+class ReadRetryState:
+    """A read has no effect, so it is retried after every error that another attempt may not have."""
+
+    _last: RingholdError | None = None
+
+    def record_error(self, error: RingholdError) -> RingholdError | None:
+        error = without_doubt(error)
+        if not isinstance(error, TRANSIENT_ERRORS):
+            return error
+        self._last = more_informative(self._last, error)
+        return None
+
+    def deadline_error(self) -> RingholdError:
+        return self._last or no_attempt_error()
+
+
+class MutationRetryState:
+    """A mutation is retried with the same request_id and anchor, so that it takes effect at most once.
+
+    `anchor` is None until the client has chosen it. The client never leaves the choice to the gateway, because a lost
+    attempt could then be neither retried nor resolved. If the first attempt is rejected because its anchor has expired,
+    the client replaces the anchor and retries, once. It does not replace an anchor that the caller passed.
+    """
+
+    _last: RingholdError | None = None
+    _doubt: RingholdError | None = None
+
+    def __init__(self, request_id: bytes, key: bytes, anchor: int | None = None) -> None:
+        self.request_id = request_id
+        self.anchor = anchor or None
+        self._key = key
+        self._may_replace_anchor = not anchor
+
+    @property
+    def may_be_applied(self) -> bool:
+        """Whether an attempt may have reached a leader."""
+        return self._doubt is not None
+
+    def record_error(self, error: RingholdError) -> RingholdError | None:
+        self._last = more_informative(self._last, error)
+        self._doubt = reason_for_doubt(self._doubt, error)
+        if isinstance(error, InDoubt):
+            return None
+        if isinstance(error, Unavailable | Overloaded):
+            return None
+        if error.reason == "REQUEST_EXPIRED" and self._replace_anchor(error):
+            self._last = TimedOut("TIMED_OUT", "the deadline passed before an attempt with a new anchor")
+            return None
+        return self._unknown_outcome() if self.may_be_applied and not _is_logged(error) else error
+
+    def deadline_error(self) -> RingholdError:
+        return self._unknown_outcome() if self.may_be_applied else self._last or no_attempt_error()
+
+    def set_anchor(self, log_time_ms: int) -> None:
+        """Sets the anchor to the log time of the partition; 0 if the partition did not report it."""
+        self.anchor = log_time_ms or ANCHOR_MIN
+
+    def record_anchor_error(self, error: RingholdError) -> None:
+        """Records that the log time could not be read. The mutation was not sent."""
+        self._last = more_informative(self._last, error)
+
+    def _replace_anchor(self, error: RingholdError) -> bool:
+        anchor = log_time_in(error)
+        if self.may_be_applied or not self._may_replace_anchor or not anchor:
+            return False
+        self.anchor, self._may_replace_anchor = anchor, False
+        return True
+
+    def _unknown_outcome(self) -> InDoubt:
+        assert self.anchor, "a mutation is never sent without an anchor"
+        assert self._doubt, "no attempt may have been applied"
+        message = str(self._doubt)
+        if self._doubt.reason != "IN_DOUBT":  # a gateway says it in its message
+            message = f"the mutation may or may not have been applied: {message}"
+        error = in_doubt(message, self.request_id, self.anchor, self._key)
+        error.__cause__ = self._doubt
+        return error
+
+
+class ChangeRetryState:
+    """A cluster change is idempotent, so it is retried like a read, but an attempt without an answer may be applied.
+
+    After such an attempt a refusal is not final, because the applied change may be the reason for the refusal.
+    """
+
+    _last: RingholdError | None = None
+    _doubt: RingholdError | None = None
+
+    def record_error(self, error: RingholdError) -> RingholdError | None:
+        self._last = more_informative(self._last, error)
+        self._doubt = reason_for_doubt(self._doubt, error)
+        return None if isinstance(error, InDoubt | Unavailable | Overloaded) else self.deadline_error()
+
+    def deadline_error(self) -> RingholdError:
+        if self._doubt is None:
+            return self._last or no_attempt_error()
+        message = f"the change may or may not have been applied, and can be repeated safely: {self._doubt}"
+        error = InDoubt("IN_DOUBT", message)
+        error.__cause__ = self._doubt
+        return error
+
+
+def without_doubt(error: RingholdError) -> RingholdError:
+    """Returns the error for a request that has no effect, so that its outcome can't be unknown."""
+    if isinstance(error, InDoubt):
+        return TimedOut("TIMED_OUT", f"there was no answer within the deadline: {error}")
+    return error
+
+
+def reason_for_doubt(previous: RingholdError | None, latest: RingholdError) -> RingholdError | None:
+    """Returns the error that explains why the outcome is unknown. None if no attempt may have reached a leader.
+
+    An error that says that nothing was applied is true for its own attempt only, so it explains nothing.
+    """
+    if isinstance(latest, InDoubt) or (previous is not None and not isinstance(latest, Unavailable | Overloaded)):
+        return latest
+    return previous
+
+
+def more_informative(previous: RingholdError | None, latest: RingholdError) -> RingholdError:
+    """Returns the latest error, unless only the previous one describes the request."""
+    if previous is None or latest.reason not in UNINFORMATIVE_REASONS or previous.reason in UNINFORMATIVE_REASONS:
+        return latest
+    return previous
+
+
+def no_attempt_error() -> TimedOut:
+    """The error of a request whose deadline left no time for an attempt."""
+    return TimedOut("TIMED_OUT", "the deadline passed before the first attempt")
+
+
+def log_time_in(error: RingholdError) -> int:
+    """The log time of the partition that an error carries, in milliseconds. 0 if it carries none."""
+    return number_in(error.details, "log_time_ms") or 0
+
+
+def _is_logged(error: RingholdError) -> bool:
+    # The group's log has the outcome of this mutation: its key has no record, another mutation has its request_id, it
+    # was resolved before it was applied, the record did not allow it, or an operation of a transaction was refused.
+    return isinstance(error, KeyNotFound) or error.reason in LOGGED_REFUSALS or "branch" in error.details

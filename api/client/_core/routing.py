@@ -1,0 +1,293 @@
+"""Chooses the endpoint for each attempt, from what the calls of the client have observed of the cluster.
+
+Every node answers for every key, so outdated information costs an extra hop and never gives a wrong answer.
+"""
+
+import random
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from math import inf
+from typing import TypeAlias
+
+from ....ring.hashing import partition_of
+from ...backoff import longest_pause_s
+from ...errors import CLUSTER_ID_KEY, ClusterMismatch, InDoubt, RingholdError, Unavailable, cluster_mismatch
+from ...proto.ringhold.v1 import cluster_pb2
+from ...proto.ringhold.v1.kv_pb2 import Header
+from .config import ClientConfig
+
+GONE = (cluster_pb2.LIVENESS_DEAD, cluster_pb2.LIVENESS_LEFT)
+UNRESPONSIVE = (*GONE, cluster_pb2.LIVENESS_SUSPECT)
+
+NO_QUORUM_ERRORS = frozenset({"NO_QUORUM", "IN_DOUBT", "INCOMPLETE"})
+"""Reasons of the errors that an endpoint returns if it has lost its connections to the other nodes."""
+
+FIRST_CONTACT_S = 0.1
+"""How long an endpoint has to name the cluster at the first contact, before another call asks one too."""
+
+
+@dataclass(slots=True)
+class EndpointBackoff:
+    """An endpoint that failed `failures` times in a row. It is not preferred before `until`."""
+
+    failures: int = 0
+    until: float = -inf
+
+
+@dataclass(slots=True)
+class PartitionState:
+    """What the client knows of a partition.
+
+    The `leader` was elected in `term`. `log_time_ms` is the newest known log time, which the client observed at
+    `observed_at`. `is_failing` is true if the last answer for the partition was a failure.
+    """
+
+    leader: str | None = None
+    term: int = 0
+    replicas: Sequence[str] = ()
+    log_time_ms: int = 0
+    observed_at: float = -inf
+    is_failing: bool = False
+
+
+Metadata: TypeAlias = Sequence[tuple[str, str]]
+"""The metadata of a gRPC call: names and values."""
+
+UNKNOWN_PARTITION = PartitionState()
+"""The state of a partition that is not in the topology. It never changes."""
+
+
+class Routing:
+    """Endpoints and their health, and the state of each partition in the topology.
+
+    `cluster_id` is the cluster that the client belongs to: that of the first topology that it received. It is empty
+    until then, and never changes. `metadata` names it in every request, so that nodes of another cluster refuse them.
+    It also has the `credentials`.
+    """
+
+    def __init__(
+        self, *, endpoints: Sequence[str], config: ClientConfig, rng: random.Random, credentials: Metadata = ()
+    ) -> None:
+        self._endpoints = tuple(dict.fromkeys(endpoints))
+        self._config = config
+        self._rng = rng
+        self._addresses: Sequence[str] = self._endpoints
+        self._backoffs: dict[str, EndpointBackoff] = {}
+        self._without_quorum_until: dict[str, float] = {}
+        self._unresponsive: set[str] = set()
+        self._partitions: list[PartitionState] = []
+        self.cluster_id = ""
+        self.metadata = credentials
+        self.mixed_endpoints_error: ClusterMismatch | None = None
+        """Set if the client was created with endpoints of different clusters. Then no call succeeds."""
+        self.endpoints_to_check = list(self._endpoints)
+        """The given endpoints that may belong to another cluster. A call takes one, and requests its topology."""
+        self._unchecked = set(self._endpoints)
+        """The given endpoints that have neither named their cluster nor failed."""
+        self._epoch = 0
+        self._is_outdated = True
+        self._updated_at = 0.0
+        self._requested_at = -inf
+
+    @property
+    def partition_count(self) -> int:
+        """The number of partitions. 0 while it is unknown."""
+        return len(self._partitions)
+
+    def partition_of(self, key: bytes) -> int | None:
+        """The partition of a key. None while the number of partitions is unknown."""
+        return partition_of(key, len(self._partitions)) if self._partitions else None
+
+    def leader_of(self, partition: int) -> str | None:
+        """The address of the partition's leader. None if it is unknown."""
+        return self._state_of(partition).leader
+
+    def choose_endpoint(self, partition: int | None, tried: Collection[str], now: float) -> str:
+        """Returns the leader of the partition if it is known, healthy and untried.
+
+        Otherwise returns a random healthy endpoint. If there is none, prefers one that answers but had no quorum, then
+        the one that becomes available first. Endpoints in `tried` are chosen only if there are no others.
+        """
+        leader = self._state_of(partition).leader
+        if leader is not None and leader not in tried and not self._is_avoided(leader, now):
+            return leader
+        untried = [address for address in self._addresses if address not in tried] or self._addresses
+        healthy = [address for address in untried if not self._is_avoided(address, now)]
+        if healthy:
+            return self._rng.choice(healthy)
+        reachable = [address for address in untried if not self._is_unreachable(address, now)]
+        if leader in reachable:
+            return leader
+        return self._rng.choice(reachable) if reachable else min(untried, key=self._avoided_until)
+
+    def choose_replica_endpoint(self, partition: int | None, tried: Collection[str], now: float) -> str:
+        """Returns the first healthy and untried replica of the partition, else the result of `choose_endpoint`."""
+        for replica in self._state_of(partition).replicas:
+            if replica not in tried and not self._is_avoided(replica, now):
+                return replica
+        return self.choose_endpoint(partition, tried, now)
+
+    def is_healthy_leader(self, partition: int | None, address: str) -> bool:
+        """Whether the endpoint is the known leader of the partition and the partition's last answer was no failure."""
+        state = self._state_of(partition)
+        return state.leader == address and not state.is_failing
+
+    def has_replica(self, partition: int | None, address: str) -> bool:
+        """Whether the endpoint is known to hold a replica of the partition."""
+        return address in self._state_of(partition).replicas
+
+    def has_untried(self, tried: Collection[str]) -> bool:
+        """Whether there is an endpoint that is not in `tried`."""
+        return any(address not in tried for address in self._addresses)
+
+    def claim_topology_refresh(self, now: float) -> bool:
+        """Whether the caller should request the topology now. If true, other calls get false for some time."""
+        is_needed = self._is_outdated or now - self._updated_at > self._config.topology_age_s_max
+        interval_s = self._config.refresh_interval_s_min
+        if not self.cluster_id:
+            interval_s = min(interval_s, FIRST_CONTACT_S)
+        if not is_needed or now - self._requested_at < interval_s:
+            return False
+        self._requested_at = now
+        return True
+
+    def update_topology(self, topology: cluster_pb2.TopologyResponse, source: str, now: float) -> None:
+        """Replaces the topology by that of the endpoint `source`, unless it is older. Raises ClusterMismatch.
+
+        A node that has lost its connections reports leaders of old terms, and all other nodes as dead. So the leader of
+        the newest term is kept, and so is what is known of the nodes if any term is old.
+        """
+        self._check_cluster(topology, source)
+        if topology.epoch < self._epoch:
+            return
+        if len(topology.partitions) != len(self._partitions):
+            self._partitions = [PartitionState() for _ in topology.partitions]
+        partitions = list(zip(self._partitions, topology.partitions, strict=True))
+        serving = {at: node.grpc_address for at, node in enumerate(topology.nodes) if _is_serving(node)}
+        is_newer = topology.epoch > self._epoch
+        is_current = is_newer or all(partition.term >= state.term for state, partition in partitions)
+        # The dictionaries are copied before a loop, because a call in a signal handler may change them.
+        if is_current:
+            self._addresses = tuple(dict.fromkeys((*self._endpoints, *serving.values())))
+            self._backoffs = {at: backoff for at, backoff in self._backoffs.copy().items() if at in self._addresses}
+            self._unresponsive = {node.grpc_address for node in topology.nodes if node.liveness in UNRESPONSIVE}
+        # A log time shows that `source` has just reached the leader.
+        reached = {serving.get(partition.leader) for partition in topology.partitions if partition.log_time_ms}
+        self._without_quorum_until = {
+            address: until
+            for address, until in self._without_quorum_until.copy().items()
+            if now < until and (address == source or address not in reached)
+        }
+        self._epoch = topology.epoch
+        self._updated_at, self._is_outdated = now, False
+        for state, partition in partitions:
+            is_gone = state.leader not in self._addresses
+            if partition.HasField("leader") and (partition.term >= state.term or is_gone):
+                state.leader, state.term = serving.get(partition.leader), partition.term
+            elif partition.term > state.term or is_gone:  # the old leader is not even a good guess
+                state.leader, state.term = None, partition.term
+            if is_current:
+                state.replicas = [serving[at] for at in partition.replicas if at in serving]
+            # A node that is not the leader may report the same old log time again and again. Only a newer one is fresh.
+            if partition.log_time_ms > state.log_time_ms:
+                state.log_time_ms, state.observed_at = partition.log_time_ms, now
+
+    def _check_cluster(self, topology: cluster_pb2.TopologyResponse, source: str) -> None:
+        if not self.cluster_id:
+            self.cluster_id = topology.cluster_id
+            self.metadata = (*self.metadata, (CLUSTER_ID_KEY, topology.cluster_id))
+        elif topology.cluster_id != self.cluster_id:
+            raise cluster_mismatch(topology.cluster_id, self.cluster_id)
+        if self._unchecked:
+            self._unchecked -= {source, *(node.grpc_address for node in topology.nodes)}
+            self.endpoints_to_check = [address for address in self.endpoints_to_check if address in self._unchecked]
+
+    def observe_header(self, header: Header, address: str, now: float) -> None:
+        """Records the header of a successful answer from an endpoint."""
+        self.observe_epoch(header.topology_epoch)
+        partition = header.partition
+        self.observe_log_time(partition, header.log_time_ms, now)
+        if partition < len(self._partitions) and not header.stale:
+            self._partitions[partition].is_failing = False
+            if self._without_quorum_until:
+                self._without_quorum_until.pop(address, None)
+
+    def observe_epoch(self, epoch: int) -> None:
+        """Records the topology epoch of a node. If it is newer, the topology will be requested."""
+        if epoch > self._epoch:
+            self._is_outdated = True
+
+    def observe_log_time(self, partition: int, value_ms: int, now: float) -> None:
+        """Records a log time that came from the leader of the partition."""
+        if not value_ms or partition >= len(self._partitions):
+            return
+        state = self._partitions[partition]
+        if value_ms >= state.log_time_ms or now - state.observed_at > self._config.anchor_age_s_max:
+            state.log_time_ms, state.observed_at = value_ms, now
+
+    def observe_error(self, partition: int | None, address: str, error: RingholdError, now: float) -> None:
+        """Records an error that a reachable endpoint returned, and the partition that it concerns, if any.
+
+        If the endpoint had no quorum, the topology is requested from another one, which may know new leaders.
+        """
+        if partition is not None and partition < len(self._partitions):
+            self._partitions[partition].is_failing = isinstance(error, Unavailable | InDoubt)
+        if error.reason in NO_QUORUM_ERRORS:
+            self._without_quorum_until[address] = now + self._config.no_quorum_backoff_s
+            self._is_outdated = True
+
+    def log_time_ms(self, partition: int | None, now: float) -> int | None:
+        """The newest log time of a partition, for use as an anchor. None if it is unknown or too old for that."""
+        state = self._state_of(partition)
+        return None if now - state.observed_at > self._config.anchor_age_s_max else state.log_time_ms
+
+    def mark_reachable(self, address: str) -> None:
+        """Records that the endpoint answered. This overrides the liveness in the topology."""
+        if self._backoffs or self._unresponsive:
+            self._backoffs.pop(address, None)
+            self._unresponsive.discard(address)
+
+    def mark_unreachable(self, address: str, now: float) -> None:
+        """Records that the endpoint did not serve, and requests the topology to find the new leaders.
+
+        The backoff doubles with each failure in a row. Calls that fail together count as one failure.
+        """
+        backoff = self._backoffs.setdefault(address, EndpointBackoff())
+        if now >= backoff.until:
+            backoff.failures += 1
+        shortest_s, longest_s = self._config.endpoint_backoff_s_min, self._config.endpoint_backoff_s_max
+        backoff_s = longest_pause_s(backoff.failures - 1, shortest_s, longest_s)
+        backoff.until = now + backoff_s * self._rng.uniform(0.5, 1.0)
+        self._is_outdated = True
+        self._unchecked.discard(address)
+
+    def mark_foreign(self, address: str, error: ClusterMismatch, now: float) -> None:
+        """Records that the endpoint belongs to another cluster.
+
+        If that is known from the start, the client was created with endpoints of two clusters. It must not choose one
+        of them by chance. Later a node of another cluster may get the address of one that has left this cluster.
+        """
+        if address in self._unchecked:
+            self.mixed_endpoints_error = error
+        self.mark_unreachable(address, now)
+
+    def _state_of(self, partition: int | None) -> PartitionState:
+        if partition is None or partition >= len(self._partitions):
+            return UNKNOWN_PARTITION
+        return self._partitions[partition]
+
+    def _is_avoided(self, address: str, now: float) -> bool:
+        if not (self._backoffs or self._unresponsive or self._without_quorum_until):
+            return False
+        return self._is_unreachable(address, now) or now < self._without_quorum_until.get(address, -inf)
+
+    def _is_unreachable(self, address: str, now: float) -> bool:
+        return address in self._unresponsive or (address in self._backoffs and now < self._backoffs[address].until)
+
+    def _avoided_until(self, address: str) -> float:
+        backoff = self._backoffs.get(address)
+        return -inf if backoff is None else backoff.until
+
+
+def _is_serving(node: cluster_pb2.Node) -> bool:
+    return bool(node.grpc_address) and node.state != cluster_pb2.NODE_STATE_REMOVED and node.liveness not in GONE

@@ -1,0 +1,67 @@
+"""Divides a batch into one call for each leader, so that no node has to pass operations on to others.
+
+The mutations of a partition stay together, because they form one command. Each call has its own retries.
+"""
+
+from collections.abc import Sequence
+
+from ....ring.hashing import partition_of
+from ...arguments import to_bytes
+from ...errors import RingholdError
+from ...limits import Limits
+from ..operations import Operation
+from .batch import BatchCall
+from .calls import CallContext
+from .retry_groups import OperationResult
+
+SPLIT_OPERATIONS_MIN = 20
+"""Smaller batches are sent whole: more calls would cost more than they save."""
+
+NODE_LIMITS = Limits()
+"""A larger batch is sent whole, so that whether a node refuses it does not depend on the number of leaders."""
+
+
+class SplitBatch:
+    """`calls` must run side by side. `results` combines their outcomes."""
+
+    def __init__(
+        self, *, context: CallContext, timeout_s: float, operations: Sequence[Operation], request_id: bytes
+    ) -> None:
+        self._count = len(operations)
+        self._parts: list[Sequence[int]] = []
+        self.calls: list[BatchCall] = []
+        if SPLIT_OPERATIONS_MIN <= self._count <= NODE_LIMITS.batch_operations_max and context.routing.partition_count:
+            self._split(context, timeout_s, operations, request_id)
+        if not self.calls or sum(call.size_bytes for call in self.calls) > NODE_LIMITS.batch_bytes_max:
+            self._parts = [range(self._count)]
+            self.calls = [BatchCall(context, timeout_s, operations, request_id)]
+
+    def _split(
+        self, context: CallContext, timeout_s: float, operations: Sequence[Operation], request_id: bytes
+    ) -> None:
+        """Creates a call for each leader. Operations whose leader is unknown share a call."""
+        partition_count = context.routing.partition_count
+        # BatchCall refuses an object that is no operation. It may have no key.
+        keys = [to_bytes("key", getattr(operation, "key", b"")) for operation in operations]
+        partitions = [partition_of(key, partition_count) for key in keys]
+        # Another thread may update the leaders meanwhile, so the leader of each partition is read only once.
+        leaders = {partition: context.routing.leader_of(partition) for partition in set(partitions)}
+        parts: dict[str | None, list[int]] = {}
+        for position, partition in enumerate(partitions):
+            parts.setdefault(leaders[partition], []).append(position)
+        for part in parts.values():
+            known = [partitions[position] for position in part]
+            own = [operations[position] for position in part]
+            self._parts.append(part)
+            self.calls.append(BatchCall(context, timeout_s, own, request_id, known))
+
+    def results(self, outcomes: Sequence[list[OperationResult] | RingholdError]) -> list[OperationResult]:
+        """One result for each operation, in their order. Raises an error if all calls have failed."""
+        errors = [outcome for outcome in outcomes if isinstance(outcome, RingholdError)]
+        if len(errors) == len(outcomes):
+            raise errors[0]
+        results: dict[int, OperationResult] = {}
+        for part, outcome in zip(self._parts, outcomes, strict=True):
+            each = [outcome] * len(part) if isinstance(outcome, RingholdError) else outcome
+            results.update(zip(part, each, strict=True))
+        return [results[position] for position in range(self._count)]

@@ -1,0 +1,202 @@
+"""The watches of one client, which share one stream. No I/O: the connections pass its messages. Threads may share it.
+
+Each watch has the token of its last response. So the stream can end at any time, and continue at any node.
+"""
+
+import threading
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from itertools import count
+
+from ...errors import RingholdError, TimedOut, error_for
+from ...limits import KIB, MIB
+from ...proto.ringhold.v1.kv_pb2 import Change, WatchRequest, WatchResponse
+from ...status import from_operation_error
+from ...watch_token import WatchToken, decode_watch_token
+from .calls import AttemptFailed, CallContext, Effect, Event, ReadCall
+from .retry_state import more_informative, without_doubt
+
+UNREAD_BYTES_MAX = MIB
+"""A watch with more leaves the stream, and returns when its changes are read. Each response counts at least 1 KiB."""
+
+CALL_S_MAX = 10.0
+"""After this time a failure of the stream begins a new call, whose pauses are short again."""
+
+
+@dataclass(slots=True, eq=False)
+class WatchState:
+    """One watch. `wake` is called when its reader should look at it again.
+
+    `request` has its selection. Its own last token is `own_token`, and `token` may be a later one of the whole stream.
+    Both are after the `unread` changes. `watch_id` is 0 while it is not on the stream. Without an answer on the present
+    stream it has `unanswered_since`, and perhaps the `failure` that is the reason. `error` has ended it.
+    `among` has it while it is on a stream, which may be that of another event loop or of the parent process.
+    """
+
+    request: WatchRequest
+    wake: Callable[[], None]
+    own_token: bytes
+    token: bytes
+    unread: deque[Change] = field(default_factory=deque)
+    unread_bytes: int = 0
+    watch_id: int = 0
+    among: "dict[int, WatchState] | None" = None
+    unanswered_since: float | None = None
+    failure: RingholdError | None = None
+    error: Exception | None = None
+    is_closed: bool = False
+
+
+class WatchMultiplexer:
+    """The watches that are on the stream, or will be when it is open."""
+
+    def __init__(self) -> None:
+        self._lock = threading.RLock()  # a signal handler may interrupt its holder
+        self._watches: dict[int, WatchState] = {}
+        self._ids = count(1)
+        self._send: Callable[[WatchRequest], None] | None = None
+        self._is_running = False
+
+    # For readers
+
+    def wait_s(self, watch: WatchState, deadline: float, timeout_s: float, now: float) -> float:
+        """How long a reader waits for `wake` before it asks again. 0 if there are changes, or none at the `deadline`.
+
+        Puts the watch on the stream. Raises the error that has ended it, or if it has had no answer for `timeout_s`.
+        """
+        with self._lock:
+            if watch.unread or watch.is_closed:
+                return 0
+            watch.unread_bytes = 0
+            if watch.error is not None:
+                error, watch.error = watch.error, None
+                raise error
+            if not watch.watch_id or watch.among is not self._watches:
+                if watch.among is not None:
+                    watch.among.pop(watch.watch_id, None)
+                watch.watch_id, watch.among, watch.unanswered_since = next(self._ids), self._watches, now
+                self._watches[watch.watch_id] = watch
+                self._request(watch)
+            if watch.unanswered_since is None:
+                return max(0.0, deadline - now)
+            if (left_s := watch.unanswered_since + timeout_s - now) > 0:
+                return left_s
+            watch.unanswered_since = now
+            raise watch.failure or TimedOut("TIMED_OUT", "no node has answered the watch in time")
+
+    def token_of(self, watch: WatchState) -> bytes:
+        """The position before the unread changes, as a token of the watch's own selection."""
+        with self._lock:
+            own, last = decode_watch_token(watch.own_token), decode_watch_token(watch.token)
+            unread = {change.partition: change.version - 1 for change in reversed(watch.unread)}
+        revisions = {partition: last.revisions[partition] for partition in own.revisions}
+        return WatchToken(own.selection, revisions | unread).encode()
+
+    def claim_stream(self) -> bool:
+        """Whether the caller must now run calls of the stream, for as long as `is_needed` says."""
+        with self._lock:
+            was_running, self._is_running = self._is_running, self._is_running or bool(self._watches)
+            return self._is_running and not was_running
+
+    # For the stream
+
+    def is_needed(self) -> bool:
+        """Whether there are watches. If not, the next one claims the stream."""
+        with self._lock:
+            self._remove_closed()
+            self._is_running = bool(self._watches)
+            return self._is_running
+
+    def connect(self, send: Callable[[WatchRequest], None]) -> None:
+        """A stream is open. `send` must not block."""
+        with self._lock:
+            self._remove_closed()
+            self._send = send
+            for watch in self._watches.values():
+                self._request(watch)
+
+    def accept(self, response: WatchResponse) -> bool:
+        """Returns whether the stream is still needed. If not, it must be ended."""
+        with self._lock:
+            if response.HasField("progress"):
+                self._remove_closed()
+                token, excluded = response.progress.token, set(response.progress.excluded_watch_ids)
+                for watch_id, watch in self._watches.items():
+                    if watch.unanswered_since is None and watch_id not in excluded:
+                        watch.token = token
+            elif response.watch_id in self._watches:
+                self._deliver(self._watches[response.watch_id], response)
+            if not self._watches:
+                self._send = None
+            return bool(self._watches)
+
+    def interrupt(self, failure: RingholdError, now: float) -> None:
+        """The stream has failed, or could not be opened."""
+        with self._lock:
+            self._send = None
+            for watch in self._watches.values():
+                watch.failure = more_informative(watch.failure, without_doubt(failure))
+                if watch.unanswered_since is None:
+                    watch.unanswered_since = now
+                    watch.wake()
+
+    def end_all(self, error: Exception) -> None:
+        """No other stream would help."""
+        with self._lock:
+            self._send = None
+            for watch in list(self._watches.values()):
+                watch.error = error
+                self._remove(watch)
+
+    def _deliver(self, watch: WatchState, response: WatchResponse) -> None:
+        if response.HasField("error"):
+            watch.error = from_operation_error(response.error)
+            self._remove(watch)
+            return
+        is_first = watch.unanswered_since is not None
+        watch.token = watch.own_token = response.token
+        watch.unanswered_since = watch.failure = None
+        if response.changes:
+            watch.unread += response.changes
+            watch.unread_bytes += max(KIB, response.ByteSize())
+        if watch.is_closed or watch.unread_bytes > UNREAD_BYTES_MAX:
+            self._remove(watch)
+        elif response.changes or is_first:
+            watch.wake()
+
+    def _request(self, watch: WatchState) -> None:
+        if self._send is not None:
+            request = WatchRequest(watch_id=watch.watch_id, token=watch.token)
+            request.MergeFrom(watch.request)
+            self._send(request)
+
+    def _remove(self, watch: WatchState) -> None:
+        """Responses that are under way are ignored, because the id is not used again."""
+        if self._send is not None:
+            self._send(WatchRequest(watch_id=watch.watch_id, cancel=True))
+        del self._watches[watch.watch_id]
+        watch.watch_id = 0
+        watch.wake()
+
+    def _remove_closed(self) -> None:
+        for watch in [each for each in self._watches.values() if each.is_closed]:
+            self._remove(watch)
+
+
+def silent_stream() -> AttemptFailed:
+    """The event for a stream that has had no message in time, or has ended without an error."""
+    return AttemptFailed(error_for("NO_ANSWER", "the node has stopped reporting the progress of watches"))
+
+
+class WatchStreamCall(ReadCall[None]):
+    """Chooses nodes for the stream as for a read. An attempt lasts until the stream fails or is no longer needed."""
+
+    def __init__(self, context: CallContext, watches: WatchMultiplexer) -> None:
+        super().__init__(context, None, CALL_S_MAX, WatchRequest(), lambda *_: None)
+        self._watches = watches
+
+    def handle(self, event: Event, now: float) -> Effect[None]:
+        if isinstance(event, AttemptFailed):
+            self._watches.interrupt(event.error, now)
+        return super().handle(event, now)

@@ -1,0 +1,1 @@
+"""What both clients need to reach a node: channels, TLS, tokens, contexts, and their lifetime across forks."""

@@ -1,0 +1,60 @@
+"""The channels of a client by address, and the failures after which a channel is replaced."""
+
+from collections.abc import Callable
+from typing import Generic, TypeVar
+
+import grpc
+
+from ...channels import ChannelTls
+from ...errors import RingholdError
+from ...status import REFUSED_STREAM, from_rpc_error
+from .channels import RECONNECT_S_MAX, now_s
+from .tls import ClientTls, explain_failure
+
+Opened = TypeVar("Opened")
+
+
+class ChannelPool(Generic[Opened]):
+    """`opened` has what `connect` returns for each address in use. A replaced channel closes after its last call."""
+
+    def __init__(self, tls: ClientTls | None, connect: Callable[[str, ChannelTls | None], Opened]) -> None:
+        self.tls = tls
+        self.opened: dict[str, Opened] = {}
+        self._connect = connect
+        self._first_failed_at: dict[str, float] = {}
+
+    def open(self, address: str) -> Opened:
+        opened = self.opened[address] = self.open_unshared(address)
+        self._first_failed_at.pop(address, None)
+        return opened
+
+    def open_unshared(self, address: str) -> Opened:
+        return self._connect(address, self.tls.channel if self.tls else None)
+
+    def take_all(self) -> list[Opened]:
+        opened, self.opened = self.opened, {}
+        return list(opened.values())
+
+    def record_failure(self, address: str, error: grpc.RpcError) -> RingholdError:
+        """Returns the error of a failed call. The next attempt gets a new channel if that may help."""
+        failure = from_rpc_error(error)
+        is_unreachable = failure.reason == "NO_ENDPOINT" and REFUSED_STREAM not in failure.message
+        if is_unreachable and self.tls and (changed := self.tls.changed()):
+            self.tls = changed
+            self.take_all()
+        elif (is_unreachable or failure.reason == "CLUSTER_MISMATCH") and is_name(address):
+            # The name may have a new address. A channel does not ask for it while it is connected to the old one, and
+            # pauses for up to two minutes if the name has had none.
+            now = now_s()
+            if now - self._first_failed_at.setdefault(address, now) >= RECONNECT_S_MAX:
+                self.opened.pop(address, None)
+        return explain_failure(failure, self.tls)
+
+
+def is_name(address: str) -> bool:
+    """Whether the host of an address is resolved.
+
+    >>> is_name("db-1:50051"), is_name("10.0.0.1:50051"), is_name("[::1]:50051")
+    (True, False, False)
+    """
+    return not address.startswith("[") and not address.replace(".", "").replace(":", "").isdecimal()

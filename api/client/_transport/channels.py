@@ -1,0 +1,67 @@
+"""The gRPC methods, channel options and clock that both clients use."""
+
+import os
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, NamedTuple, TypeAlias
+
+import grpc
+from google.protobuf.message import Message
+from google.protobuf.message_factory import GetMessageClass
+
+from ... import system
+from ...channels import keepalive, reconnection
+from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
+from .._core.config import ClientConfig
+
+Stubs: TypeAlias = Mapping[type[Message], Callable[..., Any]]
+
+RECONNECT_S_MAX = 2.0
+
+
+class Method(NamedTuple):
+    """The path of a gRPC method and the type of its response."""
+
+    path: str
+    response: type[Message]
+
+
+METHODS: Final[Mapping[type[Message], Method]] = {
+    GetMessageClass(method.input_type): Method(
+        f"/{service.full_name}/{method.name}", GetMessageClass(method.output_type)
+    )
+    for service in (
+        kv_pb2.DESCRIPTOR.services_by_name["KV"],
+        cluster_pb2.DESCRIPTOR.services_by_name["Cluster"],
+        auth_pb2.DESCRIPTOR.services_by_name["Auth"],
+    )
+    for method in service.methods
+    if not method.server_streaming
+}
+"""The methods by the type of their request."""
+
+now_s = system.now_s
+
+
+def channel_options(config: ClientConfig) -> Sequence[tuple[str, Any]]:
+    return (
+        ("grpc.max_send_message_length", config.message_bytes_max),
+        ("grpc.max_receive_message_length", config.message_bytes_max),
+        ("grpc.max_metadata_size", config.metadata_bytes_max),
+        ("grpc.absolute_max_metadata_size", config.metadata_bytes_max),
+        *keepalive(config.keepalive_s, config.keepalive_timeout_s),
+        *reconnection(connect_timeout_s=config.connect_timeout_s, pause_s_max=RECONNECT_S_MAX),
+        ("ringhold.process", os.getpid()),  # channels with equal options share connections, which a fork must not
+        ("grpc.enable_retries", 0),  # the client retries itself: only it knows whether a mutation may be applied
+    )
+
+
+def stubs_on(channel: grpc.Channel | grpc.aio.Channel) -> Stubs:
+    """The stub of each method on a channel, by request type."""
+    stubs: dict[type[Message], Callable[..., Any]] = {
+        request: channel.unary_unary(method.path, request.SerializeToString, method.response.FromString)
+        for request, method in METHODS.items()
+    }
+    stubs[kv_pb2.WatchRequest] = channel.stream_stream(
+        "/ringhold.v1.KV/Watch", kv_pb2.WatchRequest.SerializeToString, kv_pb2.WatchResponse.FromString
+    )
+    return stubs

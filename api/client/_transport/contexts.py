@@ -1,0 +1,149 @@
+"""Where a client finds its cluster if the program does not say: environment variables, then the file with contexts.
+
+The command line uses the same file. See docs/client.md.
+"""
+
+import os
+import tomllib
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, fields
+from pathlib import Path
+from typing import Any
+
+from ...errors import InvalidRequest
+from ...files import read_plain_utf8
+from .._core.access import check_token
+from .tls import Tls
+
+DEFAULT_ENDPOINT = "127.0.0.1:50051"
+SYSTEM_AUTHORITIES = "system"
+"""A value of `tls_ca_file`, as of PostgreSQL's `sslrootcert`."""
+
+FILE_BYTES_MAX = 1024 * 1024
+TOKEN_FILE_BYTES_MAX = 4_096
+
+
+@dataclass(frozen=True, slots=True)
+class ConnectionSettings:
+    """How to connect to a cluster. `endpoints` are separated by commas."""
+
+    endpoints: str = DEFAULT_ENDPOINT
+    tls_ca_file: str | None = None
+    tls_cert_file: str | None = None
+    tls_key_file: str | None = None
+    token_file: str | None = None
+    token: str | None = field(default=None, repr=False)
+
+    @property
+    def tls(self) -> Tls | None:
+        """None if none of its files is set."""
+        if not (self.tls_ca_file or self.tls_cert_file or self.tls_key_file):
+            return None
+        authority = None if self.tls_ca_file == SYSTEM_AUTHORITIES else self.tls_ca_file
+        return Tls(authority, self.tls_cert_file, self.tls_key_file)
+
+    def read_token(self) -> str | None:
+        """The token, or the content of its file. Raises InvalidRequest if the file can't be read."""
+        if self.token is not None or self.token_file is None:
+            return self.token
+        return read_text(Path(self.token_file), TOKEN_FILE_BYTES_MAX).strip()
+
+    def token_source(self) -> str | Callable[[], str] | None:
+        """What a client takes: the token, or a function that reads its file again. Raises InvalidRequest."""
+        token = check_token(self.read_token())
+        if self.token is not None or self.token_file is None or not os.path.isfile(self.token_file):
+            return token  # a pipe can be read only once
+        path = Path(self.token_file).absolute()
+        return lambda: read_text(path, TOKEN_FILE_BYTES_MAX).strip()
+
+
+FILES = tuple(each.name for each in fields(ConnectionSettings) if each.name.endswith("_file"))
+
+
+def connection_settings(given: Mapping[str, str | None], context: str | None) -> ConnectionSettings:
+    """The settings of a context, with those that are `given` in their place.
+
+    If `context` is None, the file's default context applies, but only if no endpoints are given: a token must not be
+    sent to another cluster. Raises InvalidRequest if the file is invalid or has no such context.
+    """
+    present: dict[str, str | None] = {name: value for name, value in given.items() if value}
+    if "token_file" in present:
+        present.setdefault("token", None)  # instead of the token of the context
+    stored = read_context(context) if context or "endpoints" not in present else {}
+    return ConnectionSettings(**{**stored, **present})
+
+
+def environment_settings(environment: Mapping[str, str] = os.environ) -> ConnectionSettings:
+    """The settings in the variables RINGHOLD_ENDPOINTS, RINGHOLD_TOKEN and so on, and in the file with contexts."""
+    given = {each.name: environment.get(f"RINGHOLD_{each.name.upper()}") for each in fields(ConnectionSettings)}
+    return connection_settings(given, environment.get("RINGHOLD_CONTEXT"))
+
+
+def contexts_file(environment: Mapping[str, str] = os.environ) -> Path:
+    """`config.toml` in the user's folder for configuration, or the file that RINGHOLD_CONTEXTS_FILE names."""
+    folder = Path(environment.get("XDG_CONFIG_HOME") or Path.home() / ".config")
+    return Path(environment.get("RINGHOLD_CONTEXTS_FILE") or folder / "ringhold" / "config.toml")
+
+
+def read_context(name: str | None) -> dict[str, Any]:
+    """The settings of a context, or of the default one. Empty if no name is given and there is no default context."""
+    path = contexts_file()
+    if name is None and not path.exists():
+        return {}
+    default, contexts = read_contexts(path)
+    chosen = name or default
+    if chosen is None:
+        return {}
+    if chosen not in contexts:
+        known = ", ".join(sorted(contexts)) or "none"
+        raise invalid(path, f"there is no context {chosen!r}; known contexts: {known}")
+    return contexts[chosen]
+
+
+def read_contexts(path: Path) -> tuple[str | None, dict[str, dict[str, Any]]]:
+    """The name of the default context, and the settings of all contexts. Raises InvalidRequest."""
+    try:
+        document = tomllib.loads(read_text(path, FILE_BYTES_MAX))
+    except (ValueError, RecursionError) as error:  # as in node/cli/settings.py
+        raise invalid(path, str(error)) from error
+    contexts = document.pop("contexts", {})
+    default = document.pop("context", None)
+    if document or not isinstance(contexts, dict) or not isinstance(default, str | None):
+        raise invalid(path, "it has the key `context`, the name of the default context, and tables [contexts.NAME]")
+    return default, {name: settings_of(path, name, settings) for name, settings in contexts.items()}
+
+
+def settings_of(path: Path, name: str, settings: object) -> dict[str, Any]:
+    """The settings in one table. The names of files are relative to the folder of `path`."""
+    known = {each.name for each in fields(ConnectionSettings)}
+    if not isinstance(settings, dict) or not known.issuperset(settings):
+        raise invalid(path, f"context {name!r} may have {', '.join(sorted(known))}")
+    found = dict(settings)
+    if isinstance(endpoints := found.get("endpoints"), Sequence) and not isinstance(endpoints, str):
+        found["endpoints"] = ",".join(map(str, endpoints))
+    if not all(isinstance(value, str) for value in found.values()):
+        raise invalid(path, f"the settings of context {name!r} are strings")
+    for key in FILES:
+        if key in found and found[key] != SYSTEM_AUTHORITIES:
+            found[key] = str(path.parent / home_expanded(path, found[key]))
+    return found
+
+
+def home_expanded(path: Path, file: str) -> Path:
+    """The file that a context names, with the home folder in place of `~`. Raises InvalidRequest for unknown users."""
+    try:
+        return Path(file).expanduser()
+    except RuntimeError as error:
+        raise invalid(path, f"{file!r} is in the home folder of an unknown user") from error
+
+
+def read_text(path: Path, bytes_max: int) -> str:
+    """Raises InvalidRequest if the file can't be read or is too large."""
+    try:
+        return read_plain_utf8(path, bytes_max).decode(errors="replace")
+    except OSError as error:
+        raise invalid(path, error.strerror or str(error)) from error
+
+
+def invalid(path: Path, reason: str) -> InvalidRequest:
+    return InvalidRequest("ARGUMENT_INVALID", f"{path} can't be used: {reason}")

@@ -1,0 +1,142 @@
+"""The TLS of a client: which files it uses, and what a failed handshake says about its settings."""
+
+import errno
+import os
+import ssl
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Self, TypeAlias
+
+import grpc
+
+from ...arguments import wrong_type
+from ...channels import ChannelTls
+from ...errors import InvalidRequest, RingholdError, error_for
+from ...files import read_pem
+
+FilePath: TypeAlias = str | os.PathLike[str]
+Contents: TypeAlias = tuple[bytes | None, bytes | None, bytes | None]
+
+SYSTEM_ROOTS = (
+    "/etc/ssl/certs/ca-certificates.crt",  # Debian, Ubuntu, Alpine
+    "/etc/pki/tls/certs/ca-bundle.crt",  # Fedora, Red Hat
+    "/etc/ssl/ca-bundle.pem",  # SUSE
+    "/etc/ssl/cert.pem",  # macOS, BSD
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Tls:
+    """How a client connects with TLS. The files are in PEM format."""
+
+    ca_file: FilePath | None = None
+    """The certificate of the CA that has signed the certificates of the nodes. If omitted, the CAs of the system."""
+
+    cert_file: FilePath | None = None
+    """The certificate of the user, for nodes that accept only clients with a certificate."""
+
+    key_file: FilePath | None = None
+    """The key of the certificate."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClientTls:
+    """The contents of the files, and what connections need of them."""
+
+    files: Tls
+    contents: Contents = field(repr=False)
+    channel: ChannelTls
+
+    @classmethod
+    def load(cls, tls: Tls | bool) -> Self | None:
+        """None if `tls` is false. Raises InvalidRequest if the files can't be used, TypeError for another type."""
+        if not isinstance(tls, Tls | bool):
+            raise wrong_type("tls", "a Tls, True or False", tls)
+        if tls is False:
+            return None
+        files = Tls() if tls is True else tls
+        try:
+            contents = read_contents(files)
+        except OSError as error:
+            if error.errno not in (errno.EFBIG, errno.EILSEQ):
+                make_context(files)  # its errors say what the file is for
+            raise unusable(f"{error.filename} can't be used: {error.strerror}") from error
+        make_context(files)
+        return cls(files, contents, ChannelTls(grpc.ssl_channel_credentials(*contents)))
+
+    def changed(self) -> "ClientTls | None":
+        """The present contents of the files. None if they are the same, or can't be used."""
+        try:
+            return None if read_contents(self.files) == self.contents else self.load(self.files)
+        except (OSError, InvalidRequest):
+            return None
+
+
+def read_contents(files: Tls) -> Contents:
+    """The CAs, the key and the certificate. Raises OSError."""
+    paths = (root_file(files), files.key_file, files.cert_file)
+    roots, key, certificate = (None if path is None else read_pem(path) for path in paths)
+    return roots, key, certificate
+
+
+def root_file(files: Tls) -> FilePath | None:
+    """The file with the CAs. None if the system has none in a known place; then gRPC uses its own list."""
+    system = (ssl.get_default_verify_paths().cafile, *SYSTEM_ROOTS)
+    return files.ca_file or next((path for path in system if path and Path(path).is_file()), None)
+
+
+def make_context(files: Tls) -> ssl.SSLContext:
+    """The same settings for Python's own TLS. Raises InvalidRequest if the files can't be used."""
+    if (files.cert_file is None) != (files.key_file is None):
+        missing = "key_file" if files.key_file is None else "cert_file"
+        raise unusable(f"a client's certificate and its key are used together: {missing} is missing")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    try:
+        if (roots := root_file(files)) is not None:
+            context.load_verify_locations(roots)
+        else:
+            context.load_default_certs()  # Windows has them in a store, not in a file
+    except OSError as error:
+        reason = "it has no certificate in PEM format" if isinstance(error, ssl.SSLError) else error.strerror
+        raise unusable(f"the CA file {files.ca_file} can't be used: {reason}") from error
+    if files.cert_file is not None and files.key_file is not None:
+        try:
+            context.load_cert_chain(files.cert_file, files.key_file, password="")
+        except (OSError, ValueError) as error:
+            reason = getattr(error, "reason", None) or getattr(error, "strerror", None) or str(error)
+            if reason == "KEY_VALUES_MISMATCH":
+                reason = "the key does not belong to the certificate"
+            raise unusable(f"{files.cert_file} with the key {files.key_file} can't be used: {reason}") from error
+    return context
+
+
+def unusable(message: str) -> InvalidRequest:
+    return InvalidRequest("ARGUMENT_INVALID", message)
+
+
+def explain_failure(error: RingholdError, tls: ClientTls | None) -> RingholdError:
+    """Add what is wrong with `tls` to an error, if the connection failed because of it.
+
+    >>> failed = error_for("NO_ENDPOINT", "can't connect to the node: ... last error: UNAVAILABLE: ...: Socket closed")
+    >>> explain_failure(failed, None).message[:58]
+    'the endpoint may require TLS, and the client has no `tls`:'
+    """
+    advice = advice_for(error.message, tls) if error.reason == "NO_ENDPOINT" else ""
+    return error_for(error.reason, f"{advice}: {error.message}", error.details) if advice else error
+
+
+def advice_for(message: str, tls: ClientTls | None) -> str:
+    """What gRPC's message about a failed connection means; empty if it has nothing to do with TLS."""
+    was_closed = "Socket closed" in message or "Connection reset" in message
+    if tls is None:
+        return "the endpoint may require TLS, and the client has no `tls`" if was_closed else ""
+    if "WRONG_VERSION_NUMBER" in message:
+        return "the endpoint does not use TLS, and the client has `tls`"
+    if "Hostname Verification" in message:
+        return "the certificate of the endpoint is not valid for its address"
+    if "CERTIFICATE_VERIFY_FAILED" in message:
+        authority = f"the CA in {tls.files.ca_file} has not" if tls.files.ca_file else "no CA of this machine has"
+        return f"{authority} signed the certificate of the endpoint"
+    if was_closed and tls.files.cert_file is None:
+        return "the endpoint may accept only clients with a certificate, and `tls` has no `cert_file`"
+    return ""
