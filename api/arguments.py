@@ -13,7 +13,7 @@ from math import ceil, isnan
 from typing import Any, TypeAlias, TypeVar
 
 from .addresses import InvalidAddress, parse_address
-from .errors import InvalidRequest
+from .errors import InvalidRequest, Reason
 from .limits import TTL_MS_MAX
 
 Text: TypeAlias = bytes | str
@@ -54,7 +54,9 @@ def to_bytes(name: str, text: Text) -> bytes:
         try:
             return text.encode()
         except UnicodeEncodeError:
-            raise InvalidRequest("ARGUMENT_INVALID", f"{name} has a lone surrogate, which UTF-8 can't hold") from None
+            raise InvalidRequest(
+                Reason.ARGUMENT_INVALID, f"{name} has a lone surrogate, which UTF-8 can't hold"
+            ) from None
     raise wrong_type(name, "bytes or str", text)
 
 
@@ -65,7 +67,7 @@ def check_seconds(name: str, value: Duration) -> float:
     if not isinstance(value, int | float) or isinstance(value, bool):
         raise wrong_type(name, "a number of seconds", value)
     if isnan(value):
-        raise InvalidRequest("ARGUMENT_INVALID", f"{name} is not a number")
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, f"{name} is not a number")
     return value
 
 
@@ -77,7 +79,9 @@ def to_ttl_ms(ttl: Duration) -> int:
     """
     seconds = check_seconds("ttl", ttl)
     if not 0 < seconds * 1000 <= TTL_MS_MAX:
-        raise InvalidRequest("TTL_INVALID", f"ttl is {seconds} s, it must be above 0 and at most 100 years, or None")
+        raise InvalidRequest(
+            Reason.TTL_INVALID, f"ttl is {seconds} s, it must be above 0 and at most 100 years, or None"
+        )
     return max(1, ceil(round(seconds * 1000, 2)))  # as floats, 2.007 * 1000 is more than 2007
 
 
@@ -142,7 +146,7 @@ def check_anchor(anchor: int | None) -> int:
     if anchor is None:
         return 0
     if not 0 <= check_int("anchor", anchor) <= ANCHOR_MAX:
-        raise InvalidRequest("ANCHOR_INVALID", f"anchor must be from 0 to {ANCHOR_MAX}, not {anchor}")
+        raise InvalidRequest(Reason.ANCHOR_INVALID, f"anchor must be from 0 to {ANCHOR_MAX}, not {anchor}")
     return anchor
 
 
@@ -156,14 +160,14 @@ def parse_endpoints(endpoints: object) -> tuple[str, ...]:
         raise wrong_type("endpoints", 'a str or a list of them, like ["10.0.0.1:50051"]', endpoints)
     addresses = endpoints.split(",") if isinstance(endpoints, str) else list(endpoints)
     if not addresses:
-        raise InvalidRequest("ARGUMENT_INVALID", "a client needs the addresses of one or more nodes, as host:port")
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, "a client needs the addresses of one or more nodes, as host:port")
     for address in addresses:
         if not isinstance(address, str):
             raise wrong_type("an endpoint", 'a str like "10.0.0.1:50051"', address)
         try:
             parse_address(address.strip())
         except InvalidAddress as error:
-            raise InvalidRequest("ARGUMENT_INVALID", f"{error}{_suggestion(address.strip())}") from None
+            raise InvalidRequest(Reason.ARGUMENT_INVALID, f"{error}{_suggestion(address.strip())}") from None
     return tuple(address.strip() for address in addresses)
 
 

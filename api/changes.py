@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from ..ring.node import NAME_CHARACTERS_MAX
 from ..ring.topology import NODES_MAX, REPLICATION_FACTOR_MAX
-from .errors import InvalidRequest
+from .errors import InvalidRequest, Reason
 from .proto.ringhold.v1.cluster_pb2 import ChangeRequest, ClusterOperation
 
 OPERATIONS_MAX = 1_000
@@ -63,7 +63,7 @@ def check_added_nodes(number: int) -> None:
 
 def change_invalid(message: str) -> InvalidRequest:
     """The error of a change that is invalid in every cluster."""
-    return InvalidRequest("CHANGE_INVALID", message)
+    return InvalidRequest(Reason.CHANGE_INVALID, message)
 
 
 def _check_operation(operation: ClusterOperation, dry_run: bool) -> None:

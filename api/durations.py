@@ -3,7 +3,7 @@
 import re
 from datetime import timedelta
 
-from .errors import InvalidRequest
+from .errors import InvalidRequest, Reason
 
 UNITS = {"ms": "milliseconds", "s": "seconds", "m": "minutes", "h": "hours", "d": "days"}
 PART = r"([0-9]{1,8}(?:\.[0-9]{1,6})?)(ms|[smhd])"
@@ -20,7 +20,9 @@ def parse_duration(text: str) -> timedelta:
     parts = re.findall(PART, text) if re.fullmatch(DURATION, text) else []
     duration = sum((timedelta(**{UNITS[unit]: float(number)}) for number, unit in parts), timedelta())
     if not duration:
-        raise InvalidRequest("ARGUMENT_INVALID", f"{text!r} is not a time above 0 such as 500ms, 2s, 5m, 1h or 90d")
+        raise InvalidRequest(
+            Reason.ARGUMENT_INVALID, f"{text!r} is not a time above 0 such as 500ms, 2s, 5m, 1h or 90d"
+        )
     return duration
 
 

@@ -5,7 +5,7 @@ See docs/protocols/errors.md.
 """
 
 from collections.abc import Mapping
-from enum import IntEnum
+from enum import IntEnum, StrEnum
 from typing import ClassVar, Self
 
 from . import deprecated
@@ -38,6 +38,148 @@ class Code(IntEnum):
     UNAUTHENTICATED = 16
 
 
+class Reason(StrEnum):
+    """Why an operation failed. Each member is equal to its name, so `error.reason == "NO_QUORUM"` works as well.
+
+    A newer node may return a reason that is not listed. The error's `details` have values such as `limit`.
+    """
+
+    KEY_NOT_FOUND = "KEY_NOT_FOUND"
+    """A Get or a change of the TTL names a key that has no record; create the record, or use a default."""
+    ARGUMENT_INVALID = "ARGUMENT_INVALID"
+    """An argument is invalid, or can't be used here, such as `return_previous` in a batch; correct the call."""
+    KEY_EMPTY = "KEY_EMPTY"
+    """The key is empty; give a key of at least one byte."""
+    KEY_TOO_LARGE = "KEY_TOO_LARGE"
+    """The key has `size` bytes, more than `limit`; use a shorter one."""
+    VALUE_TOO_LARGE = "VALUE_TOO_LARGE"
+    """The value has `size` bytes, more than `limit`; divide it among several records."""
+    TOO_MANY_INDEX_ENTRIES = "TOO_MANY_INDEX_ENTRIES"
+    """The record has more index entries than `limit`; give fewer."""
+    INDEX_NAME_INVALID = "INDEX_NAME_INVALID"
+    """The name of an index is empty, too long or not UTF-8; choose another."""
+    INDEX_VALUE_TOO_LARGE = "INDEX_VALUE_TOO_LARGE"
+    """An index value has `size` bytes, more than `limit`; index a prefix or a hash of it."""
+    DUPLICATE_INDEX_ENTRY = "DUPLICATE_INDEX_ENTRY"
+    """A record has the same index entry twice; give it once."""
+    REQUEST_ID_EMPTY = "REQUEST_ID_EMPTY"
+    """A Resolve has no request id; give that of the mutation."""
+    REQUEST_ID_TOO_LARGE = "REQUEST_ID_TOO_LARGE"
+    """The request id has `size` bytes, more than `limit`; use a shorter one."""
+    ANCHOR_INVALID = "ANCHOR_INVALID"
+    """The anchor is missing or too far ahead of the partition's log time; give the one that the mutation had."""
+    BATCH_TOO_LARGE = "BATCH_TOO_LARGE"
+    """The batch has more operations or bytes than `limit`; divide it."""
+    BATCH_OPERATION_EMPTY = "BATCH_OPERATION_EMPTY"
+    """An operation of a batch is empty; give it one request."""
+    ANSWER_TOO_LARGE = "ANSWER_TOO_LARGE"
+    """The records or keys that the request reads do not fit into one response; read fewer at a time."""
+    PAGE_LIMIT_TOO_LARGE = "PAGE_LIMIT_TOO_LARGE"
+    """The query asks for a larger page than the node allows; ask for smaller pages."""
+    QUERY_INVALID = "QUERY_INVALID"
+    """An index query, a range of keys or a watch is invalid; correct it as the message says."""
+    CONSISTENCY_INVALID = "CONSISTENCY_INVALID"
+    """The node does not know the consistency level of a read; ask for a linearizable or a stale read."""
+    MESSAGE_TOO_LARGE = "MESSAGE_TOO_LARGE"
+    """The message is larger than the node or the client accepts; send or read less at a time."""
+    MESSAGE_MALFORMED = "MESSAGE_MALFORMED"
+    """The message can't be decoded; correct the request."""
+    METHOD_NOT_ALLOWED = "METHOD_NOT_ALLOWED"
+    """The REST route does not take this HTTP method; use one of those in `allow`."""
+    ENCODING_UNSUPPORTED = "ENCODING_UNSUPPORTED"
+    """The body of a REST request is compressed; send it uncompressed."""
+    BODY_TIMED_OUT = "BODY_TIMED_OUT"
+    """The body of a REST request did not arrive in time, and nothing was applied; send it again."""
+    BAD_PAGE_TOKEN = "BAD_PAGE_TOKEN"  # noqa: S105
+    """The page token is damaged or belongs to another query; begin the query again."""
+    BAD_WATCH_TOKEN = "BAD_WATCH_TOKEN"  # noqa: S105
+    """The watch token is damaged, or belongs to another selection or cluster; start a new watch."""
+    TOO_MANY_EXAMINED = "TOO_MANY_EXAMINED"
+    """Too few entries of the index meet the further conditions; query a more selective index or range."""
+    REQUEST_ID_REUSED = "REQUEST_ID_REUSED"
+    """The request id was used for another mutation, and this one was not applied; give each mutation its own id."""
+    REQUEST_ABORTED = "REQUEST_ABORTED"
+    """A Resolve has aborted the request, so it is never applied; retry with a new request id."""
+    REQUEST_EXPIRED = "REQUEST_EXPIRED"
+    """The anchor is too old, and this attempt was not applied; read the record to learn whether an earlier one was."""
+    CONDITION_INVALID = "CONDITION_INVALID"
+    """A mutation has several conditions, an empty one, or one that the node does not know; give one valid condition."""
+    TTL_INVALID = "TTL_INVALID"
+    """The TTL is not above 0, or is longer than 100 years; correct it, or give none."""
+    TRANSACTION_INVALID = "TRANSACTION_INVALID"
+    """The transaction is empty or too large, or an operation is empty, stale or has a request id; correct it."""
+    CROSS_PARTITION = "CROSS_PARTITION"
+    """The keys of a transaction are in several partitions; give them the same hash tag."""
+    CONDITION_NOT_MET = "CONDITION_NOT_MET"
+    """The record does not meet the condition, and nothing was changed; read it and decide again."""
+    NOT_A_NUMBER = "NOT_A_NUMBER"
+    """The value to increment is not a decimal number of 64 bits, and nothing was changed; set it to one."""
+    NUMBER_OUT_OF_RANGE = "NUMBER_OUT_OF_RANGE"
+    """The sum of an increment does not fit into 64 bits, and nothing was changed; reset the number."""
+    COMPACTED = "COMPACTED"
+    """The changes after the watch token are no longer kept; start a new watch, then read the records again."""
+    LOCK_LOST = "LOCK_LOST"
+    """A lock expired before its release; assume that another program has held it meanwhile."""
+    SCRUB_RUNNING = "SCRUB_RUNNING"
+    """The node is already running a scrub; wait until it has ended."""
+    OTHER_NODE = "OTHER_NODE"
+    """The request was meant for another node than `node`, which received it; send it to that node's own address."""
+    CHANGE_INVALID = "CHANGE_INVALID"
+    """A change of the cluster or of its access rules is empty, malformed or contradicts itself; correct it."""
+    NODE_UNKNOWN = "NODE_UNKNOWN"
+    """A change of the cluster names a `node` that it does not have; look up the name in the cluster's status."""
+    CHANGE_REFUSED = "CHANGE_REFUSED"
+    """The cluster can't be changed like this now, and nothing was changed; remove the cause that the message names."""
+    NO_QUORUM = "NO_QUORUM"
+    """No leader of the `partition` responded in time, and nothing was applied; retry, and check the nodes."""
+    NO_PEERS = "NO_PEERS"
+    """The node reaches no other node, and nothing was applied; try another node."""
+    RULES_OUTDATED = "RULES_OUTDATED"
+    """The node can't confirm that its access rules are current, and nothing was applied; try another node."""
+    NOT_READY = "NOT_READY"
+    """The node is still starting, and nothing was applied; try another node."""
+    DRAINING = "DRAINING"
+    """The node is stopping, and nothing was applied; try another node."""
+    NO_ENDPOINT = "NO_ENDPOINT"
+    """The client could not connect, and the request was never sent; retry, and check the addresses and TLS."""
+    NOT_LOCAL = "NOT_LOCAL"
+    """The cluster has no user yet, and the caller is remote; create the first user on the machine of a node."""
+    TIMED_OUT = "TIMED_OUT"
+    """There was no response before the deadline, and nothing was applied; retry."""
+    IN_DOUBT = "IN_DOUBT"
+    """The mutation may have been applied; resolve it, or repeat it with the same `request_id` and `anchor`."""
+    NO_ANSWER = "NO_ANSWER"
+    """One attempt had no response in time; the Python client retries it, and does not raise this reason."""
+    CONNECTION_LOST = "CONNECTION_LOST"
+    """The connection was lost after the request was sent; the Python client retries with the same request id."""
+    UNKNOWN = "UNKNOWN"
+    """The node failed to process the request, which may have been applied; retry with the same request id."""
+    INCOMPLETE = "INCOMPLETE"
+    """The partitions in `missing` did not respond, or a range is deleted only in part; repeat the request."""
+    OVERLOADED = "OVERLOADED"
+    """The node has reached a limit of load, and nothing was applied; retry after `retry_after_ms`."""
+    DEDUPE_FULL = "DEDUPE_FULL"
+    """The partition has no room for another outcome, and nothing was applied; retry after `retry_after_ms`."""
+    DISK_FULL = "DISK_FULL"
+    """Too few replicas have disk space, and nothing was applied; delete records, or add space or nodes."""
+    RATE_LIMITED = "RATE_LIMITED"
+    """The user has exceeded a limit of its roles, and nothing was applied; retry after `retry_after_ms`."""
+    NO_HEALTHY_REPLICA = "NO_HEALTHY_REPLICA"
+    """No healthy replica of the record or its `partition` is left; waiting does not help, so restore the data."""
+    CLUSTER_MISMATCH = "CLUSTER_MISMATCH"
+    """The endpoint belongs to another cluster than the client; correct the addresses, or create a new client."""
+    UNAUTHENTICATED = "UNAUTHENTICATED"
+    """The cluster has users, and the request has no valid token; give one."""
+    PERMISSION_DENIED = "PERMISSION_DENIED"
+    """The user does not have the `right` for this key, index or call; grant it to one of the user's roles."""
+    UNIMPLEMENTED = "UNIMPLEMENTED"
+    """The endpoint does not know the call; check the address, or upgrade the node."""
+    FEATURE_NOT_ENABLED = "FEATURE_NOT_ENABLED"
+    """The operation needs a higher feature level, and nothing was applied; run `ringhold cluster upgrade`."""
+
+    __hash__ = str.__hash__  # that of Enum is a Python function
+
+
 class RingholdError(Exception):
     """An operation failed. `reason` identifies the kind of failure, `details` has further values by name."""
 
@@ -45,9 +187,12 @@ class RingholdError(Exception):
 
     def __init__(self, reason: str, message: str, details: Mapping[str, str] | None = None) -> None:
         super().__init__(message)
-        self.reason = reason
+        self.reason = str(reason)  # a plain str, as that of a newer node is, also in a repr and in a pickle
+        """Equal to a member of `Reason`, unless it comes from a newer node."""
         self.message = message
+        """For people. It may change from release to release."""
         self.details = dict(details or {})
+        """Further values by name, as text."""
 
     def __str__(self) -> str:
         return self.message
@@ -253,94 +398,94 @@ def format_key(key: bytes) -> str:
 
 def in_doubt(message: str, request_id: bytes, anchor: int, key: bytes) -> InDoubt:
     """Creates the error for a mutation whose outcome is unknown."""
-    return InDoubt("IN_DOUBT", message, {"request_id": request_id.hex(), "anchor": str(anchor), "key": key.hex()})
+    return InDoubt(Reason.IN_DOUBT, message, {"request_id": request_id.hex(), "anchor": str(anchor), "key": key.hex()})
 
 
 def cluster_mismatch(node_cluster_id: str, client_cluster_id: str) -> ClusterMismatch:
     """Creates the error for a request to a node of another cluster."""
     message = f"the node belongs to the cluster with id {node_cluster_id}, the client to {client_cluster_id}"
     details = {"node_cluster_id": node_cluster_id, "client_cluster_id": client_cluster_id}
-    return ClusterMismatch("CLUSTER_MISMATCH", message, details)
+    return ClusterMismatch(Reason.CLUSTER_MISMATCH, message, details)
 
 
 CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
-    "KEY_NOT_FOUND": KeyNotFound,
-    "ARGUMENT_INVALID": InvalidRequest,
-    "KEY_EMPTY": InvalidRequest,
-    "KEY_TOO_LARGE": InvalidRequest,
-    "VALUE_TOO_LARGE": InvalidRequest,
-    "TOO_MANY_INDEX_ENTRIES": InvalidRequest,
-    "INDEX_NAME_INVALID": InvalidRequest,
-    "INDEX_VALUE_TOO_LARGE": InvalidRequest,
-    "DUPLICATE_INDEX_ENTRY": InvalidRequest,
-    "REQUEST_ID_EMPTY": InvalidRequest,
-    "REQUEST_ID_TOO_LARGE": InvalidRequest,
-    "ANCHOR_INVALID": InvalidRequest,
-    "BATCH_TOO_LARGE": InvalidRequest,
-    "BATCH_OPERATION_EMPTY": InvalidRequest,
-    "ANSWER_TOO_LARGE": InvalidRequest,
-    "PAGE_LIMIT_TOO_LARGE": InvalidRequest,
-    "QUERY_INVALID": InvalidRequest,
-    "CONSISTENCY_INVALID": InvalidRequest,
-    "MESSAGE_TOO_LARGE": InvalidRequest,
-    "MESSAGE_MALFORMED": InvalidRequest,
-    "METHOD_NOT_ALLOWED": InvalidRequest,
-    "ENCODING_UNSUPPORTED": InvalidRequest,
-    "BODY_TIMED_OUT": TimedOut,
-    "BAD_PAGE_TOKEN": InvalidRequest,
-    "BAD_WATCH_TOKEN": InvalidRequest,
-    "TOO_MANY_EXAMINED": InvalidRequest,
-    "REQUEST_ID_REUSED": InvalidRequest,
+    Reason.KEY_NOT_FOUND: KeyNotFound,
+    Reason.ARGUMENT_INVALID: InvalidRequest,
+    Reason.KEY_EMPTY: InvalidRequest,
+    Reason.KEY_TOO_LARGE: InvalidRequest,
+    Reason.VALUE_TOO_LARGE: InvalidRequest,
+    Reason.TOO_MANY_INDEX_ENTRIES: InvalidRequest,
+    Reason.INDEX_NAME_INVALID: InvalidRequest,
+    Reason.INDEX_VALUE_TOO_LARGE: InvalidRequest,
+    Reason.DUPLICATE_INDEX_ENTRY: InvalidRequest,
+    Reason.REQUEST_ID_EMPTY: InvalidRequest,
+    Reason.REQUEST_ID_TOO_LARGE: InvalidRequest,
+    Reason.ANCHOR_INVALID: InvalidRequest,
+    Reason.BATCH_TOO_LARGE: InvalidRequest,
+    Reason.BATCH_OPERATION_EMPTY: InvalidRequest,
+    Reason.ANSWER_TOO_LARGE: InvalidRequest,
+    Reason.PAGE_LIMIT_TOO_LARGE: InvalidRequest,
+    Reason.QUERY_INVALID: InvalidRequest,
+    Reason.CONSISTENCY_INVALID: InvalidRequest,
+    Reason.MESSAGE_TOO_LARGE: InvalidRequest,
+    Reason.MESSAGE_MALFORMED: InvalidRequest,
+    Reason.METHOD_NOT_ALLOWED: InvalidRequest,
+    Reason.ENCODING_UNSUPPORTED: InvalidRequest,
+    Reason.BODY_TIMED_OUT: TimedOut,
+    Reason.BAD_PAGE_TOKEN: InvalidRequest,
+    Reason.BAD_WATCH_TOKEN: InvalidRequest,
+    Reason.TOO_MANY_EXAMINED: InvalidRequest,
+    Reason.REQUEST_ID_REUSED: InvalidRequest,
     # Not a Conflict: a retry never succeeds. Like an expired or a reused request_id, this one can't be used again.
-    "REQUEST_ABORTED": InvalidRequest,
-    "REQUEST_EXPIRED": InvalidRequest,
-    "CONDITION_INVALID": InvalidRequest,
-    "TTL_INVALID": InvalidRequest,
-    "TRANSACTION_INVALID": InvalidRequest,
-    "CROSS_PARTITION": InvalidRequest,
-    "CONDITION_NOT_MET": ConditionNotMet,
-    "NOT_A_NUMBER": Conflict,
-    "NUMBER_OUT_OF_RANGE": Conflict,
-    "COMPACTED": Compacted,
-    "LOCK_LOST": Conflict,
-    "SCRUB_RUNNING": Conflict,
-    "OTHER_NODE": InvalidRequest,
-    "CHANGE_INVALID": InvalidRequest,
-    "NODE_UNKNOWN": InvalidRequest,
-    "CHANGE_REFUSED": ChangeRefused,
-    "NO_QUORUM": Unavailable,
-    "NO_PEERS": Unavailable,
-    "RULES_OUTDATED": Unavailable,
-    "NOT_READY": Unavailable,
-    "DRAINING": Unavailable,
-    "NO_ENDPOINT": Unavailable,
-    "NOT_LOCAL": Unavailable,
-    "TIMED_OUT": TimedOut,
-    "IN_DOUBT": InDoubt,
-    "NO_ANSWER": InDoubt,
-    "CONNECTION_LOST": InDoubt,
-    "UNKNOWN": InDoubt,
-    "INCOMPLETE": Incomplete,
-    "OVERLOADED": Overloaded,
-    "DEDUPE_FULL": Overloaded,
-    "DISK_FULL": Overloaded,
-    "RATE_LIMITED": RateLimited,
-    "NO_HEALTHY_REPLICA": DataLoss,
-    "CLUSTER_MISMATCH": ClusterMismatch,
-    "UNAUTHENTICATED": AccessDenied,
-    "PERMISSION_DENIED": AccessDenied,
-    "UNIMPLEMENTED": Unsupported,
-    "FEATURE_NOT_ENABLED": Unsupported,
+    Reason.REQUEST_ABORTED: InvalidRequest,
+    Reason.REQUEST_EXPIRED: InvalidRequest,
+    Reason.CONDITION_INVALID: InvalidRequest,
+    Reason.TTL_INVALID: InvalidRequest,
+    Reason.TRANSACTION_INVALID: InvalidRequest,
+    Reason.CROSS_PARTITION: InvalidRequest,
+    Reason.CONDITION_NOT_MET: ConditionNotMet,
+    Reason.NOT_A_NUMBER: Conflict,
+    Reason.NUMBER_OUT_OF_RANGE: Conflict,
+    Reason.COMPACTED: Compacted,
+    Reason.LOCK_LOST: Conflict,
+    Reason.SCRUB_RUNNING: Conflict,
+    Reason.OTHER_NODE: InvalidRequest,
+    Reason.CHANGE_INVALID: InvalidRequest,
+    Reason.NODE_UNKNOWN: InvalidRequest,
+    Reason.CHANGE_REFUSED: ChangeRefused,
+    Reason.NO_QUORUM: Unavailable,
+    Reason.NO_PEERS: Unavailable,
+    Reason.RULES_OUTDATED: Unavailable,
+    Reason.NOT_READY: Unavailable,
+    Reason.DRAINING: Unavailable,
+    Reason.NO_ENDPOINT: Unavailable,
+    Reason.NOT_LOCAL: Unavailable,
+    Reason.TIMED_OUT: TimedOut,
+    Reason.IN_DOUBT: InDoubt,
+    Reason.NO_ANSWER: InDoubt,
+    Reason.CONNECTION_LOST: InDoubt,
+    Reason.UNKNOWN: InDoubt,
+    Reason.INCOMPLETE: Incomplete,
+    Reason.OVERLOADED: Overloaded,
+    Reason.DEDUPE_FULL: Overloaded,
+    Reason.DISK_FULL: Overloaded,
+    Reason.RATE_LIMITED: RateLimited,
+    Reason.NO_HEALTHY_REPLICA: DataLoss,
+    Reason.CLUSTER_MISMATCH: ClusterMismatch,
+    Reason.UNAUTHENTICATED: AccessDenied,
+    Reason.PERMISSION_DENIED: AccessDenied,
+    Reason.UNIMPLEMENTED: Unsupported,
+    Reason.FEATURE_NOT_ENABLED: Unsupported,
 }
 """The exception class of each reason."""
 
 CODE_BY_REASON: Mapping[str, Code] = {
-    "REQUEST_ABORTED": Code.FAILED_PRECONDITION,
-    "REQUEST_ID_REUSED": Code.FAILED_PRECONDITION,
-    "REQUEST_EXPIRED": Code.FAILED_PRECONDITION,
-    "PERMISSION_DENIED": Code.PERMISSION_DENIED,
-    "CONNECTION_LOST": Code.UNKNOWN,
-    "UNKNOWN": Code.UNKNOWN,
+    Reason.REQUEST_ABORTED: Code.FAILED_PRECONDITION,
+    Reason.REQUEST_ID_REUSED: Code.FAILED_PRECONDITION,
+    Reason.REQUEST_EXPIRED: Code.FAILED_PRECONDITION,
+    Reason.PERMISSION_DENIED: Code.PERMISSION_DENIED,
+    Reason.CONNECTION_LOST: Code.UNKNOWN,
+    Reason.UNKNOWN: Code.UNKNOWN,
 }
 """The gRPC code of each reason that has another code than its class."""
 

@@ -15,7 +15,7 @@ from typing import TypeAlias
 from uuid import UUID
 
 from .arguments import Text, to_bytes, wrong_type
-from .errors import InvalidRequest
+from .errors import InvalidRequest, Reason
 
 IndexValue: TypeAlias = Text | int | float | Decimal | date | UUID
 """It can also be a bool, which is an int, or a datetime, which is a date."""
@@ -88,7 +88,7 @@ def encode_index_range(start: IndexValue | None, end: IndexValue | None) -> tupl
     if low is not None and high is not None:
         if _tag_of(start, low) != _tag_of(end, high):
             types = f"{type(start).__name__} and {type(end).__name__}"
-            raise InvalidRequest("QUERY_INVALID", f"start and end must have the same type, not {types}")
+            raise InvalidRequest(Reason.QUERY_INVALID, f"start and end must have the same type, not {types}")
     elif low is not None and not isinstance(start, bytes):
         tag = _tag_of(start, low)
         high = bytes((tag + 1,)) if tag else TYPED_START
@@ -142,11 +142,11 @@ def _decode_typed(tag: int, content: bytes) -> IndexValue:
 def _in_utc(value: datetime, name: str) -> datetime:
     if value.utcoffset() is None:
         advice = "add one, for example with .replace(tzinfo=timezone.utc)"
-        raise InvalidRequest("ARGUMENT_INVALID", f"{name} is a datetime without a time zone: {advice}")
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, f"{name} is a datetime without a time zone: {advice}")
     try:
         return value.astimezone(UTC)
     except OverflowError:
-        raise InvalidRequest("ARGUMENT_INVALID", f"{name} is not in the years 1 to 9999 of UTC") from None
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, f"{name} is not in the years 1 to 9999 of UTC") from None
 
 
 def _decimal_of(value: float | Decimal, name: str) -> Decimal:
@@ -161,13 +161,13 @@ def _decimal_of(value: float | Decimal, name: str) -> Decimal:
             raise _out_of_range(name)
         return Decimal(value)
     if value.is_nan():
-        raise InvalidRequest("ARGUMENT_INVALID", f"{name} is not a number")
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, f"{name} is not a number")
     return value
 
 
 def _out_of_range(name: str) -> InvalidRequest:
     limits = f"a number must be 0, or from 1e-{EXPONENT_MAX} to 1e{EXPONENT_MAX} without its sign"
-    return InvalidRequest("ARGUMENT_INVALID", f"{name} is out of range: {limits}")
+    return InvalidRequest(Reason.ARGUMENT_INVALID, f"{name} is out of range: {limits}")
 
 
 def _encode_number(number: Decimal, name: str) -> bytes:

@@ -7,7 +7,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING
 from uuid import UUID
 
-from .errors import InvalidRequest
+from .errors import InvalidRequest, Reason
 
 if TYPE_CHECKING:
     from .index_values import IndexValue
@@ -80,7 +80,7 @@ def parse_index_value(kind: TypeName, text: str) -> "IndexValue":
                 return UUID(text)
     except (KeyError, ValueError, ArithmeticError):
         pass
-    raise InvalidRequest("ARGUMENT_INVALID", f"{text[:SHOWN_MAX]!r} is not a {kind}: write {EXAMPLES[kind]}")
+    raise InvalidRequest(Reason.ARGUMENT_INVALID, f"{text[:SHOWN_MAX]!r} is not a {kind}: write {EXAMPLES[kind]}")
 
 
 def index_value_json(value: bytes) -> bytes | dict[str, str]:

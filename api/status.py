@@ -12,7 +12,7 @@ from google.rpc.error_details_pb2 import ErrorInfo
 from google.rpc.status_pb2 import Status
 from grpc_status import rpc_status
 
-from .errors import DOMAIN, RingholdError, code_of, error_for
+from .errors import DOMAIN, Reason, RingholdError, code_of, error_for
 from .proto.ringhold.v1.kv_pb2 import OperationError
 
 CONNECT_FAILURE_PREFIXES = (
@@ -128,22 +128,22 @@ def _from_code(call: FailedCall) -> RingholdError:
     details = call.details() or ""
     match call.code():
         case grpc.StatusCode.UNAVAILABLE if details.lower().startswith(CONNECT_FAILURE_PREFIXES):
-            return error_for("NO_ENDPOINT", f"can't connect to the node: {details}")
+            return error_for(Reason.NO_ENDPOINT, f"can't connect to the node: {details}")
         case grpc.StatusCode.UNAVAILABLE if REFUSED_STREAM in details:
-            return error_for("NO_ENDPOINT", f"the node refused another call on this connection: {details}")
+            return error_for(Reason.NO_ENDPOINT, f"the node refused another call on this connection: {details}")
         case grpc.StatusCode.UNAVAILABLE | grpc.StatusCode.CANCELLED:
-            return error_for("CONNECTION_LOST", f"the connection was lost before the answer arrived: {details}")
+            return error_for(Reason.CONNECTION_LOST, f"the connection was lost before the answer arrived: {details}")
         case grpc.StatusCode.DEADLINE_EXCEEDED:
-            return error_for("NO_ANSWER", "no answer came in time")
+            return error_for(Reason.NO_ANSWER, "no answer came in time")
         case grpc.StatusCode.RESOURCE_EXHAUSTED if "larger than max" in details:
-            return error_for("MESSAGE_TOO_LARGE", f"the message is too large: {details}")
+            return error_for(Reason.MESSAGE_TOO_LARGE, f"the message is too large: {details}")
         case grpc.StatusCode.INVALID_ARGUMENT:
-            return error_for("MESSAGE_MALFORMED", details)
+            return error_for(Reason.MESSAGE_MALFORMED, details)
         case grpc.StatusCode.NOT_FOUND:
-            return error_for("KEY_NOT_FOUND", details or "there is no such key")
+            return error_for(Reason.KEY_NOT_FOUND, details or "there is no such key")
         case grpc.StatusCode.UNAUTHENTICATED | grpc.StatusCode.PERMISSION_DENIED as code:
             return error_for(code.name, details)
         case grpc.StatusCode.UNIMPLEMENTED:
-            return error_for("UNIMPLEMENTED", f"the endpoint does not know this call: {details}")
+            return error_for(Reason.UNIMPLEMENTED, f"the endpoint does not know this call: {details}")
         case code:
-            return error_for("UNKNOWN", f"the call failed with {code.name}: {details}")
+            return error_for(Reason.UNKNOWN, f"the call failed with {code.name}: {details}")

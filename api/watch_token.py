@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from xxhash import xxh3_64_digest
 
-from .errors import InvalidRequest
+from .errors import InvalidRequest, Reason
 
 CHECKSUM_BYTES = 8
 _POSITION = Struct(">IQ")
@@ -41,5 +41,5 @@ def decode_watch_token(token: bytes) -> WatchToken:
     """
     body = token[:-CHECKSUM_BYTES]
     if len(body) % _POSITION.size != CHECKSUM_BYTES or token[-CHECKSUM_BYTES:] != xxh3_64_digest(body):
-        raise InvalidRequest("BAD_WATCH_TOKEN", "the token is damaged")
+        raise InvalidRequest(Reason.BAD_WATCH_TOKEN, "the token is damaged")
     return WatchToken(body[:CHECKSUM_BYTES], dict(_POSITION.iter_unpack(body[CHECKSUM_BYTES:])))

@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Protocol, TypeAlias
 
-from ..api.errors import Unavailable
+from ..api.errors import Reason, Unavailable
 from ..api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, EpochReply, Reply
 from ..gossip.agent import GossipAgent, GossipEvent, GossipFailed, GossipMessageFailed
 from ..gossip.core.events import ForgetPeer, PersistPeer, ReportChange, ReportConflict, ReportOldDisk, ReportRefusal
@@ -515,10 +515,10 @@ class RunningNode:
     def check_ready(self) -> None:
         """Raises Unavailable if this node does not accept requests."""
         if self._is_draining:
-            raise Unavailable("DRAINING", "this node is stopping")
+            raise Unavailable(Reason.DRAINING, "this node is stopping")
         if not self._is_serving:
             reason = self.bootstrap.waiting_for or "it is starting"
-            raise Unavailable("NOT_READY", f"this node is not ready yet: {reason}")
+            raise Unavailable(Reason.NOT_READY, f"this node is not ready yet: {reason}")
 
     async def handle_exchange(self, route: str, body: bytes) -> bytes:
         """Answer another node's HTTP request about gossip or cluster formation. Raises WireError if it is malformed."""

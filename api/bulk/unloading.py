@@ -16,7 +16,7 @@ from .. import system
 from ..cli.errors import CommandFailed
 from ..client import Client, Record, Results
 from ..durability import sync_folder
-from ..errors import InvalidRequest, RingholdError, number_in
+from ..errors import InvalidRequest, Reason, RingholdError, number_in
 from ..limits import MIB
 from .checkpoints import CheckpointFile, ExportPosition, cannot_resume
 from .formats import PARTIAL_SUFFIX, Format
@@ -61,7 +61,7 @@ def page_size_of(client: Client, key: bytes, segments: int) -> int:
     try:
         client.scan(start=key, end=key, segment=(0, segments), page_size=PAGE_RECORDS).next_page()
     except InvalidRequest as error:
-        if error.reason != "PAGE_LIMIT_TOO_LARGE":
+        if error.reason != Reason.PAGE_LIMIT_TOO_LARGE:
             raise
         return number_in(error.details, "limit") or 1
     return PAGE_RECORDS

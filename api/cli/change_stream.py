@@ -8,7 +8,7 @@ from pathlib import Path
 from ..client import Change, Watch
 from ..client._transport.contexts import FILE_BYTES_MAX, read_text
 from ..durability import write_durably
-from ..errors import TRANSIENT_ERRORS
+from ..errors import TRANSIENT_ERRORS, Reason
 from ..json_forms import parse_token, token_text
 from ..watch_token import decode_watch_token
 from .errors import CommandFailed, print_note
@@ -74,7 +74,7 @@ def formatted_change(form: OutputFormat, change: Change, token: bytes) -> bytes:
 
 def parse_watch_token(text: str) -> bytes:
     """Raises InvalidRequest."""
-    token = parse_token(text, "BAD_WATCH_TOKEN")
+    token = parse_token(text, Reason.BAD_WATCH_TOKEN)
     decode_watch_token(token)  # an empty token would start a new watch, and miss changes
     return token
 

@@ -12,7 +12,7 @@ from threading import Thread
 from typing import TYPE_CHECKING
 
 from ..addresses import parse_address
-from ..errors import Unavailable
+from ..errors import Reason, Unavailable
 
 if TYPE_CHECKING:
     from ..client import Tls
@@ -64,7 +64,7 @@ def check_endpoints(addresses: Sequence[str], timeout_s: float, tls: "Tls | None
         problems[address] = problem
     advice = "" if any(isinstance(problem, TlsProblem) for problem in problems.values()) else ENDPOINT_ADVICE
     described = "; ".join(map(problems.__getitem__, dict.fromkeys(addresses)))
-    raise Unavailable("NO_ENDPOINT", f"can't connect to the cluster: {described}{advice}")
+    raise Unavailable(Reason.NO_ENDPOINT, f"can't connect to the cluster: {described}{advice}")
 
 
 def client_context(tls: "Tls") -> ssl.SSLContext:

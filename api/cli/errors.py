@@ -11,6 +11,7 @@ from ..errors import (
     InvalidRequest,
     KeyNotFound,
     Overloaded,
+    Reason,
     RingholdError,
     TimedOut,
     Unavailable,
@@ -73,7 +74,7 @@ def error_message(error: RingholdError) -> str:
     >>> error_message(InDoubt("IN_DOUBT", "no answer in 10 s", {"request_id": "00ff", "anchor": "7", "key": "6b"}))
     'no answer in 10 s. To find out, run: ringhold resolve --request-id 00ff --anchor 7 -- k'
     """
-    if error.reason == "UNAUTHENTICATED":
+    if error.reason == Reason.UNAUTHENTICATED:
         return f"{error.message}. Set RINGHOLD_TOKEN, or --token-file to a file with a token"
     if not isinstance(error, InDoubt) or not error.request_id or not error.anchor or not error.key:
         return error.message

@@ -3,7 +3,7 @@
 from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import aclosing
 
-from ...api.errors import InvalidRequest
+from ...api.errors import InvalidRequest, Reason
 from ...api.proto.ringhold.internal.v1.peer_pb2 import UnhealthyReplica
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
@@ -25,7 +25,7 @@ class ScrubReports:
         """Implements `Cluster.Scrub`. Raises InvalidRequest, Unavailable, or Conflict if another scrub is running."""
         if request.node not in ("", self._node_name):
             message = f"this node is {self._node_name}; send the request to {request.node}"
-            raise InvalidRequest("OTHER_NODE", message, {"node": self._node_name})
+            raise InvalidRequest(Reason.OTHER_NODE, message, {"node": self._node_name})
         async with aclosing(self._scrubber.scrub(request.bytes_per_s)) as reports:
             async for scrub_pass in reports:
                 yield self._progress(scrub_pass)

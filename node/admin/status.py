@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from ...api.errors import RingholdError, Unavailable
+from ...api.errors import Reason, RingholdError, Unavailable
 from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, DescribeRequest, Request, UnhealthyReplica
 from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...api.proto.ringhold.v1 import cluster_pb2
@@ -171,7 +171,7 @@ class ClusterStatusCollector:
         own = report.topology.node(self._node_id)
         is_leaving = own is None or own.state in {NodeState.LEAVING, NodeState.REMOVED}
         if is_leaving and not report.descriptions.keys() - {self._node_id}:
-            raise Unavailable("DRAINING", "this node has left the cluster: ask another one for its status")
+            raise Unavailable(Reason.DRAINING, "this node has left the cluster: ask another one for its status")
 
     async def _collect_report(
         self, topology: Topology, voters: Mapping[int, Sequence[str]], deadline: float

@@ -12,7 +12,7 @@ from typing import Annotated
 import msgspec
 
 from ...api.commands import REQUEST_ID_BYTES
-from ...api.errors import DataLoss, InvalidRequest, RingholdError, error_for
+from ...api.errors import DataLoss, InvalidRequest, Reason, RingholdError, error_for
 from ...api.limits import Limits
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.access import Permissions
@@ -73,7 +73,7 @@ class RangeDeletes:
         except RingholdError as error:  # its class may say that nothing was applied, which holds for one partition only
             missing = error.details.get("partition", "")
             message = f"the page may be deleted in part ({error.reason}); repeat it with the same token"
-            raise error_for("INCOMPLETE", message, {"missing": missing}) from error
+            raise error_for(Reason.INCOMPLETE, message, {"missing": missing}) from error
         if not cursors:
             return kv_pb2.DeleteRangeResponse(count=count)
         following = Position(self._rng.randbytes(REQUEST_ID_BYTES), cursors, position.next_partition + len(added))

@@ -14,7 +14,7 @@ from typing import Any, TypeAlias
 import msgspec
 
 from ...api.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
-from ...api.errors import DataLoss, InDoubt, InvalidRequest, KeyNotFound, RingholdError, error_for
+from ...api.errors import DataLoss, InDoubt, InvalidRequest, KeyNotFound, Reason, RingholdError, error_for
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_operation_error
@@ -243,7 +243,9 @@ class Gateway:
                         where = partition_of(key, partitions), is_stale(read.consistency)
                         batch.reads.setdefault(where, []).append((position, key))
                     case None:
-                        raise InvalidRequest("BATCH_OPERATION_EMPTY", f"operation {position} of the batch is empty")
+                        raise InvalidRequest(
+                            Reason.BATCH_OPERATION_EMPTY, f"operation {position} of the batch is empty"
+                        )
                     case kind:
                         mutation: MutationRequest = getattr(operation, kind)
                         batch_command = batch.command_for(partition_of(mutation.key, partitions), mutation, shared_id)
@@ -509,7 +511,7 @@ class BatchInProgress:
         """The error of the reads that were left out. Their size is not known."""
         message = f"the answer to this batch has no room for more records, at most {self.bytes_max} bytes are allowed"
         details = {"size": str(self.bytes_max + 1), "limit": str(self.bytes_max)}
-        return InvalidRequest("ANSWER_TOO_LARGE", message, details)
+        return InvalidRequest(Reason.ANSWER_TOO_LARGE, message, details)
 
     def fail(self, positions: Iterable[int], error: RingholdError) -> None:
         encoded = to_operation_error(error)
@@ -521,7 +523,7 @@ def check_batch(request: kv_pb2.BatchRequest, limits: Limits) -> None:
     """Raises InvalidRequest if the batch as a whole exceeds a limit."""
     limits.check_batch_length(len(request.operations))
     if (size := request.ByteSize()) > limits.batch_bytes_max:
-        raise too_large("BATCH_TOO_LARGE", "the batch", size, limits.batch_bytes_max)
+        raise too_large(Reason.BATCH_TOO_LARGE, "the batch", size, limits.batch_bytes_max)
     limits.check_request_id(request.request_id)
 
 
@@ -569,11 +571,11 @@ def not_found(header: kv_pb2.Header) -> KeyNotFound:
     details = {"partition": str(header.partition)}
     if not header.stale:
         details["log_time_ms"] = str(header.log_time_ms)
-        return KeyNotFound("KEY_NOT_FOUND", "there is no record under this key", details)
+        return KeyNotFound(Reason.KEY_NOT_FOUND, "there is no record under this key", details)
     details["stale"] = "true"
     if header.HasField("behind_ms"):
         details["behind_ms"] = str(header.behind_ms)
-    return KeyNotFound("KEY_NOT_FOUND", "the replica that was read has no record under this key", details)
+    return KeyNotFound(Reason.KEY_NOT_FOUND, "the replica that was read has no record under this key", details)
 
 
 def resolve_response(applied: Applied, header: kv_pb2.Header) -> kv_pb2.ResolveResponse:

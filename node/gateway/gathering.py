@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from ...api.errors import Overloaded
+from ...api.errors import Overloaded, Reason
 from ...api.limits import KIB
 
 EXPECTED_BYTES_MIN = 64 * KIB
@@ -101,4 +101,6 @@ def end_waiting(turn: "asyncio.Future[Gathering]") -> None:
 
 
 def no_room() -> Overloaded:
-    return Overloaded("OVERLOADED", "too many large answers are being read on this node", {"retry_after_ms": "100"})
+    return Overloaded(
+        Reason.OVERLOADED, "too many large answers are being read on this node", {"retry_after_ms": "100"}
+    )

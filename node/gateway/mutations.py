@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import TypeAlias
 
-from ...api.errors import InvalidRequest, RingholdError, error_for
+from ...api.errors import InvalidRequest, Reason, RingholdError, error_for
 from ...api.limits import MIB, TTL_MS_MAX, Limits
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_operation_error
@@ -32,10 +32,10 @@ from ..statemachine.records import READ_BYTES_MAX
 MutationRequest: TypeAlias = kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest | kv_pb2.TouchRequest
 
 REFUSALS: Mapping[int, tuple[str, str]] = {
-    CONDITION_NOT_MET: ("CONDITION_NOT_MET", "the condition is not met"),
-    NOT_A_NUMBER: ("NOT_A_NUMBER", "the value is not a decimal number of 64 bits"),
-    NUMBER_OUT_OF_RANGE: ("NUMBER_OUT_OF_RANGE", "the sum is not a number of 64 bits"),
-    NOT_FOUND: ("KEY_NOT_FOUND", "the TTL can't be changed"),
+    CONDITION_NOT_MET: (Reason.CONDITION_NOT_MET, "the condition is not met"),
+    NOT_A_NUMBER: (Reason.NOT_A_NUMBER, "the value is not a decimal number of 64 bits"),
+    NUMBER_OUT_OF_RANGE: (Reason.NUMBER_OUT_OF_RANGE, "the sum is not a number of 64 bits"),
+    NOT_FOUND: (Reason.KEY_NOT_FOUND, "the TTL can't be changed"),
 }
 """The reason and the message of the error for each refusal."""
 
@@ -69,7 +69,7 @@ def require_wrapped(request: MutationRequest, field: str) -> None:
     """Refuses a request that a gateway of an earlier release would execute without the field."""
     if not request.condition.HasField("wrapped"):
         message = f"{field} needs `condition.wrapped`, which may be empty, so that earlier releases refuse the request"
-        raise InvalidRequest("ARGUMENT_INVALID", message)
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
 
 
 def optional_condition(condition: kv_pb2.Condition) -> Condition | None:
@@ -82,13 +82,13 @@ def optional_condition(condition: kv_pb2.Condition) -> Condition | None:
 def previous_not_allowed() -> InvalidRequest:
     """The records of a batch may not fit into its response, when the mutations have taken effect already."""
     message = "return_previous is only for single mutations; in a transaction, add a Get before the mutation"
-    return InvalidRequest("ARGUMENT_INVALID", message)
+    return InvalidRequest(Reason.ARGUMENT_INVALID, message)
 
 
 def checked_ttl(ttl_ms: int) -> int:
     if ttl_ms > TTL_MS_MAX:
         message = f"the TTL is {ttl_ms} ms, at most 100 years are allowed"
-        raise InvalidRequest("TTL_INVALID", message, {"limit": str(TTL_MS_MAX)})
+        raise InvalidRequest(Reason.TTL_INVALID, message, {"limit": str(TTL_MS_MAX)})
     return ttl_ms
 
 
@@ -97,7 +97,7 @@ def condition_of(condition: kv_pb2.Condition) -> Condition:
     kind = condition.WhichOneof("kind")
     if kind is None or kind == "wrapped" or not getattr(condition, kind):
         raise InvalidRequest(
-            "CONDITION_INVALID", "a condition is `absent: true`, `present: true`, or a `version` above 0"
+            Reason.CONDITION_INVALID, "a condition is `absent: true`, `present: true`, or a `version` above 0"
         )
     return Condition(ConditionKind[kind.upper()], condition.version)
 
@@ -106,10 +106,10 @@ def refusal_of(result: OperationResult, log_time_ms: int) -> RingholdError:
     """The error of an operation that changed nothing."""
     if result.refusal == READS_TOO_LARGE and result.version:
         message = f"the parts of a transaction name stored records of at most {result.version // MIB} MiB together"
-        return error_for("TRANSACTION_INVALID", message, {"limit": str(result.version)})
+        return error_for(Reason.TRANSACTION_INVALID, message, {"limit": str(result.version)})
     if result.refusal == READS_TOO_LARGE:
         message = f"a transaction reads at most {READ_BYTES_MAX // MIB} MiB"
-        return error_for("ANSWER_TOO_LARGE", message, {"limit": str(READ_BYTES_MAX)})
+        return error_for(Reason.ANSWER_TOO_LARGE, message, {"limit": str(READ_BYTES_MAX)})
     reason, message = REFUSALS[result.refusal]
     present = f"the key has version {result.version}" if result.version else "there is no record under this key"
     details = {"current_version": str(result.version), "log_time_ms": str(log_time_ms)}

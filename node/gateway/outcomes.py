@@ -1,13 +1,13 @@
 """Decodes the outcomes of commands, and turns each verdict but APPLIED into its error."""
 
-from ...api.errors import Overloaded, RingholdError, error_for
+from ...api.errors import Overloaded, Reason, RingholdError, error_for
 from ..replication.pending import Applied
 from ..statemachine.encoding import Outcome, Verdict, decode_outcome
 
 
 def unreadable(what: str, error: ValueError) -> RingholdError:
     """The error for an answer of another node, whose version or data differs from what this node knows."""
-    return error_for("UNKNOWN", f"{what} can't be read: {error}")
+    return error_for(Reason.UNKNOWN, f"{what} can't be read: {error}")
 
 
 def read_outcome(applied: Applied) -> Outcome:
@@ -29,12 +29,12 @@ def applied_outcome(applied: Applied, changes: int | None) -> Outcome:
     details = {"log_time_ms": str(applied.log_time_ms)}
     match outcome.verdict:
         case Verdict.EXPIRED:
-            raise error_for("REQUEST_EXPIRED", "the anchor is older than the deduplication window", details)
+            raise error_for(Reason.REQUEST_EXPIRED, "the anchor is older than the deduplication window", details)
         case Verdict.REUSED:
-            raise error_for("REQUEST_ID_REUSED", "this request_id was already used for another mutation", details)
+            raise error_for(Reason.REQUEST_ID_REUSED, "this request_id was already used for another mutation", details)
         case Verdict.ABORTED:
             message = "this request was aborted by Resolve before it was applied; use a new request_id"
-            raise error_for("REQUEST_ABORTED", message, details)
+            raise error_for(Reason.REQUEST_ABORTED, message, details)
     check_answered(applied)
     raise AssertionError(f"unexpected verdict: {outcome.verdict}")
 
@@ -43,7 +43,9 @@ def check_room(applied: Applied) -> None:
     """Raises Overloaded if the command had no room for its outcome. An earlier attempt may still find some."""
     if applied.outcome[0] == Verdict.DEDUPE_FULL:
         message = "the partition keeps too many outcomes of recent requests, of this user or of all"
-        raise Overloaded("DEDUPE_FULL", message, {"log_time_ms": str(applied.log_time_ms), "retry_after_ms": "1000"})
+        raise Overloaded(
+            Reason.DEDUPE_FULL, message, {"log_time_ms": str(applied.log_time_ms), "retry_after_ms": "1000"}
+        )
 
 
 def check_answered(applied: Applied) -> None:
@@ -51,4 +53,4 @@ def check_answered(applied: Applied) -> None:
     check_room(applied)
     if applied.outcome[0] == Verdict.OWNED:
         message = "the request_id belongs to a user, and this node does not know users or feature level 2"
-        raise error_for("RULES_OUTDATED", message)
+        raise error_for(Reason.RULES_OUTDATED, message)

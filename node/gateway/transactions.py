@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from ...api.commands import MUTATIONS_PER_COMMAND_MAX
-from ...api.errors import InvalidRequest, format_key
+from ...api.errors import InvalidRequest, Reason, format_key
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.hashing import partition_of
@@ -28,9 +28,9 @@ def check_transaction_size(request: kv_pb2.TransactRequest, limits: Limits) -> N
     count = len(request.when) + len(request.then) + len(request.otherwise)
     if not 0 < count <= MUTATIONS_PER_COMMAND_MAX:
         message = f"a transaction has 1 to {MUTATIONS_PER_COMMAND_MAX} comparisons and operations, this one has {count}"
-        raise InvalidRequest("TRANSACTION_INVALID", message, {"limit": str(MUTATIONS_PER_COMMAND_MAX)})
+        raise InvalidRequest(Reason.TRANSACTION_INVALID, message, {"limit": str(MUTATIONS_PER_COMMAND_MAX)})
     if (size := request.ByteSize()) > limits.batch_bytes_max:
-        raise too_large("TRANSACTION_INVALID", "the transaction", size, limits.batch_bytes_max)
+        raise too_large(Reason.TRANSACTION_INVALID, "the transaction", size, limits.batch_bytes_max)
 
 
 def comparison_of(comparison: kv_pb2.Comparison, limits: Limits) -> bytes:
@@ -44,15 +44,15 @@ def comparison_of(comparison: kv_pb2.Comparison, limits: Limits) -> bytes:
 def step_of(operation: kv_pb2.Operation, limits: Limits) -> bytes:
     kind = operation.WhichOneof("kind")
     if kind is None:
-        raise InvalidRequest("TRANSACTION_INVALID", "an operation of the transaction is empty")
+        raise InvalidRequest(Reason.TRANSACTION_INVALID, "an operation of the transaction is empty")
     if kind == "get":
         if is_stale(operation.get.consistency):
-            raise InvalidRequest("TRANSACTION_INVALID", "a transaction has no stale reads")
+            raise InvalidRequest(Reason.TRANSACTION_INVALID, "a transaction has no stale reads")
         limits.check_key(operation.get.key)
         return encode_operation(READ, operation.get.key)
     mutation: MutationRequest = getattr(operation, kind)
     if mutation.request_id or mutation.anchor:
-        raise InvalidRequest("TRANSACTION_INVALID", "only the whole transaction has a request_id and an anchor")
+        raise InvalidRequest(Reason.TRANSACTION_INVALID, "only the whole transaction has a request_id and an anchor")
     if getattr(mutation, "return_previous", False):
         raise previous_not_allowed()
     return operation_of(mutation, limits)
@@ -64,7 +64,7 @@ def only_partition(keys: Sequence[bytes], partitions: int) -> int:
     for key in keys:
         if (other := partition_of(key, partitions)) != first:
             raise InvalidRequest(
-                "CROSS_PARTITION",
+                Reason.CROSS_PARTITION,
                 f"{format_key(keys[0])} is in partition {first}, but {format_key(key)} in {other}. Give all keys of a "
                 "transaction the same hash tag, such as cart/{ann} and order/{ann}",
                 {"partitions": f"{first},{other}"},

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import Protocol, TypeVar
 
+from ...api.errors import Reason
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Failure, Frame, Reply, Request
 from ..runtime.supervisor import Supervisor
 from .links import Carrier, FrameNumbers, Links
@@ -240,7 +241,7 @@ class Exchange:
 
 def request_failed() -> Reply:
     """The reply to a request that has caused an unexpected error."""
-    return Reply(failure=Failure(reason="UNKNOWN", message="the node failed to process the request"))
+    return Reply(failure=Failure(reason=Reason.UNKNOWN, message="the node failed to process the request"))
 
 
 def remove_first(messages: list[Message], count: int) -> list[Message]:

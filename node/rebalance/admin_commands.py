@@ -10,7 +10,7 @@ from functools import partial
 from google.protobuf.message import DecodeError
 
 from ...api.changes import check_change
-from ...api.errors import InvalidRequest, RingholdError, error_for
+from ...api.errors import InvalidRequest, Reason, RingholdError, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Author,
     ChangeTopologyReply,
@@ -193,7 +193,7 @@ def node_named(topology: Topology, name: str) -> NodeRecord:
     node = topology.node_by_name(name)
     if node is None:
         names = ", ".join(sorted(node.name for node in topology.nodes if node.state is not NodeState.REMOVED))
-        raise error_for("NODE_UNKNOWN", f"there is no node {name!r}; the nodes are {names}", {"node": name})
+        raise error_for(Reason.NODE_UNKNOWN, f"there is no node {name!r}; the nodes are {names}", {"node": name})
     return node
 
 

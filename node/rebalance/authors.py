@@ -3,7 +3,7 @@
 The node that the client has called may have missed a revocation. A change must not turn that into a lasting right.
 """
 
-from ...api.errors import error_for
+from ...api.errors import Reason, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...ring.access import AccessRules, Right
 
@@ -16,11 +16,13 @@ def check_author(author: Author | None, right: Right, rules: AccessRules) -> Non
     if author is None or not (author.user or rules.users):
         return
     if not author.user:
-        raise error_for("UNAUTHENTICATED", "the request has no token, which this cluster requires")
+        raise error_for(Reason.UNAUTHENTICATED, "the request has no token, which this cluster requires")
     permissions = rules.permissions().get(author.user)
     if permissions is None:
-        raise error_for("UNAUTHENTICATED", f"user {author.user} has been deleted")
+        raise error_for(Reason.UNAUTHENTICATED, f"user {author.user} has been deleted")
     if author.token_id and all((each.id, each.user) != (author.token_id, author.user) for each in rules.tokens):
-        raise error_for("UNAUTHENTICATED", "the token has been revoked")
+        raise error_for(Reason.UNAUTHENTICATED, "the token has been revoked")
     if not permissions.allows(right):
-        raise error_for("PERMISSION_DENIED", f"user {author.user} does not have the right {right}", {"right": right})
+        raise error_for(
+            Reason.PERMISSION_DENIED, f"user {author.user} does not have the right {right}", {"right": right}
+        )

@@ -7,7 +7,7 @@ docs/protocols/formation.md, "Feature levels".
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
-from ...api.errors import error_for
+from ...api.errors import Reason, error_for
 from ...gossip.core.member import Member
 from ...ring.changes import TopologyChangeRefused, with_feature_level
 from ...ring.node import NodeDescriptor
@@ -47,7 +47,7 @@ class ClusterUpgrade:
         levels = await self._feature_levels.supported(nodes)
         if silent := names_except(nodes, levels):
             raise error_for(
-                "CHANGE_REFUSED",
+                Reason.CHANGE_REFUSED,
                 f"no answer from {silent}: every node must run while the feature level is raised. Remove a node that "
                 "will never come back",
             )
@@ -55,7 +55,7 @@ class ClusterUpgrade:
         if lowest <= topology.feature_level < highest:
             old = names_except(nodes, [node_id for node_id, level in levels.items() if level > topology.feature_level])
             raise error_for(
-                "CHANGE_REFUSED",
+                Reason.CHANGE_REFUSED,
                 f"feature level {topology.feature_level + 1} is not supported by {old}: restart all nodes with the new "
                 "release first",
             )

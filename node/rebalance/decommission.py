@@ -5,7 +5,7 @@ docs/operations.md describes how an operator stops a node.
 
 from collections.abc import Callable, Collection
 
-from ...api.errors import RingholdError
+from ...api.errors import Reason, RingholdError
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member
 from ...ring.topology import NodeState
@@ -89,7 +89,7 @@ class Decommission:
             try:
                 await self._admin_commands.execute(request, self._clock.now() + COMMAND_S_MAX)
             except RingholdError as error:  # NODE_UNKNOWN, too: the node was removed or renamed in the meantime
-                if error.reason == "CHANGE_REFUSED":
+                if error.reason == Reason.CHANGE_REFUSED:
                     raise
                 self._log("node_state_change_failed", reason=error.message)
             await self._fetch_topology()

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Protocol, TypeVar
 
-from ...api.errors import Unavailable, error_for
+from ...api.errors import Reason, Unavailable, error_for
 from ...ring.access import InvalidAccessRules
 from ...ring.changes import TopologyChange, TopologyChangeRefused
 from ...ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
@@ -47,9 +47,9 @@ def errors_for_clients() -> Iterator[None]:
     try:
         yield
     except (TopologyChangeRefused, InvalidAccessRules, InvalidTopology) as refusal:
-        raise error_for("CHANGE_REFUSED", str(refusal)) from refusal
+        raise error_for(Reason.CHANGE_REFUSED, str(refusal)) from refusal
     except (LeadershipLost, AnchorOutOfRange, TimeoutError) as error:
-        raise Unavailable("NO_QUORUM", "it is unknown whether the change was committed; repeat it") from error
+        raise Unavailable(Reason.NO_QUORUM, "it is unknown whether the change was committed; repeat it") from error
 
 
 class TopologyChanges:

@@ -12,7 +12,7 @@ from math import ceil, inf
 
 from xxhash import xxh3_64_digest
 
-from ...api.errors import Overloaded, Unavailable
+from ...api.errors import Overloaded, Reason, Unavailable
 from ...api.limits import MIB, too_large
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ...ring.topology import SYSTEM_GROUP
@@ -438,7 +438,7 @@ class Groups:
         The future raises NotLeader for the same reason, and LeadershipLost if the outcome is unknown.
         """
         if self._is_closed:
-            raise Unavailable("DRAINING", "this node is stopping")
+            raise Unavailable(Reason.DRAINING, "this node is stopping")
         replica = self._replicas.get(group)
         if replica is None or not replica.is_leader or not replica.is_healthy:
             raise self._not_leader(group)
@@ -450,7 +450,7 @@ class Groups:
             self._transfers.check_disk_space(replica, self._clock.now())
         if self._write_loop.refuses_commands and group != SYSTEM_GROUP:
             reason = "the storage engine is written to faster than it can compact its files"
-            raise Overloaded("OVERLOADED", reason, {"retry_after_ms": "200"})
+            raise Overloaded(Reason.OVERLOADED, reason, {"retry_after_ms": "200"})
         now = self._clock.now()
         log_time_ms = replica.log_time_ms(now)
         if not log_time_ms - DEDUPE_WINDOW_MS < anchor_ms <= log_time_ms + ahead_ms_max:
@@ -665,7 +665,7 @@ class Groups:
             if size > answer_bytes_max and stored:
                 if bytes_max:
                     break
-                raise too_large("ANSWER_TOO_LARGE", "the answer so far", size, answer_bytes_max)
+                raise too_large(Reason.ANSWER_TOO_LARGE, "the answer so far", size, answer_bytes_max)
             stored.append(row)
         try:
             rows = [None if row is None else verify_checksum(row) for row in stored]

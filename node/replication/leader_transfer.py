@@ -8,7 +8,7 @@ heartbeats tell the other nodes not to transfer any to it. See docs/protocols/co
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
-from ...api.errors import Overloaded
+from ...api.errors import Overloaded, Reason
 from ..raft.replica import Replica
 from ..raft.states import Ready
 from ..raft.support import Support
@@ -150,4 +150,4 @@ def disk_full_error(reason: str, *, is_temporary: bool) -> Overloaded:
     `is_temporary` tells the gateway to retry: a node with free space is about to lead the group, or to catch up.
     """
     details = {"retry_after_ms": "1000", **({"moving": "true"} if is_temporary else {})}
-    return Overloaded("DISK_FULL", f"{reason}. Reads and deletes still work", details)
+    return Overloaded(Reason.DISK_FULL, f"{reason}. Reads and deletes still work", details)

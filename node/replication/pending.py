@@ -6,7 +6,7 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from ...api.errors import DataLoss, Overloaded
+from ...api.errors import DataLoss, Overloaded, Reason
 from ...api.limits import KIB
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..runtime.backlog_limit import BacklogLimit
@@ -131,7 +131,7 @@ class CommandAdmission:
         is_slow = now < self._backlog_limit.until and backlog >= self._backlog_limit.limit
         if (is_full or is_slow) and command_id[0] != SYSTEM_GROUP:
             self.refused += 1
-            raise Overloaded("OVERLOADED", "too many commands wait for their commit", {"retry_after_ms": "50"})
+            raise Overloaded(Reason.OVERLOADED, "too many commands wait for their commit", {"retry_after_ms": "50"})
         self.pending_commands += 1
         self.pending_bytes += size
         self.idle.clear()
@@ -173,4 +173,4 @@ class CommandAdmission:
 def only_copy_damaged(group: int, error: Damaged) -> DataLoss:
     """The error for a damaged row of which no other copy exists."""
     details = {"partition": str(partition_of_group(group)), "records": "some"}
-    return DataLoss("NO_HEALTHY_REPLICA", f"the only copy of a record is damaged: {error}", details)
+    return DataLoss(Reason.NO_HEALTHY_REPLICA, f"the only copy of a record is damaged: {error}", details)

@@ -10,7 +10,7 @@ from contextlib import aclosing, closing
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from ...api.errors import Conflict, Unavailable
+from ...api.errors import Conflict, Reason, Unavailable
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
@@ -170,7 +170,7 @@ class Scrubber:
         and Unavailable if the node stops.
         """
         if self._requested is not None:
-            raise Conflict("SCRUB_RUNNING", "a scrub of this node is already running")
+            raise Conflict(Reason.SCRUB_RUNNING, "a scrub of this node is already running")
         scrub_pass = self._requested = self._new_pass()
         self._is_free.clear()
         try:
@@ -178,7 +178,7 @@ class Scrubber:
             async with aclosing(self._steps(scrub_pass, bytes_per_s)) as steps:
                 async for _ in steps:
                     if self._is_closed:
-                        raise Unavailable("DRAINING", "this node is stopping")
+                        raise Unavailable(Reason.DRAINING, "this node is stopping")
                     if self._clock.now() - reported_at >= PROGRESS_INTERVAL_S:
                         reported_at = self._clock.now()
                         yield scrub_pass

@@ -13,7 +13,7 @@ from itertools import count
 from math import sqrt
 from typing import Final
 
-from ...api.errors import Overloaded
+from ...api.errors import Overloaded, Reason
 from ...api.limits import KIB
 from ..runtime.clock import Clock
 from .concurrency_limit import INTERVAL_S, ConcurrencyLimit
@@ -215,7 +215,9 @@ class Lane:
     def _refusal(self, cause: str, reason: str, retry_after_s: float) -> Overloaded:
         self.refused[cause] += 1
         retry_after_ms = int(1000 * min(RETRY_AFTER_S_MAX, max(RETRY_AFTER_S_MIN, retry_after_s)))
-        return Overloaded("OVERLOADED", f"this node is overloaded: {reason}", {"retry_after_ms": str(retry_after_ms)})
+        return Overloaded(
+            Reason.OVERLOADED, f"this node is overloaded: {reason}", {"retry_after_ms": str(retry_after_ms)}
+        )
 
 
 class Admission:

@@ -13,7 +13,7 @@ from typing import Any, NoReturn, TypeAlias, TypeVar
 import grpc
 from google.protobuf.message import DecodeError, Message
 
-from ...api.errors import CLUSTER_ID_KEY, InvalidRequest, Overloaded, RingholdError, cluster_mismatch, error_for
+from ...api.errors import CLUSTER_ID_KEY, InvalidRequest, Overloaded, Reason, RingholdError, cluster_mismatch, error_for
 from ...api.limits import KIB, Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_grpc_status
@@ -252,7 +252,7 @@ class GrpcCalls:
             started_at = now()
             try:
                 if has_waited and context.done():  # gRPC cancels the handler of a client that has gone, REST does not
-                    await self._abort(context, method, error_for("TIMED_OUT", "the client has gone"))
+                    await self._abort(context, method, error_for(Reason.TIMED_OUT, "the client has gone"))
                 return await serve(encoded, context)
             finally:
                 lane.finish(size, started_at)
@@ -291,7 +291,7 @@ class GrpcCalls:
             self.counters.unread_answers.check(lambda: caller)
         except Overloaded as error:
             if has_mutations(request):
-                raise error_for("UNKNOWN", f"the request was processed, but {error}") from error
+                raise error_for(Reason.UNKNOWN, f"the request was processed, but {error}") from error
             raise
 
     def hold(self, size: int, caller: str, context: Any) -> None:
@@ -311,7 +311,7 @@ class GrpcCalls:
         """End a request with an error. One that no handler expects is a bug, and must not stop the node (P11)."""
         if not isinstance(error, RingholdError):
             self._supervisor.report_request_error(method, error)
-            error = error_for("UNKNOWN", "the node failed to process the request; its log has the error")
+            error = error_for(Reason.UNKNOWN, "the node failed to process the request; its log has the error")
         self.counters.count(method, error.reason)
         # A future that has raised the error would keep the request and the call in a reference cycle, and gRPC refuses
         # all calls of a connection on which too many old ones still exist.
@@ -336,7 +336,7 @@ class GrpcCalls:
     def _parse(self, method: str, request_type: type[RequestMessage], context: Any, encoded: bytes) -> RequestMessage:
         """The request, if it is within the limits for a whole one. Raises RingholdError."""
         if (size := len(encoded)) > self._limits.message_bytes_max:
-            raise too_large("MESSAGE_TOO_LARGE", "the message", size, self._limits.message_bytes_max)
+            raise too_large(Reason.MESSAGE_TOO_LARGE, "the message", size, self._limits.message_bytes_max)
         if size > SMALL_REQUEST_BYTES_MAX:
             if self._access is not None:
                 self._access.authenticate(method, context)
@@ -345,7 +345,7 @@ class GrpcCalls:
             request = request_type.FromString(encoded)
         except DecodeError as error:
             raise InvalidRequest(
-                "MESSAGE_MALFORMED", f"the message is not a valid {request_type.DESCRIPTOR.full_name}"
+                Reason.MESSAGE_MALFORMED, f"the message is not a valid {request_type.DESCRIPTOR.full_name}"
             ) from error
         if request_type in REQUEST_LIMITS:
             REQUEST_LIMITS[request_type](request, self._limits)
@@ -359,7 +359,7 @@ class GrpcCalls:
         remaining_s = context.time_remaining()
         requested_s = self._limits.deadline_default_s if remaining_s is None else remaining_s
         if requested_s <= 0:
-            raise error_for("TIMED_OUT", "the deadline passed before the node could begin; nothing was applied")
+            raise error_for(Reason.TIMED_OUT, "the deadline passed before the node could begin; nothing was applied")
         allowed_s = min(requested_s, self._limits.deadline_max_s)
         return self._clock.now() + allowed_s - min(RESPONSE_MARGIN_S, RESPONSE_MARGIN_RATIO * allowed_s)
 

@@ -10,7 +10,7 @@ from aiohttp.typedefs import Middleware
 from prometheus_client import CollectorRegistry
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
-from ...api.errors import AccessDenied, Unavailable
+from ...api.errors import AccessDenied, Reason, Unavailable
 from ...gossip.authentication import RequestReceiver
 from ...gossip.cluster_secrets import ClusterSecrets
 from ...gossip.core.wire import ROUTES
@@ -131,7 +131,7 @@ def metrics(page: MetricsPage, access: AccessControl) -> Endpoint:
             owner = Subject.find(uris_in(request.get_extra_info("peercert")))
             access.authorize_http(request.path, headers, request.remote or "", owner)
         except (AccessDenied, Unavailable) as error:
-            is_known = error.reason == "PERMISSION_DENIED"
+            is_known = error.reason == Reason.PERMISSION_DENIED
             status = HTTPStatus.FORBIDDEN if is_known else HTTPStatus.UNAUTHORIZED
             return web.Response(status=status, text=f"{error}\n", headers={} if is_known else CHALLENGE)
         return web.Response(body=await page.text(), headers={"Content-Type": CONTENT_TYPE_LATEST})

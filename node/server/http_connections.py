@@ -16,7 +16,7 @@ from typing import TypeAlias, cast
 from aiohttp import web
 from aiohttp.http_exceptions import BadHttpMessage, BadHttpMethod, InvalidURLError, LineTooLong
 
-from ...api.errors import error_for
+from ...api.errors import Reason, error_for
 from ...api.limits import KIB
 from ...gossip.http import SERVER_KEEPALIVE_S
 from ..memory_budget import MemoryBudget
@@ -178,7 +178,7 @@ class HttpConnection(web.RequestHandler):
         self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
     ) -> web.StreamResponse:
         """Answer a request that is not valid HTTP, or has caused an internal error."""
-        error = error_for("UNKNOWN", "the node failed to process the request; its log has the error")
+        error = error_for(Reason.UNKNOWN, "the node failed to process the request; its log has the error")
         if status == HTTPStatus.BAD_REQUEST:
             problem = (message or "").partition(":")[0]  # the rest quotes the input, which may be a token
             error = malformed(f"the request is not valid HTTP/1.1: {problem}{HINTS.get(type(exc), '')}")

@@ -9,7 +9,7 @@ from typing import Any, Final, cast
 from google.protobuf.message import Message
 
 from ...api.changes import change_invalid, check_operation_count
-from ...api.errors import InvalidRequest
+from ...api.errors import InvalidRequest, Reason
 from ...api.limits import MIB, Limits, too_large
 from ...api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ...ring.access import ACCESS_BYTES_MAX
@@ -27,12 +27,12 @@ ROLE_NAME_BYTES_MIN = len('"a"')
 
 
 TOO_MANY_FIELDS: Final[Mapping[type[Message], str]] = {
-    kv_pb2.BatchRequest: "BATCH_TOO_LARGE",
-    kv_pb2.TransactRequest: "TRANSACTION_INVALID",
-    kv_pb2.SetRequest: "TOO_MANY_INDEX_ENTRIES",
-    kv_pb2.GetByIndexRequest: "QUERY_INVALID",
-    cluster_pb2.ChangeRequest: "CHANGE_INVALID",
-    auth_pb2.ChangeAccessRequest: "CHANGE_INVALID",
+    kv_pb2.BatchRequest: Reason.BATCH_TOO_LARGE,
+    kv_pb2.TransactRequest: Reason.TRANSACTION_INVALID,
+    kv_pb2.SetRequest: Reason.TOO_MANY_INDEX_ENTRIES,
+    kv_pb2.GetByIndexRequest: Reason.QUERY_INVALID,
+    cluster_pb2.ChangeRequest: Reason.CHANGE_INVALID,
+    auth_pb2.ChangeAccessRequest: Reason.CHANGE_INVALID,
 }
 """The reasons for which these requests are refused if a list is too long."""
 
@@ -41,13 +41,15 @@ def check_field_count(encoded: bytes, request_type: type[Message], limits: Limit
     """Raises InvalidRequest for a request that would be expensive to parse, and invalid afterwards."""
     if has_more_fields(encoded, cast("Any", request_type.DESCRIPTOR), limit := fields_max(limits)):
         message = f"a list in the request is too long: the request has more than {limit} fields"
-        raise InvalidRequest(TOO_MANY_FIELDS.get(request_type, "MESSAGE_TOO_LARGE"), message, {"limit": str(limit)})
+        raise InvalidRequest(
+            TOO_MANY_FIELDS.get(request_type, Reason.MESSAGE_TOO_LARGE), message, {"limit": str(limit)}
+        )
 
 
 def check_cluster_change(request: cluster_pb2.ChangeRequest, _limits: Limits) -> None:
     check_operation_count(max(len(request.operations), len(request.changes)))
     if (size := request.ByteSize()) > CHANGE_BYTES_MAX:
-        raise too_large("CHANGE_INVALID", "the change", size, CHANGE_BYTES_MAX)
+        raise too_large(Reason.CHANGE_INVALID, "the change", size, CHANGE_BYTES_MAX)
 
 
 def check_access_change(request: auth_pb2.ChangeAccessRequest, _limits: Limits) -> None:

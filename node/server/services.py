@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import grpc
 
-from ...api.errors import error_for
+from ...api.errors import Reason, error_for
 from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ...api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ...ring.access import Permissions
@@ -137,7 +137,7 @@ class LegacyService:
             size += sum(len(match.key) for match in page.matches)
             if size > ANSWER_BYTES_MAX:
                 message = "the keys do not fit into one answer; ringhold.v1.KV.GetByIndex returns them in pages"
-                raise error_for("ANSWER_TOO_LARGE", message, {"size": str(size), "limit": str(ANSWER_BYTES_MAX)})
+                raise error_for(Reason.ANSWER_TOO_LARGE, message, {"size": str(size), "limit": str(ANSWER_BYTES_MAX)})
             answer.keys.extend(match.key for match in page.matches)
             if not page.next_page_token:
                 return answer

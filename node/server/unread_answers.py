@@ -6,7 +6,7 @@ the memory of 256 answers of 3 MiB.
 
 from collections.abc import Callable
 
-from ...api.errors import Overloaded
+from ...api.errors import Overloaded, Reason
 
 SMALL_ANSWER_BYTES_MAX = 4 * 1024
 """Smaller answers are counted only while many have not left, because this costs time for each of them."""
@@ -31,7 +31,7 @@ class UnreadAnswers:
         free = self._bytes_max - self.bytes
         if self.bytes >= free and self._by_caller.get(caller(), 0) >= free:
             message = "too many answers wait until the client reads them, or requests until it has sent them"
-            raise Overloaded("OVERLOADED", message, {"retry_after_ms": "500"})
+            raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "500"})
 
     def add(self, caller: str, size: int) -> Callable[[], None]:
         """Count an answer. The caller must call what this returns, when the answer has left."""

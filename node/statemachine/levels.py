@@ -7,7 +7,7 @@ level here. See docs/upgrade.md.
 
 from collections.abc import Mapping
 
-from ...api.errors import RingholdError, error_for
+from ...api.errors import Reason, RingholdError, error_for
 from ...ring.access import Permissions
 from ...ring.topology import FEATURE_LEVEL
 from . import encoding
@@ -57,7 +57,7 @@ def check_enabled(operations: bytes, feature_level: int) -> None:
 
 def not_enabled(needed: int, feature_level: int) -> RingholdError:
     return error_for(
-        "FEATURE_NOT_ENABLED",
+        Reason.FEATURE_NOT_ENABLED,
         f"this needs feature level {needed}, and the cluster has level {feature_level}: when all nodes run a "
         "release that supports it, run `ringhold cluster upgrade`",
         {"needed_level": str(needed), "feature_level": str(feature_level)},

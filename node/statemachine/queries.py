@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
 
-from ...api.errors import InvalidRequest
+from ...api.errors import InvalidRequest, Reason
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import (
@@ -357,7 +357,7 @@ def _too_many_examined(spec: QuerySpec) -> InvalidRequest:
         f"a node has examined {spec.examined_max} entries of index {spec.index!r} without filling a page: "
         "query the index with the fewest matches, and use the others as conditions"
     )
-    return InvalidRequest("TOO_MANY_EXAMINED", message, {"limit": str(spec.examined_max)})
+    return InvalidRequest(Reason.TOO_MANY_EXAMINED, message, {"limit": str(spec.examined_max)})
 
 
 def _matching(

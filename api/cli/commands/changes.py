@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ...errors import InvalidRequest, error_for
+from ...errors import InvalidRequest, Reason, error_for
 from ..errors import CommandFailed, ExitCode
 from ..escaping import escaped
 from ..options import ClientOptions, examples, with_client_options
@@ -195,11 +195,11 @@ def upgrade_cluster(
         try:
             change = client.change(RaiseFeatureLevel(), dry_run=dry_run)
         except InvalidRequest as error:
-            if error.reason != "CHANGE_INVALID":
+            if error.reason != Reason.CHANGE_INVALID:
                 raise
             # The request is valid, so the node that got it does not know the operation.
             refusal = "a node runs a release without feature level 2: restart all nodes with the new release first"
-            raise error_for("CHANGE_REFUSED", refusal) from error
+            raise error_for(Reason.CHANGE_REFUSED, refusal) from error
     options.show(upgrade_view(level, change, is_dry_run=dry_run))
 
 

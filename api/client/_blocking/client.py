@@ -10,7 +10,7 @@ from typing import Any, Literal, Self, TypeVar, Unpack, overload
 
 from ....ring.access import AccessOperation
 from ...arguments import Duration, NoDefault, Text, check_bool, check_updated, selector, to_bytes, wrong_type
-from ...errors import TRANSIENT_ERRORS, ConditionNotMet, Incomplete, InDoubt, KeyNotFound, RingholdError
+from ...errors import TRANSIENT_ERRORS, ConditionNotMet, Incomplete, InDoubt, KeyNotFound, Reason, RingholdError
 from ...index_values import IndexValue
 from ...proto.ringhold.v1.kv_pb2 import ListIndexesRequest, TransactRequest, WatchRequest
 from .._core import wire
@@ -175,7 +175,7 @@ class Client:
                 match result:
                     case KeyNotFound():
                         records.append(None)
-                    case RingholdError(reason="ANSWER_TOO_LARGE"):  # the response had no room for this record
+                    case RingholdError(reason=Reason.ANSWER_TOO_LARGE):  # the response had no room for this record
                         records.append(self.get(get.key, default=None, consistency=consistency, timeout=timeout))
                     case RingholdError():
                         raise result
@@ -631,7 +631,7 @@ class Client:
             if dry_run or not request.page_token:
                 raise
             message = f"at least {count} records were deleted, and others may be left ({error.reason})"
-            raise Incomplete("INCOMPLETE", message, {**error.details, "deleted": str(count)}) from error
+            raise Incomplete(Reason.INCOMPLETE, message, {**error.details, "deleted": str(count)}) from error
         return count
 
     def watch(

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple, TypeVar
 import grpc
 
 from ...channels import ChannelTls, open_channel
-from ...errors import error_for
+from ...errors import Reason, error_for
 from ...proto.ringhold.v1.kv_pb2 import WatchRequest
 from ...system import WAIT_S_MAX
 from .._core.calls import AttemptFailed, Call, Effect, Event, ResponseReceived, SendRequest
@@ -185,7 +185,7 @@ class BlockingConnections:
         except ValueError:
             if self._pool.opened.get(send.address) is opened:
                 raise
-            return AttemptFailed(error_for("NO_ENDPOINT", "the connection was closed before the request was sent"))
+            return AttemptFailed(error_for(Reason.NO_ENDPOINT, "the connection was closed before the request was sent"))
 
     def _run_stream(self, send: SendRequest) -> Event:
         """Passes the messages of `watches`, for as long as they need the stream. Raises grpc.RpcError.

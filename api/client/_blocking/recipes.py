@@ -11,7 +11,16 @@ from typing import TYPE_CHECKING, Self
 from weakref import WeakMethod
 
 from ...arguments import Duration, Text, check_int, check_seconds, to_bytes, to_ttl_ms
-from ...errors import TRANSIENT_ERRORS, ConditionNotMet, InDoubt, InvalidRequest, RingholdError, error_for, format_key
+from ...errors import (
+    TRANSIENT_ERRORS,
+    ConditionNotMet,
+    InDoubt,
+    InvalidRequest,
+    Reason,
+    RingholdError,
+    error_for,
+    format_key,
+)
 from .._transport.channels import now_s
 from ..operations import Compare, Delete, Get, Increment, Set
 from ..results import Holder, Record
@@ -123,7 +132,7 @@ class Lock:
         """Raises Conflict (LOCK_LOST) if the lock was not held throughout."""
         if not self.release() and kind is None:
             message = f"the lock {format_key(self.key)} was lost before its release, so others may have held it"
-            raise error_for("LOCK_LOST", message, {"token": str(self.token)}) from self._renewal_error
+            raise error_for(Reason.LOCK_LOST, message, {"token": str(self.token)}) from self._renewal_error
 
     def _take(self, value: bytes) -> bool:
         sent_at = now_s()
@@ -238,7 +247,7 @@ class RateLimiter:
 
     def __init__(self, *, client: "Client", name: Text, limit: int, per: Duration) -> None:
         if check_int("limit", limit) < 1:
-            raise InvalidRequest("ARGUMENT_INVALID", f"limit is {limit}, it must be at least 1")
+            raise InvalidRequest(Reason.ARGUMENT_INVALID, f"limit is {limit}, it must be at least 1")
         self.key = to_bytes("name", name)
         self._client = client
         self._limit = limit
@@ -257,7 +266,9 @@ class RateLimiter:
             if int(window.value) <= self._limit:
                 return True
             if window.ttl_s is None:
-                raise InvalidRequest("ARGUMENT_INVALID", f"{format_key(self.key)} has no TTL, so it is no rate limiter")
+                raise InvalidRequest(
+                    Reason.ARGUMENT_INVALID, f"{format_key(self.key)} has no TTL, so it is no rate limiter"
+                )
             if now_s() + window.ttl_s > deadline:
                 return False
             time.sleep(window.ttl_s)

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, Unpack, cast, overload
 
 from ...arguments import Duration, NoDefault, Text, check_keys, check_updated, selector, to_bytes
-from ...errors import InvalidRequest, RingholdError, format_key
+from ...errors import InvalidRequest, Reason, RingholdError, format_key
 from ...keys import prefix_end
 from .._core.value_codecs import Codec, CodecName, Decoded, codec_of
 from .._core.wire import delete_range_request
@@ -162,7 +162,7 @@ class View(Generic[Decoded]):
                 results.append(self._record(result) if isinstance(result, Record) else result)
             except ValueError as error:
                 message = f"the codec can't decode the value: {error}"
-                results.append(InvalidRequest("ARGUMENT_INVALID", message))
+                results.append(InvalidRequest(Reason.ARGUMENT_INVALID, message))
         return results
 
     def transact(self) -> "ViewTransaction[Decoded]":

@@ -12,7 +12,7 @@ from hashlib import sha256
 from ....ring.access import AccessOperation, Grant, InvalidAccessRules, Role, Token, User
 from ...access import grants_of, message_of, operations_of, role_of
 from ...arguments import check_seconds, check_str, wrong_type
-from ...errors import InvalidRequest
+from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import auth_pb2
 
 TOKEN_BYTES = 32
@@ -71,7 +71,7 @@ def check_token(token: str | None) -> str | None:
     if not isinstance(token, str):
         raise wrong_type("token", "a str, or a plain function that returns one", token)
     if not token or not token.isascii() or not token.isprintable() or " " in token:
-        raise InvalidRequest("ARGUMENT_INVALID", "the token is empty, or has characters that no token has")
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, "the token is empty, or has characters that no token has")
     return token
 
 
@@ -94,12 +94,12 @@ def token_operation(token: str, user: str, expires_in_s: float | None, descripti
     expires_at_ms = 0
     if expires_in_s is not None:
         if check_seconds("expires_in_s", expires_in_s) <= 0:
-            raise InvalidRequest("ARGUMENT_INVALID", f"expires_in_s is {expires_in_s}, it must be positive")
+            raise InvalidRequest(Reason.ARGUMENT_INVALID, f"expires_in_s is {expires_in_s}, it must be positive")
         expires_at_ms = int((time.time() + expires_in_s) * 1000)
     try:
         return Token(sha256(token.encode()).digest(), user, expires_at_ms, description)
     except InvalidAccessRules as error:
-        raise InvalidRequest("CHANGE_INVALID", str(error)) from error
+        raise InvalidRequest(Reason.CHANGE_INVALID, str(error)) from error
 
 
 def change_access_request(operations: tuple[AccessOperation, ...]) -> auth_pb2.ChangeAccessRequest:

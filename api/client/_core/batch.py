@@ -5,7 +5,7 @@ Like a single mutation (see calls.py), a batch needs an anchor for each partitio
 
 from collections.abc import Mapping, Sequence
 
-from ...errors import KeyNotFound, RingholdError, error_for
+from ...errors import KeyNotFound, Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Operation
 from .calls import ENDPOINT_FAILURES, Call, CallContext, Effect, Fail, Finish
@@ -130,7 +130,9 @@ class BatchCall(Call[list[OperationResult]]):
     def _handle_response(self, response: kv_pb2.BatchResponse, now: float) -> Effect[list[OperationResult]]:
         positions = self._sent_positions()
         if len(response.results) != len(positions):
-            return self._handle_error(error_for("UNKNOWN", "a batch response has the wrong number of results"), now)
+            return self._handle_error(
+                error_for(Reason.UNKNOWN, "a batch response has the wrong number of results"), now
+            )
         received = dict(zip(positions, response.results, strict=True))
         errors = [group.record_results(self._results_of(group, received, now)) for group in self._sent]
         failures = [error for error in errors if error is not None]

@@ -13,7 +13,7 @@ from typing import Any, Generic, TypeAlias, TypeVar
 from google.protobuf.message import Message
 
 from ...backoff import longest_pause_s
-from ...errors import ClusterMismatch, KeyNotFound, RingholdError, error_for, number_in
+from ...errors import ClusterMismatch, KeyNotFound, Reason, RingholdError, error_for, number_in
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest, TopologyResponse
 from ...proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, ScanRequest, TransactRequest
 from .config import ClientConfig
@@ -31,11 +31,20 @@ FAILOVERS_MAX = 4
 """The number of unreachable endpoints after which a call pauses before it tries the next one."""
 
 ENDPOINT_FAILURES = frozenset(
-    {"NO_ENDPOINT", "CONNECTION_LOST", "NO_ANSWER", "UNKNOWN", "DRAINING", "NOT_READY", "NO_PEERS", "RULES_OUTDATED"}
+    {
+        Reason.NO_ENDPOINT,
+        Reason.CONNECTION_LOST,
+        Reason.NO_ANSWER,
+        Reason.UNKNOWN,
+        Reason.DRAINING,
+        Reason.NOT_READY,
+        Reason.NO_PEERS,
+        Reason.RULES_OUTDATED,
+    }
 )
 """Reasons that another endpoint may not have: the call moves on to the next one."""
 
-TIMEOUTS = frozenset({"NO_ANSWER", "NO_QUORUM", "IN_DOUBT", "INCOMPLETE"})
+TIMEOUTS = frozenset({Reason.NO_ANSWER, Reason.NO_QUORUM, Reason.IN_DOUBT, Reason.INCOMPLETE})
 """Reasons of attempts that were given up because their time had passed, by the client or by the node."""
 
 
@@ -217,7 +226,7 @@ class Call(ABC, Generic[Result]):
         ) and budget.is_held(self._kind, self._address, now)
         if self._is_held:
             message = f"{self._address} is overloaded and has just refused such a request; this one was not sent"
-            return self.handle(AttemptFailed(error_for("OVERLOADED", message, {"retry_after_ms": "100"})), now)
+            return self.handle(AttemptFailed(error_for(Reason.OVERLOADED, message, {"retry_after_ms": "100"})), now)
         return effect
 
     def _has_time(self, now: float) -> bool:
@@ -253,7 +262,7 @@ class Call(ABC, Generic[Result]):
         If the attempt ran out of time, the next one may take twice as long: repeated attempts would add to the load of
         a cluster that is overloaded. So may the next one after OVERLOADED, which lets it wait longer than new calls.
         """
-        self._is_refused = error.reason == "OVERLOADED"
+        self._is_refused = error.reason == Reason.OVERLOADED
         if self._is_refused:
             return self._pause_after_refusal(error, now)
         self._has_other_failure = True

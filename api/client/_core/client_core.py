@@ -25,7 +25,7 @@ from ...arguments import (
     wrong_type,
 )
 from ...commands import REQUEST_ID_BYTES
-from ...errors import InDoubt, InvalidRequest
+from ...errors import InDoubt, InvalidRequest, Reason
 from ...index_values import IndexValue
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ...transactions import keys_of_transaction
@@ -166,7 +166,7 @@ class ClientCore:
         request = kv_pb2.TransactRequest(when=parts.when, then=parts.then, otherwise=parts.otherwise)
         keys = keys_of_transaction(request)
         if not keys:
-            raise InvalidRequest("TRANSACTION_INVALID", "the transaction has no comparison and no operation")
+            raise InvalidRequest(Reason.TRANSACTION_INVALID, "the transaction has no comparison and no operation")
         parse, deadline_s = partial(wire.transaction_result_of, request), self.call_timeout_s(timeout)
         return MutationCall(
             self._context, keys[0], deadline_s, request, parse, self._request_id(request_id), check_anchor(anchor)
@@ -398,9 +398,9 @@ class ClientCore:
 
 def _check_sizes(limit: int | None, page_size: int) -> None:
     if limit is not None and check_int("limit", limit) < 0:
-        raise InvalidRequest("QUERY_INVALID", f"limit is {limit}, it must not be negative")
+        raise InvalidRequest(Reason.QUERY_INVALID, f"limit is {limit}, it must not be negative")
     if not 1 <= check_int("page_size", page_size) <= PAGE_SIZE_MAX:
-        raise InvalidRequest("QUERY_INVALID", f"page_size is {page_size}, it must be from 1 to {PAGE_SIZE_MAX}")
+        raise InvalidRequest(Reason.QUERY_INVALID, f"page_size is {page_size}, it must be from 1 to {PAGE_SIZE_MAX}")
 
 
 def _names(argument: str, names: str | Iterable[str]) -> Iterable[str]:

@@ -19,7 +19,7 @@ from typing import Any, Protocol
 
 from google.protobuf.message import Message
 
-from ...errors import RingholdError, error_for
+from ...errors import Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import kv_pb2
 from .calls import ATTEMPT_S_MIN, AttemptFailed, Event, ResponseReceived
 from .config import ClientConfig
@@ -64,9 +64,11 @@ class CoalescedOperation:
     def expire(self) -> None:
         """Fails the operation because its deadline has passed."""
         if self.is_sent:
-            self.complete(AttemptFailed(error_for("NO_ANSWER", "no answer came in time")))
+            self.complete(AttemptFailed(error_for(Reason.NO_ANSWER, "no answer came in time")))
         else:
-            self.complete(AttemptFailed(error_for("TIMED_OUT", "the deadline passed before the operation was sent")))
+            self.complete(
+                AttemptFailed(error_for(Reason.TIMED_OUT, "the deadline passed before the operation was sent"))
+            )
 
 
 @dataclass(slots=True)
@@ -106,7 +108,7 @@ class SharedCall:
     def complete(self, response: kv_pb2.BatchResponse) -> None:
         results = response.results
         if len(results) != len(self.operations):
-            self.fail(error_for("UNKNOWN", "a batch response has the wrong number of results"))
+            self.fail(error_for(Reason.UNKNOWN, "a batch response has the wrong number of results"))
             return
         for operation, result in zip(self.operations, results, strict=True):
             if result.HasField(operation.kind):
@@ -114,7 +116,7 @@ class SharedCall:
                 continue
             error = error_in(result)
             # ANSWER_TOO_LARGE only says that the response had no room for the record, so it is read again, alone.
-            operation.complete(None if error.reason == "ANSWER_TOO_LARGE" else AttemptFailed(error))
+            operation.complete(None if error.reason == Reason.ANSWER_TOO_LARGE else AttemptFailed(error))
 
     def fail(self, error: RingholdError) -> None:
         for operation in self.operations:
@@ -212,9 +214,9 @@ def event_for_call_error(operation: CoalescedOperation, error: RingholdError) ->
 
     If the response was too large to be received, the mutations may have been applied.
     """
-    if error.reason == "BATCH_TOO_LARGE" or (error.reason == "MESSAGE_TOO_LARGE" and operation.kind == "get"):
+    if error.reason == Reason.BATCH_TOO_LARGE or (error.reason == Reason.MESSAGE_TOO_LARGE and operation.kind == "get"):
         return None
-    if error.reason == "MESSAGE_TOO_LARGE":
+    if error.reason == Reason.MESSAGE_TOO_LARGE:
         message = f"the mutation may or may not have been applied: the answer to a batch was lost: {error.message}"
-        return AttemptFailed(error_for("IN_DOUBT", message))
+        return AttemptFailed(error_for(Reason.IN_DOUBT, message))
     return AttemptFailed(type(error)(error.reason, error.message, error.details))

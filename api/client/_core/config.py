@@ -3,7 +3,7 @@
 from dataclasses import dataclass, fields
 
 from ...arguments import check_bool, check_int, check_seconds
-from ...errors import InvalidRequest
+from ...errors import InvalidRequest, Reason
 
 MIB = 1024 * 1024
 
@@ -106,4 +106,4 @@ class ClientConfig:
                 value = check_seconds(each.name, value)
                 object.__setattr__(self, each.name, value)
             if value < 0:
-                raise InvalidRequest("ARGUMENT_INVALID", f"{each.name} is {value}, it must not be negative")
+                raise InvalidRequest(Reason.ARGUMENT_INVALID, f"{each.name} is {value}, it must not be negative")

@@ -16,7 +16,7 @@ from typing import Any, TypeAlias
 from xxhash import xxh32_digest
 
 from ...arguments import check_str
-from ...errors import InvalidRequest
+from ...errors import InvalidRequest, Reason
 from ...json_forms import parse_token, token_text
 from ...proto.ringhold.v1 import kv_pb2
 from ..results import Match, Record
@@ -149,13 +149,13 @@ def decode_token(text: str, checksum: bytes) -> tuple[bytes, Position | None]:
     >>> decode_token(encode_token(b"1234", b"page", (b"Paris", b"ada")), b"1234")
     (b'page', (b'Paris', b'ada'))
     """
-    token = parse_token(text, "BAD_PAGE_TOKEN")
+    token = parse_token(text, Reason.BAD_PAGE_TOKEN)
     body = token[:-NUMBER_BYTES]
     if token_text(token) != text or token[-NUMBER_BYTES:] != xxh32_digest(body) or not body.startswith(FORMAT):
-        raise InvalidRequest("BAD_PAGE_TOKEN", "the page token is damaged, or is not one of `find` or `scan`")
+        raise InvalidRequest(Reason.BAD_PAGE_TOKEN, "the page token is damaged, or is not one of `find` or `scan`")
     if not body.startswith(FORMAT + checksum):
         message = "the page token belongs to another query: use the same index, selection, order and namespace"
-        raise InvalidRequest("BAD_PAGE_TOKEN", message)
+        raise InvalidRequest(Reason.BAD_PAGE_TOKEN, message)
     node_token, position = split_sized(body.removeprefix(FORMAT + checksum))
     return node_token, split_sized(position) if position else None
 

@@ -11,6 +11,7 @@ from ...errors import (
     InDoubt,
     KeyNotFound,
     Overloaded,
+    Reason,
     RingholdError,
     TimedOut,
     Unavailable,
@@ -18,14 +19,20 @@ from ...errors import (
     number_in,
 )
 
-UNINFORMATIVE_REASONS = frozenset({"TIMED_OUT", "NO_ENDPOINT", "NOT_READY", "DRAINING"})
+UNINFORMATIVE_REASONS = frozenset({Reason.TIMED_OUT, Reason.NO_ENDPOINT, Reason.NOT_READY, Reason.DRAINING})
 """Reasons that describe an endpoint and not the request."""
 
 ANCHOR_MIN = 1
 """The anchor if the log time of the partition is unknown. The leader refuses it as too old and returns its log time."""
 
 LOGGED_REFUSALS = frozenset(
-    {"REQUEST_ID_REUSED", "REQUEST_ABORTED", "CONDITION_NOT_MET", "NOT_A_NUMBER", "NUMBER_OUT_OF_RANGE"}
+    {
+        Reason.REQUEST_ID_REUSED,
+        Reason.REQUEST_ABORTED,
+        Reason.CONDITION_NOT_MET,
+        Reason.NOT_A_NUMBER,
+        Reason.NUMBER_OUT_OF_RANGE,
+    }
 )
 """Refusals that come from the group's log."""
 
@@ -85,8 +92,8 @@ class MutationRetryState:
             return None
         if isinstance(error, Unavailable | Overloaded):
             return None
-        if error.reason == "REQUEST_EXPIRED" and self._replace_anchor(error):
-            self._last = TimedOut("TIMED_OUT", "the deadline passed before an attempt with a new anchor")
+        if error.reason == Reason.REQUEST_EXPIRED and self._replace_anchor(error):
+            self._last = TimedOut(Reason.TIMED_OUT, "the deadline passed before an attempt with a new anchor")
             return None
         return self._unknown_outcome() if self.may_be_applied and not _is_logged(error) else error
 
@@ -112,7 +119,7 @@ class MutationRetryState:
         assert self.anchor, "a mutation is never sent without an anchor"
         assert self._doubt, "no attempt may have been applied"
         message = str(self._doubt)
-        if self._doubt.reason != "IN_DOUBT":  # a gateway says it in its message
+        if self._doubt.reason != Reason.IN_DOUBT:  # a gateway says it in its message
             message = f"the mutation may or may not have been applied: {message}"
         error = in_doubt(message, self.request_id, self.anchor, self._key)
         error.__cause__ = self._doubt
@@ -137,7 +144,7 @@ class ChangeRetryState:
         if self._doubt is None:
             return self._last or no_attempt_error()
         message = f"the change may or may not have been applied, and can be repeated safely: {self._doubt}"
-        error = InDoubt("IN_DOUBT", message)
+        error = InDoubt(Reason.IN_DOUBT, message)
         error.__cause__ = self._doubt
         return error
 
@@ -145,7 +152,7 @@ class ChangeRetryState:
 def without_doubt(error: RingholdError) -> RingholdError:
     """Returns the error for a request that has no effect, so that its outcome can't be unknown."""
     if isinstance(error, InDoubt):
-        return TimedOut("TIMED_OUT", f"there was no answer within the deadline: {error}")
+        return TimedOut(Reason.TIMED_OUT, f"there was no answer within the deadline: {error}")
     return error
 
 
@@ -168,7 +175,7 @@ def more_informative(previous: RingholdError | None, latest: RingholdError) -> R
 
 def no_attempt_error() -> TimedOut:
     """The error of a request whose deadline left no time for an attempt."""
-    return TimedOut("TIMED_OUT", "the deadline passed before the first attempt")
+    return TimedOut(Reason.TIMED_OUT, "the deadline passed before the first attempt")
 
 
 def log_time_in(error: RingholdError) -> int:

@@ -11,7 +11,7 @@ from typing import TypeAlias
 
 from ....ring.hashing import partition_of
 from ...backoff import longest_pause_s
-from ...errors import CLUSTER_ID_KEY, ClusterMismatch, InDoubt, RingholdError, Unavailable, cluster_mismatch
+from ...errors import CLUSTER_ID_KEY, ClusterMismatch, InDoubt, Reason, RingholdError, Unavailable, cluster_mismatch
 from ...proto.ringhold.v1 import cluster_pb2
 from ...proto.ringhold.v1.kv_pb2 import Header
 from .config import ClientConfig
@@ -19,7 +19,7 @@ from .config import ClientConfig
 GONE = (cluster_pb2.LIVENESS_DEAD, cluster_pb2.LIVENESS_LEFT)
 UNRESPONSIVE = (*GONE, cluster_pb2.LIVENESS_SUSPECT)
 
-NO_QUORUM_ERRORS = frozenset({"NO_QUORUM", "IN_DOUBT", "INCOMPLETE"})
+NO_QUORUM_ERRORS = frozenset({Reason.NO_QUORUM, Reason.IN_DOUBT, Reason.INCOMPLETE})
 """Reasons of the errors that an endpoint returns if it has lost its connections to the other nodes."""
 
 FIRST_CONTACT_S = 0.1

@@ -13,7 +13,7 @@ from typing import Any, Generic, Literal, TypeAlias, TypeVar
 import msgspec
 
 from ...arguments import check_str, to_bytes, wrong_type
-from ...errors import InvalidRequest
+from ...errors import InvalidRequest, Reason
 
 Decoded = TypeVar("Decoded")
 Model = TypeVar("Model")
@@ -84,5 +84,7 @@ def codec_of(codec: Codec[Any] | CodecName) -> Codec[Any]:
         return codec
     name = codec.__name__ if isinstance(codec, ModuleType) else check_str("codec", codec)
     if name not in CODECS:
-        raise InvalidRequest("ARGUMENT_INVALID", f"a codec is one of {', '.join(CODECS)}, or a Codec; not {name!r}")
+        raise InvalidRequest(
+            Reason.ARGUMENT_INVALID, f"a codec is one of {', '.join(CODECS)}, or a Codec; not {name!r}"
+        )
     return CODECS[name]

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import count
 
-from ...errors import RingholdError, TimedOut, error_for
+from ...errors import Reason, RingholdError, TimedOut, error_for
 from ...limits import KIB, MIB
 from ...proto.ringhold.v1.kv_pb2 import Change, WatchRequest, WatchResponse
 from ...status import from_operation_error
@@ -83,7 +83,7 @@ class WatchMultiplexer:
             if (left_s := watch.unanswered_since + timeout_s - now) > 0:
                 return left_s
             watch.unanswered_since = now
-            raise watch.failure or TimedOut("TIMED_OUT", "no node has answered the watch in time")
+            raise watch.failure or TimedOut(Reason.TIMED_OUT, "no node has answered the watch in time")
 
     def token_of(self, watch: WatchState) -> bytes:
         """The position before the unread changes, as a token of the watch's own selection."""
@@ -186,7 +186,7 @@ class WatchMultiplexer:
 
 def silent_stream() -> AttemptFailed:
     """The event for a stream that has had no message in time, or has ended without an error."""
-    return AttemptFailed(error_for("NO_ANSWER", "the node has stopped reporting the progress of watches"))
+    return AttemptFailed(error_for(Reason.NO_ANSWER, "the node has stopped reporting the progress of watches"))
 
 
 class WatchStreamCall(ReadCall[None]):

@@ -21,7 +21,7 @@ from ...arguments import (
     wrong_type,
 )
 from ...changes import check_added_nodes, check_change, check_node_name, check_replication_factor
-from ...errors import InDoubt, InvalidRequest, RingholdError, Unsupported, error_for
+from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, Unsupported, error_for
 from ...index_values import INDEX_VALUE, INDEX_VALUE_TYPES, IndexValue, encode_index_range, encode_index_value
 from ...proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ...status import from_operation_error
@@ -154,7 +154,7 @@ def fill_increment(request: kv_pb2.IncrementRequest, key: Text, by: int, ttl: Du
     """As `fill_set`. Raises InvalidRequest if `by` is not a number of 64 bits."""
     request.key = to_bytes("key", key)
     if not NUMBER_MIN <= check_int("by", by) <= NUMBER_MAX:
-        raise InvalidRequest("ARGUMENT_INVALID", f"by is {by}, it must fit into 64 bits")
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, f"by is {by}, it must fit into 64 bits")
     request.delta = by
     if ttl is not None:
         request.ttl_ms = to_ttl_ms(ttl)
@@ -177,7 +177,7 @@ def comparison_of(compare: Compare) -> kv_pb2.Comparison:
         raise wrong_type("a comparison", "a Compare", compare)
     exists = None if compare.exists is None else check_bool("exists", compare.exists)
     if (exists, compare.version, compare.value).count(None) != 2:
-        raise InvalidRequest("CONDITION_INVALID", "Compare takes exactly one of exists, version and value")
+        raise InvalidRequest(Reason.CONDITION_INVALID, "Compare takes exactly one of exists, version and value")
     comparison = kv_pb2.Comparison(key=to_bytes("key", compare.key))
     if compare.value is not None:
         comparison.value = to_bytes("value", compare.value)
@@ -210,7 +210,9 @@ def add_condition(request: MutationRequest | kv_pb2.Comparison, condition: Condi
     is_absent = check_bool("if_absent", condition.if_absent)
     is_present = check_bool("if_present", condition.if_present)
     if is_absent + is_present + (version is not None) > 1:
-        raise InvalidRequest("CONDITION_INVALID", "a mutation takes only one of if_absent, if_present and if_version")
+        raise InvalidRequest(
+            Reason.CONDITION_INVALID, "a mutation takes only one of if_absent, if_present and if_version"
+        )
     target = request.condition.wrapped if request.condition.HasField("wrapped") else request.condition
     if is_absent:
         target.absent = True
@@ -219,16 +221,16 @@ def add_condition(request: MutationRequest | kv_pb2.Comparison, condition: Condi
     elif version is not None and 0 < check_int("if_version", version) <= VERSION_MAX:
         target.version = version
     else:
-        raise InvalidRequest("CONDITION_INVALID", f"if_version is {version}, which no record has (see if_absent)")
+        raise InvalidRequest(Reason.CONDITION_INVALID, f"if_version is {version}, which no record has (see if_absent)")
 
 
 def explained(error: RingholdError, request: OperationRequest | kv_pb2.TransactRequest) -> RingholdError:
     """Names the cause if a node of an earlier release has refused `Condition.wrapped`. Returns other errors."""
-    if error.reason != "CONDITION_INVALID" or not has_wrapped_condition(request):
+    if error.reason != Reason.CONDITION_INVALID or not has_wrapped_condition(request):
         return error
     message = "keep_ttl, update and the ttl of an increment need feature level 2, and this node runs an earlier release"
     advice = "upgrade all nodes, then run `ringhold cluster upgrade`"
-    return error_for("FEATURE_NOT_ENABLED", f"{message}: {advice}", {"needed_level": "2", "feature_level": "1"})
+    return error_for(Reason.FEATURE_NOT_ENABLED, f"{message}: {advice}", {"needed_level": "2", "feature_level": "1"})
 
 
 def has_wrapped_condition(request: OperationRequest | kv_pb2.TransactRequest) -> bool:
@@ -256,7 +258,9 @@ def consistency_of(consistency: Consistency) -> kv_pb2.Consistency:
     if not isinstance(consistency, str | None):
         raise wrong_type("consistency", '"linearizable" or "stale"', consistency)
     if consistency not in CONSISTENCIES:
-        raise InvalidRequest("CONSISTENCY_INVALID", f'consistency is "linearizable" or "stale", not {consistency!r}')
+        raise InvalidRequest(
+            Reason.CONSISTENCY_INVALID, f'consistency is "linearizable" or "stale", not {consistency!r}'
+        )
     return CONSISTENCIES[consistency]
 
 
@@ -276,9 +280,9 @@ def resolve_request(
         key=(b"" if key is None else to_bytes("key", key)) or (error.key if error else b""),
     )
     for part, reason in (
-        (request.request_id, "REQUEST_ID_EMPTY"),
-        (request.anchor, "ANCHOR_INVALID"),
-        (request.key, "KEY_EMPTY"),
+        (request.request_id, Reason.REQUEST_ID_EMPTY),
+        (request.anchor, Reason.ANCHOR_INVALID),
+        (request.key, Reason.KEY_EMPTY),
     ):
         if not part:
             raise InvalidRequest(reason, "the request_id, the anchor or the key of the mutation is missing")
@@ -348,7 +352,7 @@ def error_in(result: kv_pb2.OperationResult) -> RingholdError:
     """The error of an operation whose result does not have the kind of the operation."""
     if result.HasField("error"):
         return from_operation_error(result.error)
-    return error_for("UNKNOWN", "a batch response has the result of another operation")
+    return error_for(Reason.UNKNOWN, "a batch response has the result of another operation")
 
 
 def query_request(
@@ -361,7 +365,7 @@ def query_request(
 ) -> kv_pb2.GetByIndexRequest:
     """Creates a query for one value, a prefix, or start <= value < end. Without these, for the whole index."""
     if sum((value is not None, prefix is not None, start is not None or end is not None)) > 1:
-        raise InvalidRequest("QUERY_INVALID", "a query takes only one of: a value; prefix=; start= and end=")
+        raise InvalidRequest(Reason.QUERY_INVALID, "a query takes only one of: a value; prefix=; start= and end=")
     query = kv_pb2.GetByIndexRequest(index=check_index_name(name))
     if value is not None:
         select_values(query, value, "value")
@@ -394,7 +398,9 @@ def delete_range_request(
     """Raises InvalidRequest without a selection, so that no forgotten argument deletes everything."""
     request = kv_pb2.DeleteRangeRequest(dry_run=check_bool("dry_run", dry_run))
     if (prefix is None) == (start is None and end is None):
-        raise InvalidRequest("QUERY_INVALID", 'delete_range takes either prefix=, or start= and end=; prefix="" is all')
+        raise InvalidRequest(
+            Reason.QUERY_INVALID, 'delete_range takes either prefix=, or start= and end=; prefix="" is all'
+        )
     select(request, prefix, start, end)
     return request
 
@@ -404,7 +410,7 @@ def watch_request(
 ) -> kv_pb2.WatchRequest:
     """Without a key, a prefix and an index entry, it selects all records."""
     if (key, prefix, index).count(None) < 2:
-        raise InvalidRequest("QUERY_INVALID", "a watch takes only one of: a key; prefix=; index=")
+        raise InvalidRequest(Reason.QUERY_INVALID, "a watch takes only one of: a key; prefix=; index=")
     request = kv_pb2.WatchRequest(with_previous=check_bool("with_previous", with_previous))
     if key is not None:
         request.key = to_bytes("key", key)
@@ -420,7 +426,7 @@ def watch_request(
 def change_of(change: kv_pb2.Change) -> Change:
     """Raises Unsupported if this version does not know the kind."""
     if change.kind not in CHANGE_KINDS:
-        raise Unsupported("UNIMPLEMENTED", f"this client does not know changes of kind {change.kind}")
+        raise Unsupported(Reason.UNIMPLEMENTED, f"this client does not know changes of kind {change.kind}")
     record, previous = optional_record(change.record), optional_record(change.previous)
     return Change(CHANGE_KINDS[change.kind], change.key, change.partition, change.version, record, previous)
 
@@ -432,7 +438,7 @@ def optional_record(field: kv_pb2.Record) -> Record | None:
 def scan_request(prefix: Text | None, start: Text | None, end: Text | None) -> kv_pb2.ScanRequest:
     """Creates a scan of the keys with a prefix, or with start <= key < end. Without these, of all keys."""
     if prefix is not None and (start is not None or end is not None):
-        raise InvalidRequest("QUERY_INVALID", "a scan takes only one of: prefix=; start= and end=")
+        raise InvalidRequest(Reason.QUERY_INVALID, "a scan takes only one of: prefix=; start= and end=")
     scan = kv_pb2.ScanRequest()
     select(scan, prefix, start, end)
     return scan
@@ -444,7 +450,7 @@ def segment_of(segment: tuple[int, int]) -> kv_pb2.Segment:
         raise wrong_type("segment", "a pair of a number and a total, like (0, 4)", segment)
     number, total = check_int("the number of a segment", segment[0]), check_int("the total of segments", segment[1])
     if not 0 <= number < total <= PARTITIONS_MAX:
-        raise InvalidRequest("QUERY_INVALID", f"there is no segment {number} of {total}: they are numbered from 0")
+        raise InvalidRequest(Reason.QUERY_INVALID, f"there is no segment {number} of {total}: they are numbered from 0")
     return kv_pb2.Segment(number=number, total=total)
 
 
@@ -483,7 +489,7 @@ def record_of(key: bytes, answer: kv_pb2.GetResponse) -> Record:
 def resolution_of(answer: kv_pb2.ResolveResponse) -> Resolution:
     """Raises Unsupported if this version does not know the outcome."""
     if answer.outcome not in OUTCOMES:
-        raise Unsupported("UNIMPLEMENTED", f"this client does not know the outcome {answer.outcome}")
+        raise Unsupported(Reason.UNIMPLEMENTED, f"this client does not know the outcome {answer.outcome}")
     succeeded = answer.succeeded if answer.HasField("succeeded") else None
     return Resolution(OUTCOMES[answer.outcome], tuple(map(mutation_result_of, answer.results)), succeeded)
 
@@ -503,7 +509,7 @@ def matches_of(page: kv_pb2.GetByIndexResponse, *, with_records: bool) -> list[M
 
 def match_of(match: kv_pb2.Match, stale: bool, behind_ms: int | None) -> Match[Record]:
     if not match.HasField("record"):
-        raise Unsupported("UNIMPLEMENTED", "the node returned a match without the requested record")
+        raise Unsupported(Reason.UNIMPLEMENTED, "the node returned a match without the requested record")
     return Match(match.key, match.index_value, found_record(match.record, stale, behind_ms), stale, behind_ms)
 
 

@@ -6,7 +6,7 @@ from typing import Generic, TypeVar
 import grpc
 
 from ...channels import ChannelTls
-from ...errors import RingholdError
+from ...errors import Reason, RingholdError
 from ...status import REFUSED_STREAM, from_rpc_error
 from .channels import RECONNECT_S_MAX, now_s
 from .tls import ClientTls, explain_failure
@@ -38,11 +38,11 @@ class ChannelPool(Generic[Opened]):
     def record_failure(self, address: str, error: grpc.RpcError) -> RingholdError:
         """Returns the error of a failed call. The next attempt gets a new channel if that may help."""
         failure = from_rpc_error(error)
-        is_unreachable = failure.reason == "NO_ENDPOINT" and REFUSED_STREAM not in failure.message
+        is_unreachable = failure.reason == Reason.NO_ENDPOINT and REFUSED_STREAM not in failure.message
         if is_unreachable and self.tls and (changed := self.tls.changed()):
             self.tls = changed
             self.take_all()
-        elif (is_unreachable or failure.reason == "CLUSTER_MISMATCH") and is_name(address):
+        elif (is_unreachable or failure.reason == Reason.CLUSTER_MISMATCH) and is_name(address):
             # The name may have a new address. A channel does not ask for it while it is connected to the old one, and
             # pauses for up to two minutes if the name has had none.
             now = now_s()

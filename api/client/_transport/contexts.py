@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any
 
-from ...errors import InvalidRequest
+from ...errors import InvalidRequest, Reason
 from ...files import read_plain_utf8
 from .._core.access import check_token
 from .tls import Tls
@@ -146,4 +146,4 @@ def read_text(path: Path, bytes_max: int) -> str:
 
 
 def invalid(path: Path, reason: str) -> InvalidRequest:
-    return InvalidRequest("ARGUMENT_INVALID", f"{path} can't be used: {reason}")
+    return InvalidRequest(Reason.ARGUMENT_INVALID, f"{path} can't be used: {reason}")

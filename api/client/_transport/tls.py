@@ -11,7 +11,7 @@ import grpc
 
 from ...arguments import wrong_type
 from ...channels import ChannelTls
-from ...errors import InvalidRequest, RingholdError, error_for
+from ...errors import InvalidRequest, Reason, RingholdError, error_for
 from ...files import read_pem
 
 FilePath: TypeAlias = str | os.PathLike[str]
@@ -111,7 +111,7 @@ def make_context(files: Tls) -> ssl.SSLContext:
 
 
 def unusable(message: str) -> InvalidRequest:
-    return InvalidRequest("ARGUMENT_INVALID", message)
+    return InvalidRequest(Reason.ARGUMENT_INVALID, message)
 
 
 def explain_failure(error: RingholdError, tls: ClientTls | None) -> RingholdError:
@@ -121,7 +121,7 @@ def explain_failure(error: RingholdError, tls: ClientTls | None) -> RingholdErro
     >>> explain_failure(failed, None).message[:58]
     'the endpoint may require TLS, and the client has no `tls`:'
     """
-    advice = advice_for(error.message, tls) if error.reason == "NO_ENDPOINT" else ""
+    advice = advice_for(error.message, tls) if error.reason == Reason.NO_ENDPOINT else ""
     return error_for(error.reason, f"{advice}: {error.message}", error.details) if advice else error
 
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 from math import inf
 
 from ...arguments import wrong_type
-from ...errors import AccessDenied
+from ...errors import AccessDenied, Reason
 from .._core.access import check_token, credentials
 from .._core.calls import ATTEMPT_S_MIN, AttemptFailed, Event, SendRequest
 from .._core.routing import Metadata
@@ -44,7 +44,7 @@ class TokenSupply:
 
     def after(self, sent: SendRequest, event: Event, sent_at: float) -> SendRequest | Event:
         """The event, or the request to send instead if the node has refused the token and there is a new one."""
-        if not isinstance(event, AttemptFailed) or event.error.reason != "UNAUTHENTICATED":
+        if not isinstance(event, AttemptFailed) or event.error.reason != Reason.UNAUTHENTICATED:
             self._new_tokens_refused = 0
             return event
         refused, *rest = sent.metadata
@@ -72,6 +72,6 @@ class TokenSupply:
 
     def _denied(self, reason: str) -> AttemptFailed:
         message = f"{reason}, and fetching one has failed: {type(self._failure).__name__}: {self._failure}"
-        error = AccessDenied("UNAUTHENTICATED", message)
+        error = AccessDenied(Reason.UNAUTHENTICATED, message)
         error.__cause__ = self._failure
         return AttemptFailed(error)

@@ -6,7 +6,7 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple, TypeAlias
 
-from ....api.errors import Overloaded
+from ....api.errors import Overloaded, Reason
 from ...replication.groups import Groups
 from ...replication.pending import NotLeader
 from ...runtime.backlog_limit import BacklogLimit
@@ -112,7 +112,7 @@ class LocalQueries:
         arrived_at, backlog = now(), self._backlog + 1
         if arrived_at < limit.until and backlog > limit.limit:
             self.refused += 1
-            raise Overloaded("OVERLOADED", "too many queries wait on this node", {"retry_after_ms": "100"})
+            raise Overloaded(Reason.OVERLOADED, "too many queries wait on this node", {"retry_after_ms": "100"})
         self._backlog += 1
         try:
             return await self._query_when_free(groups, spec, select)
@@ -135,7 +135,7 @@ class LocalQueries:
                 except RowsDamaged as error:
                     damaged[error.group] = None
                 await asyncio.sleep(0)
-        raise Overloaded("OVERLOADED", "too many concurrent queries on this node", {"retry_after_ms": "100"})
+        raise Overloaded(Reason.OVERLOADED, "too many concurrent queries on this node", {"retry_after_ms": "100"})
 
     def _with_lost_groups(self, answer: NodeAnswer, damaged: Iterable[int]) -> NodeAnswer:
         """Add the groups whose replica here is lost or has damaged rows."""

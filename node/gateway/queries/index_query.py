@@ -16,7 +16,7 @@ from functools import cache, lru_cache, partial
 from math import ceil, exp, lgamma, log, log1p, sqrt
 from typing import TypeAlias
 
-from ....api.errors import Incomplete, InvalidRequest, RingholdError
+from ....api.errors import Incomplete, InvalidRequest, Reason, RingholdError
 from ....api.limits import Limits
 from ....api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryReply, QueryRequest, Request
 from ....api.proto.ringhold.v1 import kv_pb2
@@ -304,16 +304,16 @@ def selected_pairs(request: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, limit
             for bound in (start, end):
                 limits.check_index_value(bound or b"")
             if start is not None and end is not None and start > end:
-                raise InvalidRequest("QUERY_INVALID", "the range ends before it starts")
+                raise InvalidRequest(Reason.QUERY_INVALID, "the range ends before it starts")
             return keyspace.range_bounds(start, end)
-    raise InvalidRequest("QUERY_INVALID", "the query has no value, prefix or range")
+    raise InvalidRequest(Reason.QUERY_INVALID, "the query has no value, prefix or range")
 
 
 def filters_of(request: kv_pb2.GetByIndexRequest, limits: Limits) -> list[Bounds]:
     """The further conditions of a query, as in `QuerySpec.where`. Raises InvalidRequest."""
     if len(request.where) > FILTERS_MAX:
         message = f"a query has at most {FILTERS_MAX} further conditions, this one has {len(request.where)}"
-        raise InvalidRequest("QUERY_INVALID", message, {"limit": str(FILTERS_MAX)})
+        raise InvalidRequest(Reason.QUERY_INVALID, message, {"limit": str(FILTERS_MAX)})
     return [keyspace.entry_range(each.index, selected_pairs(each, limits)) for each in request.where]
 
 
@@ -327,7 +327,7 @@ def page_limit(asked: int, limits: Limits) -> int:
     items_max = limits.page_items_max
     if asked > items_max:
         message = f"a page has at most {items_max} items, {asked} were requested"
-        raise InvalidRequest("PAGE_LIMIT_TOO_LARGE", message, {"limit": str(items_max), "asked": str(asked)})
+        raise InvalidRequest(Reason.PAGE_LIMIT_TOO_LARGE, message, {"limit": str(items_max), "asked": str(asked)})
     return asked or min(PAGE_ITEMS_DEFAULT, items_max)
 
 
@@ -398,7 +398,7 @@ def is_stale(consistency: kv_pb2.Consistency) -> bool:
     """Whether a read may miss the latest writes. Raises InvalidRequest for an unknown consistency level."""
     if consistency not in CONSISTENCIES:
         message = f"unknown consistency {consistency}: reads are linearizable (1) or stale (2)"
-        raise InvalidRequest("CONSISTENCY_INVALID", message, {"consistency": str(consistency)})
+        raise InvalidRequest(Reason.CONSISTENCY_INVALID, message, {"consistency": str(consistency)})
     return consistency == kv_pb2.CONSISTENCY_STALE
 
 
@@ -496,4 +496,4 @@ def incomplete_error(missing: Sequence[int]) -> RingholdError:
     """The error for groups that did not answer."""
     names = ", ".join(str(partition_of_group(group)) for group in missing)
     message = f"{len(missing)} partitions did not answer in time: {names}"
-    return Incomplete("INCOMPLETE", message, {"missing": names.replace(" ", "")})
+    return Incomplete(Reason.INCOMPLETE, message, {"missing": names.replace(" ", "")})

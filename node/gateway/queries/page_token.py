@@ -13,7 +13,7 @@ from struct import pack
 
 from xxhash import xxh3_64_digest
 
-from ....api.errors import InvalidRequest
+from ....api.errors import InvalidRequest, Reason
 from ...storage.keyspace import Bounds, split_pair
 
 FORMAT = 1
@@ -60,4 +60,4 @@ def decode(token: bytes, checksum: bytes) -> bytes:
 
 
 def invalid_token(message: str) -> InvalidRequest:
-    return InvalidRequest("BAD_PAGE_TOKEN", message)
+    return InvalidRequest(Reason.BAD_PAGE_TOKEN, message)

@@ -7,7 +7,7 @@ A scan is a query whose pairs are keys. Nodes are queried, and their answers mer
 from collections.abc import Sequence
 from typing import TypeAlias
 
-from ....api.errors import InvalidRequest
+from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology, group_of_partition
@@ -70,12 +70,12 @@ def check_selection(request: RangeRequest, limits: Limits) -> None:
     """Raises InvalidRequest if the request selects no keys, or has a bound that no key can have."""
     kind = request.WhichOneof("match")
     if kind is None:
-        raise InvalidRequest("QUERY_INVALID", "the request has no prefix or range")
+        raise InvalidRequest(Reason.QUERY_INVALID, "the request has no prefix or range")
     for bound in (request.prefix, request.range.start, request.range.end):
         if len(bound) > limits.key_bytes_max:
-            raise too_large("KEY_TOO_LARGE", "a bound of the keys", len(bound), limits.key_bytes_max)
+            raise too_large(Reason.KEY_TOO_LARGE, "a bound of the keys", len(bound), limits.key_bytes_max)
     if request.range.HasField("end") and request.range.start > request.range.end:
-        raise InvalidRequest("QUERY_INVALID", "the range ends before it starts")
+        raise InvalidRequest(Reason.QUERY_INVALID, "the range ends before it starts")
 
 
 def selected_keys(request: RangeRequest) -> Bounds:
@@ -95,7 +95,7 @@ def selected_groups(request: PageRequest, topology: Topology) -> Sequence[int]:
             f"there is no segment {number} of {total}: segments are numbered from 0, "
             f"and their total is a power of two from 1 to {partitions}"
         )
-        raise InvalidRequest("QUERY_INVALID", message, {"limit": str(partitions)})
+        raise InvalidRequest(Reason.QUERY_INVALID, message, {"limit": str(partitions)})
     size = partitions // total
     return [group_of_partition(partition) for partition in range(number * size, (number + 1) * size)]
 

@@ -5,7 +5,7 @@ docs/protocols/errors.md describes the error that the client receives.
 
 from collections.abc import Sequence
 
-from ....api.errors import DataLoss
+from ....api.errors import DataLoss, Reason
 from ....ring.topology import SYSTEM_GROUP, partition_of_group
 from ...runtime.clock import Clock
 from .leader_cache import LeaderCache
@@ -56,7 +56,7 @@ def no_healthy_replica(groups: Sequence[int]) -> DataLoss:
     """The error for groups without a healthy replica. Its details name the first of them."""
     names = ", ".join(map(group_name, groups))
     details = {} if groups[0] == SYSTEM_GROUP else {"partition": str(partition_of_group(groups[0]))}
-    return DataLoss("NO_HEALTHY_REPLICA", f"no healthy replica is left of {names}", details)
+    return DataLoss(Reason.NO_HEALTHY_REPLICA, f"no healthy replica is left of {names}", details)
 
 
 def group_name(group: int) -> str:

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from typing import TypeAlias, TypeGuard
 
 from ....api.commands import MUTATIONS_PER_COMMAND_MAX
-from ....api.errors import InDoubt, RingholdError, in_doubt
+from ....api.errors import InDoubt, Reason, RingholdError, in_doubt
 from ....api.proto.ringhold.internal.v1.peer_pb2 import ProposeRequest, Reply, Request
 from ...peers.exchange import RequestLost, RequestNotSent
 from ...replication.groups import Groups
@@ -65,7 +65,7 @@ class OrderedCommands:
             if len(outcomes) == start:
                 is_repeated = start < proposed
                 outcomes.append(await self._run_one(group, commands[start], deadline, is_repeated=is_repeated))
-                if isinstance(refusal := outcomes[-1], RingholdError) and refusal.reason == "OVERLOADED":
+                if isinstance(refusal := outcomes[-1], RingholdError) and refusal.reason == Reason.OVERLOADED:
                     outcomes += [refusal] * (len(commands) - len(outcomes))
         return outcomes
 

@@ -4,7 +4,7 @@ import random
 from dataclasses import dataclass
 
 from ....api.backoff import longest_pause_s
-from ....api.errors import InDoubt, InvalidRequest, Overloaded, RingholdError, Unavailable, in_doubt
+from ....api.errors import InDoubt, InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, in_doubt
 from ....ring.topology import SYSTEM_GROUP, partition_of_group
 from ...peers.exchange import RequestLost, RequestNotSent
 from ...replication.pending import AnchorOutOfRange, NotLeader
@@ -130,9 +130,11 @@ class Attempts:
         if self.is_outcome_unknown:
             return self._in_doubt_error()
         if self._is_resolve:
-            return InvalidRequest("ANCHOR_INVALID", "the anchor is far ahead of the partition's log time", log_time)
+            return InvalidRequest(
+                Reason.ANCHOR_INVALID, "the anchor is far ahead of the partition's log time", log_time
+            )
         message = "the anchor is outside the deduplication window; this attempt was not applied"
-        return InvalidRequest("REQUEST_EXPIRED", message, log_time)
+        return InvalidRequest(Reason.REQUEST_EXPIRED, message, log_time)
 
     def _update_leader(self, error: Exception) -> None:
         """Follow a redirect. If the attempt reached no leader and was not redirected, select the next replica."""
@@ -163,7 +165,7 @@ class Attempts:
         details = {"needed": str(needed), "alive": str(alive)}
         if self._group != SYSTEM_GROUP:
             details["partition"] = str(partition_of_group(self._group))
-        return Unavailable("NO_QUORUM", message, details)
+        return Unavailable(Reason.NO_QUORUM, message, details)
 
     def _in_doubt_error(self) -> InDoubt:
         assert self._command is not None, "only the outcome of a command can be unknown"
@@ -177,4 +179,4 @@ class Attempts:
 
 def isolated_error(consequence: str) -> Unavailable:
     """The error for a client that should ask another node, because this one is isolated."""
-    return Unavailable("NO_PEERS", f"this node has no connection to any other node; {consequence}")
+    return Unavailable(Reason.NO_PEERS, f"this node has no connection to any other node; {consequence}")

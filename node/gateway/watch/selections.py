@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from ....api.errors import InvalidRequest
+from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from ...statemachine.history import StoredChange
@@ -55,7 +55,7 @@ def selection_of(request: kv_pb2.WatchRequest, limits: Limits) -> Selection:
         case "index":
             limits.check_indexes([(request.index.name, request.index.value)])
             return Selection("index", request.index.value, request.index.name)
-    raise InvalidRequest("QUERY_INVALID", "the watch has no key, prefix or index entry")
+    raise InvalidRequest(Reason.QUERY_INVALID, "the watch has no key, prefix or index entry")
 
 
 def entries_of(change: StoredChange) -> list[tuple[str, bytes]]:

@@ -13,7 +13,7 @@ from itertools import islice
 from math import ceil
 from typing import TypeAlias, cast
 
-from ....api.errors import Compacted, InvalidRequest, Overloaded, RingholdError, Unavailable
+from ....api.errors import Compacted, InvalidRequest, Overloaded, Reason, RingholdError, Unavailable
 from ....api.limits import KIB, MIB, Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....api.status import to_operation_error
@@ -85,7 +85,7 @@ class Watches:
         """A caller may have as many watches as are still free, which leaves room for others. Raises Overloaded."""
         if self._by_caller[caller] >= self.limits.watches_max - self.count:
             message = f"this node has {self.count} watches, {self._by_caller[caller]} of them for this client"
-            raise Overloaded("OVERLOADED", message, {"retry_after_ms": "1000"})
+            raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "1000"})
         self._by_caller[caller] += weight_of(watcher)
         self.count += weight_of(watcher)
 
@@ -174,7 +174,7 @@ class WatchStream:
                 await self._wait()
             if response is not None:
                 return response
-        raise Unavailable("DRAINING", "this node is stopping; continue at another one from the last token")
+        raise Unavailable(Reason.DRAINING, "this node is stopping; continue at another one from the last token")
 
     def _enqueue(self, watcher: Watcher) -> None:
         self._ready[watcher] = None
@@ -323,7 +323,7 @@ def compacted_error(answers: Mapping[int, GroupChanges], positions: Mapping[int,
         if answer.compacted > positions[group]:
             partition, oldest = partition_of_group(group), answer.compacted + 1
             return Compacted(
-                "COMPACTED",
+                Reason.COMPACTED,
                 f"the watch needs version {positions[group] + 1} of partition {partition}, whose history begins at "
                 f"{oldest}: start a new watch, then read the records again",
                 {"partition": str(partition), "oldest_version": str(oldest)},
@@ -338,4 +338,4 @@ def positions_in(token: bytes, selection: Selection, groups: Sequence[int], topo
         is_valid = any(checksum == each.checksum(topology.cluster_id) for each in (selection, ANY_SELECTION))
         if is_valid and all(partition_of_group(group) in revisions for group in groups):
             return {group: revisions[partition_of_group(group)] for group in groups}
-    raise InvalidRequest("BAD_WATCH_TOKEN", "the token belongs to another key, prefix, index entry or cluster")
+    raise InvalidRequest(Reason.BAD_WATCH_TOKEN, "the token belongs to another key, prefix, index entry or cluster")

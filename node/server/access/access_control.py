@@ -7,7 +7,7 @@ from google.protobuf.message import Message
 from google.protobuf.text_format import MessageToString
 
 from ....api.addresses import is_loopback
-from ....api.errors import AccessDenied, RingholdError, Unavailable, error_for
+from ....api.errors import AccessDenied, Reason, RingholdError, Unavailable, error_for
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ....api.proto.ringhold.v1 import auth_pb2
 from ....gossip.cluster_secrets import ClusterSecrets
@@ -158,15 +158,15 @@ class AccessControl:
         try:
             # First, because a token that this node does not know may be a new one, which another node accepts.
             if not self._are_rules_current() and method not in DIAGNOSTIC_METHODS:
-                raise error_for("RULES_OUTDATED", RULES_OUTDATED)
+                raise error_for(Reason.RULES_OUTDATED, RULES_OUTDATED)
             permissions = self._authentication.user_of(metadata, certificate_user)
             if permissions is not None:
                 user = permissions.user
                 check(permissions, request)
             elif method == FIRST_USER_METHOD and not is_from_this_machine(peer()):
-                raise error_for("NOT_LOCAL", "the first user must be created on the machine of a node")
+                raise error_for(Reason.NOT_LOCAL, "the first user must be created on the machine of a node")
             elif self._needs_users and not is_from_this_machine(peer()):
-                raise error_for("NOT_LOCAL", NO_USERS)
+                raise error_for(Reason.NOT_LOCAL, NO_USERS)
         except (AccessDenied, Unavailable) as error:
             self._log_refusal(method, user, peer(), error)
             raise

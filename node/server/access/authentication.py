@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from hashlib import sha256
 from time import time
 
-from ....api.errors import error_for
+from ....api.errors import Reason, error_for
 from ....ring.access import TOKEN_ID_CHARACTERS, AccessRules, Permissions
 
 SCHEME = "bearer "
@@ -46,14 +46,16 @@ class Authentication:
             if name == "authorization":
                 expires_at_ms, owner = self._known_credentials.get(value) or self._find_token(value)
                 if expires_at_ms and self._now_ms() >= expires_at_ms:
-                    raise error_for("UNAUTHENTICATED", f"the token of user {owner.user} has expired")
+                    raise error_for(Reason.UNAUTHENTICATED, f"the token of user {owner.user} has expired")
                 return owner
         user = certificate_user()
         if user is None:
-            raise error_for("UNAUTHENTICATED", "the request has no token, which this cluster requires")
+            raise error_for(Reason.UNAUTHENTICATED, "the request has no token, which this cluster requires")
         permissions = self._permissions.get(user)
         if permissions is None:
-            raise error_for("UNAUTHENTICATED", f"there is no user {user}, for whom the client's certificate was issued")
+            raise error_for(
+                Reason.UNAUTHENTICATED, f"there is no user {user}, for whom the client's certificate was issued"
+            )
         return permissions
 
     def _index(self, rules: AccessRules) -> None:
@@ -66,7 +68,9 @@ class Authentication:
         """The expiry and the user of the token in a header. Raises AccessDenied (UNAUTHENTICATED)."""
         token = self._tokens.get(token_hash(header))
         if token is None:
-            raise error_for("UNAUTHENTICATED", "the token is not valid: it was revoked, or belongs to another cluster")
+            raise error_for(
+                Reason.UNAUTHENTICATED, "the token is not valid: it was revoked, or belongs to another cluster"
+            )
         expires_at_ms, user = token
         found = expires_at_ms, self._permissions[user]
         if len(self._known_credentials) < CREDENTIALS_MAX:
@@ -78,7 +82,7 @@ def token_hash(header: str | bytes) -> bytes:
     """The hash of the token in an authorization header. Raises AccessDenied (UNAUTHENTICATED)."""
     credentials = header if isinstance(header, str) else header.decode(errors="replace")
     if credentials[: len(SCHEME)].lower() != SCHEME:
-        raise error_for("UNAUTHENTICATED", "the authorization header is not of the form `Bearer TOKEN`")
+        raise error_for(Reason.UNAUTHENTICATED, "the authorization header is not of the form `Bearer TOKEN`")
     return sha256(credentials[len(SCHEME) :].strip().encode(errors="replace")).digest()
 
 

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from google.protobuf.message import Message
 
-from ....api.errors import RateLimited
+from ....api.errors import RateLimited, Reason
 from ....api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import AccessRules, Permissions
@@ -95,4 +95,6 @@ def cost_of(request: Message) -> tuple[int, int]:
 def rate_limited(user: str, limit: str, rate: int, wait_s: float) -> RateLimited:
     wait_ms = ceil(wait_s * 1000)
     message = f"user {user} is limited to {rate} {limit.replace('_', ' ')} per second; retry in {wait_ms} ms"
-    return RateLimited("RATE_LIMITED", message, {"rate": limit, "limit": str(rate), "retry_after_ms": str(wait_ms)})
+    return RateLimited(
+        Reason.RATE_LIMITED, message, {"rate": limit, "limit": str(rate), "retry_after_ms": str(wait_ms)}
+    )

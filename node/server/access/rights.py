@@ -13,7 +13,7 @@ from typing import Any, Final, TypeAlias
 from google.protobuf.message import Message
 
 from ....api.access import grant_messages
-from ....api.errors import RingholdError, error_for, format_key
+from ....api.errors import Reason, RingholdError, error_for, format_key
 from ....api.proto.ringhold.v1 import auth_pb2, kv_pb2
 from ....api.status import to_operation_error
 from ....api.transactions import keys_of_transaction
@@ -35,7 +35,7 @@ def require(permissions: Permissions, right: Right, subject: bytes = b"") -> Non
     if not permissions.allows(right, subject):
         what = f" {format_key(subject)}" if subject else ""
         raise error_for(
-            "PERMISSION_DENIED", f"user {permissions.user} does not have the right {right}{what}", {"right": right}
+            Reason.PERMISSION_DENIED, f"user {permissions.user} does not have the right {right}{what}", {"right": right}
         )
 
 
@@ -66,7 +66,7 @@ def needs_for_range(*rights: Right) -> Check:
         for right in rights:
             if not any(keys_with_prefix(prefix).includes(selected) for prefix in permissions.prefixes[right]):
                 message = f"user {permissions.user} does not have the right {right} for all selected keys"
-                raise error_for("PERMISSION_DENIED", message, {"right": right})
+                raise error_for(Reason.PERMISSION_DENIED, message, {"right": right})
 
     return check
 

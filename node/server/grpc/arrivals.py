@@ -11,7 +11,7 @@ import asyncio
 from collections import Counter, deque
 from typing import Protocol
 
-from ....api.errors import Overloaded
+from ....api.errors import Overloaded, Reason
 
 WAITING_MAX = 1_024
 """Messages that have not been asked for. gRPC may hold one window of each."""
@@ -119,11 +119,11 @@ class Arrivals:
             self._start_waiting()
         for arrival in [each for each, (_, tick) in self._slow.items() if self._tick - tick > self._slow_ticks_max]:
             self.end(arrival)
-            arrival.refuse(Overloaded("OVERLOADED", "the request did not arrive in time", {"retry_after_ms": "0"}))
+            arrival.refuse(Overloaded(Reason.OVERLOADED, "the request did not arrive in time", {"retry_after_ms": "0"}))
         self._is_ticking = self.receiving > 0
         if self._is_ticking:
             asyncio.get_running_loop().call_later(self._young_s, self._age)
 
 
 def too_many_arriving() -> Overloaded:
-    return Overloaded("OVERLOADED", "too many large requests are arriving at this node", {"retry_after_ms": "100"})
+    return Overloaded(Reason.OVERLOADED, "too many large requests are arriving at this node", {"retry_after_ms": "100"})

@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable
 from typing import Any, TypeAlias
 
-from ....api.errors import AccessDenied, InvalidRequest, Overloaded
+from ....api.errors import AccessDenied, InvalidRequest, Overloaded, Reason
 from ....api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
 from ....ring.access import Permissions, Right
 from ...gateway.watch.streams import WatchStream
@@ -105,7 +105,7 @@ class WatchCall:
                     await self._context.write(message)
             except TimeoutError as error:
                 text = "the stream was not read in time; continue from the last token"
-                raise Overloaded("OVERLOADED", text, {"retry_after_ms": "0"}) from error
+                raise Overloaded(Reason.OVERLOADED, text, {"retry_after_ms": "0"}) from error
             if len(self._unsent) > 1:  # a write returns when the message before it has left
                 self._unsent.popleft()()
 

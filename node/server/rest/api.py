@@ -15,7 +15,7 @@ from aiohttp import HttpVersion11, web
 from aiohttp.http import HttpProcessingError
 
 from ....api.durations import parse_duration
-from ....api.errors import CLUSTER_ID_KEY, RingholdError, error_for
+from ....api.errors import CLUSTER_ID_KEY, Reason, RingholdError, error_for
 from ....api.limits import Limits, too_large
 from ..calls import GrpcCalls
 from ..services import KV
@@ -46,7 +46,7 @@ def check_whole_body(name: str, value: str) -> None:
     if name == "content-range":  # RFC 9110, section 14.5
         raise malformed("a part of a value can't be written: send the whole value, without Content-Range")
     if value.lower() not in ("identity", "chunked"):
-        raise error_for("ENCODING_UNSUPPORTED", f"a body that is compressed by {name.title()} is not accepted")
+        raise error_for(Reason.ENCODING_UNSUPPORTED, f"a body that is compressed by {name.title()} is not accepted")
 
 
 class MethodLookup(NamedTuple):
@@ -139,7 +139,7 @@ class RestApi:
                 self._calls.counters.count(method, error.reason)
             retry = retry_response(call, error) if method == WATCH else None
             response = problem_response(error, call.headers) if retry is None else retry
-            if not request.content.is_eof() or error.reason == "DRAINING":
+            if not request.content.is_eof() or error.reason == Reason.DRAINING:
                 response.force_close()  # the rest of the body may never come; a new connection may reach another node
             return response
         finally:
@@ -153,7 +153,7 @@ class RestApi:
         """Note the headers of the request, and those that each answer has. Raises RingholdError."""
         call.headers += PROTECTIVE_HEADERS
         if self._needs_certificate and not call.request.get_extra_info("peercert"):
-            raise error_for("UNAUTHENTICATED", "this node accepts only clients with a certificate")
+            raise error_for(Reason.UNAUTHENTICATED, "this node accepts only clients with a certificate")
         size = 0
         for name, value in call.request.headers.items():
             lower = name.lower()
@@ -169,17 +169,17 @@ class RestApi:
             else:
                 call.metadata.append((lower, value))
         if size > self._limits.metadata_bytes_max:
-            raise too_large("MESSAGE_TOO_LARGE", "the section of headers", size, self._limits.metadata_bytes_max)
+            raise too_large(Reason.MESSAGE_TOO_LARGE, "the section of headers", size, self._limits.metadata_bytes_max)
         if cluster_id := self._cluster_id():
             call.headers.append((CLUSTER_ID, cluster_id))
 
     def _answer_without_route(self, call: RestCall, path: str) -> web.Response:
         """The answer to OPTIONS, which browsers send first. Raises RingholdError for other methods."""
         if path not in self._routes:
-            raise error_for("UNIMPLEMENTED", "there is no such route; GET / lists all")
+            raise error_for(Reason.UNIMPLEMENTED, "there is no such route; GET / lists all")
         allowed = ", ".join([*self._routes[path], "OPTIONS"])
         if call.request.method != "OPTIONS":
-            raise error_for("METHOD_NOT_ALLOWED", f"this route takes only {allowed}", {"allow": allowed})
+            raise error_for(Reason.METHOD_NOT_ALLOWED, f"this route takes only {allowed}", {"allow": allowed})
         call.headers.append(("Allow", allowed))
         if "Origin" in call.request.headers:
             call.headers += [
@@ -193,11 +193,11 @@ class RestApi:
         """The body. Until the method is called, it counts like an answer that is not read. Raises RingholdError."""
         request, limits = call.request, self._limits
         if route.body is bytes:
-            reason, what, bytes_max = "VALUE_TOO_LARGE", "the value", limits.value_bytes_max
+            reason, what, bytes_max = Reason.VALUE_TOO_LARGE, "the value", limits.value_bytes_max
         elif route.body is None:
-            reason, what, bytes_max = "MESSAGE_MALFORMED", "this route takes no body, but this one", 0
+            reason, what, bytes_max = Reason.MESSAGE_MALFORMED, "this route takes no body, but this one", 0
         else:
-            reason, what, bytes_max = "MESSAGE_TOO_LARGE", "the body", limits.message_bytes_max
+            reason, what, bytes_max = Reason.MESSAGE_TOO_LARGE, "the body", limits.message_bytes_max
         announced = request.content_length
         if announced is not None and announced > bytes_max:
             raise too_large(reason, what, announced, bytes_max)
@@ -213,7 +213,7 @@ class RestApi:
                     if len(body) > bytes_max:
                         raise too_large(reason, f"{what} so far", len(body), bytes_max)
         except TimeoutError as error:
-            raise error_for("BODY_TIMED_OUT", f"the body did not arrive within {call.timeout_s:g} s") from error
+            raise error_for(Reason.BODY_TIMED_OUT, f"the body did not arrive within {call.timeout_s:g} s") from error
         except (OSError, HttpProcessingError, web.RequestPayloadError) as error:
             raise malformed("the body is incomplete, or its chunks are not valid") from error
         return bytes(body)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 
-from ....api.errors import error_for
+from ....api.errors import Reason, error_for
 from . import parameters
 
 PROTECTIVE_HEADERS: Final = (
@@ -47,7 +47,7 @@ class BrowserPolicy:
         """
         if origin not in self.origins:
             message = f"pages of {origin[:SHOWN_MAX]!r} may not use this node; the setting cors_origins allows it"
-            raise error_for("PERMISSION_DENIED", message)
+            raise error_for(Reason.PERMISSION_DENIED, message)
         exposed = ("Access-Control-Expose-Headers", EXPOSED_HEADERS)
         return [("Access-Control-Allow-Origin", origin), exposed, ("Vary", "Origin")]
 
@@ -59,7 +59,7 @@ class BrowserPolicy:
                 f"a node without users and TLS does not answer to the name {name[:SHOWN_MAX]!r}: use its IP address, "
                 "or add the name to the setting http_host_names"
             )
-            raise error_for("PERMISSION_DENIED", message)
+            raise error_for(Reason.PERMISSION_DENIED, message)
 
 
 @lru_cache(maxsize=16)

@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
-from ....api.errors import Code, InvalidRequest, RingholdError, code_of, number_in
+from ....api.errors import Code, InvalidRequest, Reason, RingholdError, code_of, number_in
 from .models import ProblemJson
 from .parameters import ANCHOR
 
@@ -30,25 +30,25 @@ STATUS_BY_CODE: Final[Mapping[Code, int]] = {
 }
 
 STATUS_BY_REASON: Final[Mapping[str, int]] = {
-    "MESSAGE_MALFORMED": 400,
-    "NOT_LOCAL": 403,
-    "METHOD_NOT_ALLOWED": 405,
-    "BODY_TIMED_OUT": 408,
-    "CONDITION_NOT_MET": 412,
-    "BATCH_TOO_LARGE": 413,
-    "MESSAGE_TOO_LARGE": 413,
-    "VALUE_TOO_LARGE": 413,
-    "ENCODING_UNSUPPORTED": 415,
-    "CLUSTER_MISMATCH": 421,
-    "TIMED_OUT": 503,  # nothing was applied, unlike with 504
-    "DISK_FULL": 507,
+    Reason.MESSAGE_MALFORMED: 400,
+    Reason.NOT_LOCAL: 403,
+    Reason.METHOD_NOT_ALLOWED: 405,
+    Reason.BODY_TIMED_OUT: 408,
+    Reason.CONDITION_NOT_MET: 412,
+    Reason.BATCH_TOO_LARGE: 413,
+    Reason.MESSAGE_TOO_LARGE: 413,
+    Reason.VALUE_TOO_LARGE: 413,
+    Reason.ENCODING_UNSUPPORTED: 415,
+    Reason.CLUSTER_MISMATCH: 421,
+    Reason.TIMED_OUT: 503,  # nothing was applied, unlike with 504
+    Reason.DISK_FULL: 507,
 }
 """The reasons for which HTTP has a more precise status than that of their code."""
 
 
 def malformed(message: str) -> InvalidRequest:
     """The error for a request that contradicts api/openapi.json."""
-    return InvalidRequest("MESSAGE_MALFORMED", message)
+    return InvalidRequest(Reason.MESSAGE_MALFORMED, message)
 
 
 def problem_json(error: RingholdError) -> ProblemJson:

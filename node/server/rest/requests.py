@@ -13,7 +13,7 @@ import msgspec
 
 from ....api.client import operations
 from ....api.durations import parse_ttl
-from ....api.errors import InvalidRequest
+from ....api.errors import InvalidRequest, Reason
 from ....api.index_values import encode_index_range, encode_index_value
 from ....api.json_forms import TypeName, parse_index_value, parse_token
 from ....api.limits import Limits
@@ -81,7 +81,7 @@ def index_name(text: str) -> str:
     try:
         return raw_bytes(text).decode()
     except UnicodeDecodeError as error:
-        raise InvalidRequest("INDEX_NAME_INVALID", "the name of an index must be UTF-8") from error
+        raise InvalidRequest(Reason.INDEX_NAME_INVALID, "the name of an index must be UTF-8") from error
 
 
 def consistency_of(*, stale: bool) -> kv_pb2.Consistency:
@@ -95,12 +95,12 @@ def bytes_of(value: str | Mapping[Any, str]) -> bytes:
     try:
         return base64.b64decode(value["base64"], validate=True)
     except ValueError as error:
-        raise InvalidRequest("ARGUMENT_INVALID", f"a text is not base64: {error}") from error
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, f"a text is not base64: {error}") from error
 
 
 def typed_value(kind: str, text: str) -> operations.IndexValue:
     if len(text) > TYPED_CHARACTERS_MAX or not text.isascii():
-        raise InvalidRequest("ARGUMENT_INVALID", f"a {kind} has at most {TYPED_CHARACTERS_MAX} ASCII characters")
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, f"a {kind} has at most {TYPED_CHARACTERS_MAX} ASCII characters")
     return parse_index_value(TypeName(kind), text)
 
 
@@ -137,7 +137,7 @@ def request_id_of(text: str) -> bytes:
 def anchor_missing(where: str) -> InvalidRequest:
     """Each attempt would get an anchor from its gateway, and the same id with another anchor is another request."""
     message = f"with {REQUEST_ID}, {where} is required. Take it from an earlier answer for the key, even a 404"
-    return InvalidRequest("ANCHOR_INVALID", message)
+    return InvalidRequest(Reason.ANCHOR_INVALID, message)
 
 
 def identity_fields(parameters: TransactionParameters) -> Fields:
@@ -155,7 +155,7 @@ def mutation_fields(parameters: MutationParameters) -> Fields:
         "present": expected == "*" or None,
         "version": None if expected in ("", "*") else version_in(expected),
     }
-    condition = only_one(choices, "CONDITION_INVALID", "If-Match and If-None-Match")
+    condition = only_one(choices, Reason.CONDITION_INVALID, "If-Match and If-None-Match")
     return {"key": raw_bytes(parameters.key), "condition": condition or None, **identity_fields(parameters)}
 
 
@@ -198,7 +198,7 @@ def operation_of(operation: models.AnyOperation, limits: Limits) -> kv_pb2.Opera
         "present": operation.if_present or None,
         "version": operation.if_version and int(operation.if_version),
     }
-    condition = only_one(choices, "CONDITION_INVALID", "if_absent, if_present and if_version")
+    condition = only_one(choices, Reason.CONDITION_INVALID, "if_absent, if_present and if_version")
     fields: Fields = {"key": key, "anchor": int(operation.anchor or 0), "condition": condition or None}
     if isinstance(operation, models.DeleteJson):
         return kv_pb2.Operation(delete=fields)
@@ -224,9 +224,9 @@ def comparison_of(comparison: models.ComparisonJson) -> kv_pb2.Comparison:
         "version": comparison.version and int(comparison.version),
         "value": comparison.value,
     }
-    condition = only_one(choices, "CONDITION_INVALID", "exists, version and value")
+    condition = only_one(choices, Reason.CONDITION_INVALID, "exists, version and value")
     if not condition:
-        raise InvalidRequest("CONDITION_INVALID", "a comparison needs one of exists, version and value")
+        raise InvalidRequest(Reason.CONDITION_INVALID, "a comparison needs one of exists, version and value")
     if comparison.value is not None:
         return kv_pb2.Comparison(key=key, value=bytes_of(comparison.value))
     return kv_pb2.Comparison(key=key, condition=condition)
@@ -241,8 +241,8 @@ def key_selection(parameters: RangeParameters) -> Fields:
     prefix, start, end = (
         None if text is None else raw_bytes(text) for text in (parameters.prefix, parameters.start, parameters.end)
     )
-    match = only_one({"prefix": prefix, "range": range_of(start, end)}, "QUERY_INVALID", "prefix and from/to")
-    return {**(match or {"prefix": b""}), "page_token": parse_token(parameters.page_token, "BAD_PAGE_TOKEN")}
+    match = only_one({"prefix": prefix, "range": range_of(start, end)}, Reason.QUERY_INVALID, "prefix and from/to")
+    return {**(match or {"prefix": b""}), "page_token": parse_token(parameters.page_token, Reason.BAD_PAGE_TOKEN)}
 
 
 def value_selection(
@@ -257,7 +257,7 @@ def value_selection(
         "prefix": prefix,
         "range": range_of(*encode_index_range(start, end)),
     }
-    return only_one(choices, "QUERY_INVALID", "eq, prefix and from/to") or {"range": kv_pb2.Range()}
+    return only_one(choices, Reason.QUERY_INVALID, "eq, prefix and from/to") or {"range": kv_pb2.Range()}
 
 
 def filter_of(where: models.FilterJson) -> kv_pb2.IndexFilter:
@@ -270,7 +270,7 @@ def query_of(parameters: MatchParameters) -> kv_pb2.GetByIndexRequest:
     """What a query and a count of its matches have in common."""
     filters = [] if parameters.where is None else decode_json(raw_bytes(parameters.where), models.Filters, "where")
     if parameters.type is not None and parameters.prefix is not None:
-        raise InvalidRequest("QUERY_INVALID", "a prefix has no type")
+        raise InvalidRequest(Reason.QUERY_INVALID, "a prefix has no type")
     equals, start, end = (
         None if text is None else parameter_value(text, parameters.type)
         for text in (parameters.eq, parameters.start, parameters.end)
@@ -280,7 +280,7 @@ def query_of(parameters: MatchParameters) -> kv_pb2.GetByIndexRequest:
         index=index_name(parameters.name),
         where=map(filter_of, filters),
         consistency=consistency_of(stale=parameters.stale),
-        page_token=parse_token(parameters.page_token, "BAD_PAGE_TOKEN"),
+        page_token=parse_token(parameters.page_token, Reason.BAD_PAGE_TOKEN),
         **value_selection(equals, prefix, start, end),
     )
 
@@ -292,11 +292,11 @@ def watch_request(parameters: WatchParameters) -> kv_pb2.WatchRequest:
         value = encode_index_value(parameter_value(parameters.eq, parameters.type))
         entry = kv_pb2.IndexEntry(name=index_name(parameters.index), value=value)
     elif (parameters.index, parameters.eq, parameters.type) != (None, None, None):
-        raise InvalidRequest("QUERY_INVALID", "to select an index entry, give both index and eq")
+        raise InvalidRequest(Reason.QUERY_INVALID, "to select an index entry, give both index and eq")
     key, prefix = (None if text is None else raw_bytes(text) for text in (parameters.key, parameters.prefix))
-    match = only_one({"key": key, "prefix": prefix, "index": entry}, "QUERY_INVALID", "key, prefix and index")
+    match = only_one({"key": key, "prefix": prefix, "index": entry}, Reason.QUERY_INVALID, "key, prefix and index")
     return kv_pb2.WatchRequest(
-        token=parse_token(parameters.last_event_id or parameters.after, "BAD_WATCH_TOKEN"),
+        token=parse_token(parameters.last_event_id or parameters.after, Reason.BAD_WATCH_TOKEN),
         with_previous=parameters.with_previous,
         **(match or {"prefix": b""}),
     )

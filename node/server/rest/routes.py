@@ -14,7 +14,7 @@ from aiohttp import web
 from google.protobuf.message import Message
 
 from ....api.durations import parse_duration
-from ....api.errors import TRANSIENT_ERRORS, InvalidRequest, error_for
+from ....api.errors import TRANSIENT_ERRORS, InvalidRequest, Reason, error_for
 from ....api.json_forms import parse_token, token_text
 from ....api.limits import KIB
 from ....api.proto.ringhold.v1 import kv_pb2
@@ -47,7 +47,7 @@ async def get(call: RestCall, given: parameters.GetParameters) -> web.Response |
     record = await call.run(request, kv_pb2.GetResponse)
     if given.if_match and not has_tag(given.if_match, record.version):
         message = f"the condition is not met: the key has version {record.version}"
-        raise error_for("CONDITION_NOT_MET", message, {"current_version": str(record.version)})
+        raise error_for(Reason.CONDITION_NOT_MET, message, {"current_version": str(record.version)})
     call.headers += answers.record_headers(record, index_bytes_max(call.request, given.index_headers))
     if given.if_none_match and has_tag(given.if_none_match, record.version):
         return web.Response(status=304, headers=call.headers)
@@ -242,7 +242,7 @@ async def delete_range(call: RestCall, given: parameters.DeleteRangeParameters) 
     """
     selects_all = not (given.prefix or given.start or given.end is not None)
     if selects_all != given.all:  # an empty prefix is often a variable of a shell that was not set
-        raise InvalidRequest("QUERY_INVALID", "give either a prefix or a range that is not empty, or all=true")
+        raise InvalidRequest(Reason.QUERY_INVALID, "give either a prefix or a range that is not empty, or all=true")
     request, deleted = kv_pb2.DeleteRangeRequest(dry_run=given.dry_run, **requests.key_selection(given)), 0
     try:
         async for page in pages(call, request, kv_pb2.DeleteRangeResponse):
@@ -252,13 +252,13 @@ async def delete_range(call: RestCall, given: parameters.DeleteRangeParameters) 
             raise
         message = f"{deleted} records were deleted before {error.reason}; continue with the page_token in the metadata"
         progress = {"count": str(deleted), "page_token": token_text(request.page_token)}
-        raise error_for("INCOMPLETE", message, {**error.details, **progress}) from error
+        raise error_for(Reason.INCOMPLETE, message, {**error.details, **progress}) from error
     return models.CountJson(count=deleted, next_page_token=token_text(request.page_token) or None)
 
 
 async def list_indexes(call: RestCall, given: parameters.PageParameters) -> models.IndexesJson:
     """List the indexes with their sizes."""
-    request = kv_pb2.ListIndexesRequest(page_token=parse_token(given.page_token, "BAD_PAGE_TOKEN"))
+    request = kv_pb2.ListIndexesRequest(page_token=parse_token(given.page_token, Reason.BAD_PAGE_TOKEN))
     sizes: dict[str, models.IndexSizeJson] = {}
     async for page in pages(call, request, kv_pb2.ListIndexesResponse):
         for index in page.indexes:
