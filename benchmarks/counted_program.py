@@ -23,7 +23,7 @@ from ringhold.api.commands import REQUEST_ID_BYTES
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.statemachine.encoding import Command, encode_set
+from ringhold.node.statemachine.operations import Command, encode_set
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage.engine import WriteBatch
@@ -230,7 +230,7 @@ async def applications(cluster: InProcessCluster, count: int) -> RunOperations:
 
 
 def entry_of_one_set(key: bytes, rng: random.Random) -> stored.LogEntry:
-    command = Command(rng.randbytes(REQUEST_ID_BYTES), 1, encode_set(key, VALUE), 1, grows=True)
+    command = Command(rng.randbytes(REQUEST_ID_BYTES), 1, encode_set(key, VALUE), 1)
     return stored.LogEntry(term=1, log_time_ms=1, commands=[command.encode()])
 
 

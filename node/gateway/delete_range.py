@@ -17,8 +17,8 @@ from ...api.limits import Limits
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.access import Permissions
 from ...ring.topology import Topology, group_of_partition
-from ..statemachine.encoding import DELETE_RANGE, Command, encode_operation
 from ..statemachine.levels import owner_at
+from ..statemachine.operations import DELETE_RANGE, Command, encode_operation
 from ..statemachine.records import RANGE_KEYS_MAX
 from ..storage.keyspace import Bounds
 from .outcomes import applied_outcome

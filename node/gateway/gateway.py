@@ -24,21 +24,9 @@ from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..replication.pending import Applied
 from ..runtime.event_loop import next_slice
-from ..statemachine.encoding import (
-    READ,
-    Command,
-    OperationResult,
-    Outcome,
-    Verdict,
-    decode_row,
-    encode_operation,
-    encode_transaction,
-    key_of,
-    kind_of,
-    may_grow,
-    parse_operations,
-)
+from ..statemachine.encoding import OperationResult, Outcome, Verdict, decode_row
 from ..statemachine.levels import check_enabled, owner_at
+from ..statemachine.operations import READ, Command, encode_operation, encode_transaction, key_of, kind_of
 from .delete_range import RangeDeletes
 from .gathering import Gathering, GatheringRoom
 from .mutations import MutationRequest, fill_result, mutation_result, operation_of, previous_not_allowed, refusal_of
@@ -253,7 +241,7 @@ class Gateway:
                             raise previous_not_allowed()
                         encoded = operation_of(mutation, self._limits)
                         check_enabled(encoded, topology.feature_level)
-                        batch_command.add(position, encoded, grows=kind != "delete")
+                        batch_command.add(position, encoded)
             except RingholdError as error:
                 batch.fail((position,), error)
 
@@ -362,10 +350,9 @@ class Gateway:
     ) -> tuple[OperationResult, kv_pb2.Header]:
         """Check and execute a mutation. Returns its result and the header of the response."""
         request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
-        grows = not isinstance(request, kv_pb2.DeleteRequest)
         topology = self._topology()
         owner = owner_at(topology.feature_level, user)
-        command = Command(request_id, request.anchor, operation_of(request, self._limits), 1, grows, owner=owner)
+        command = Command(request_id, request.anchor, operation_of(request, self._limits), 1, owner=owner)
         check_enabled(command.operations, topology.feature_level)
         partition = partition_of(request.key, topology.partitions)
         applied = await self._router.propose(group_of_partition(partition), command, deadline)
@@ -406,8 +393,8 @@ class Gateway:
         check_enabled(transaction, topology.feature_level)
         partition = only_partition(keys, topology.partitions)
         request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
-        grows, owner = may_grow(parse_operations(transaction)), owner_at(topology.feature_level, user)
-        command = Command(request_id, request.anchor, transaction, len(keys), grows, owner=owner)
+        owner = owner_at(topology.feature_level, user)
+        command = Command(request_id, request.anchor, transaction, len(keys), owner=owner)
         applied = await self._router.propose(group_of_partition(partition), command, deadline)
         return applied_outcome(applied, changes=None), header_of(partition, topology, applied.log_time_ms)
 
@@ -426,18 +413,16 @@ class BatchCommand(msgspec.Struct):
     owner: bytes | None
     positions: list[int] = msgspec.field(default_factory=list)
     operations: list[bytes] = msgspec.field(default_factory=list)
-    grows: bool = False
 
-    def add(self, position: int, operation: bytes, *, grows: bool) -> None:
-        """Add the encoded operation for the one at `position` in the batch. For `grows` see `Command`."""
+    def add(self, position: int, operation: bytes) -> None:
+        """Add the encoded operation for the one at `position` in the batch."""
         self.positions.append(position)
         self.operations.append(operation)
-        self.grows |= grows
 
     def command(self) -> Command:
         """The command for the log."""
         operations = b"".join(self.operations)
-        return Command(self.request_id, self.anchor, operations, len(self.operations), self.grows, owner=self.owner)
+        return Command(self.request_id, self.anchor, operations, len(self.operations), owner=self.owner)
 
 
 class BatchInProgress:

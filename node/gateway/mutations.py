@@ -9,17 +9,19 @@ from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_operation_error
 from ..statemachine.encoding import (
     CONDITION_NOT_MET,
-    DELETE,
-    INCREMENT,
-    INCREMENT_WITH_TTL,
     NOT_A_NUMBER,
     NOT_FOUND,
     NUMBER_OUT_OF_RANGE,
     READS_TOO_LARGE,
+    OperationResult,
+)
+from ..statemachine.operations import (
+    DELETE,
+    INCREMENT,
+    INCREMENT_WITH_TTL,
     TOUCH,
     Condition,
     ConditionKind,
-    OperationResult,
     encode_delete,
     encode_increment,
     encode_set,

@@ -7,7 +7,7 @@ from ...api.errors import InvalidRequest, Reason, format_key
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.hashing import partition_of
-from ..statemachine.encoding import CHECK, CHECK_VALUE, READ, encode_operation
+from ..statemachine.operations import CHECK, CHECK_VALUE, READ, encode_operation
 from .mutations import MutationRequest, condition_of, operation_of, previous_not_allowed
 from .queries.index_query import is_stale
 

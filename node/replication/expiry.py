@@ -15,8 +15,8 @@ from ...api.errors import Overloaded, Unavailable
 from ..raft.replica import Replica
 from ..runtime.clock import Clock
 from ..statemachine.contract import StateMachine
-from ..statemachine.encoding import CHECK, Command, encode_operation
 from ..statemachine.expiry import ReadTime
+from ..statemachine.operations import CHECK, Command, encode_operation
 from ..statemachine.records import RecordStateMachine
 from ..storage.engine import Engine
 from .pending import AnchorOutOfRange, Applied, PendingCommand
@@ -122,7 +122,7 @@ class RecordExpiry:
             if keys:
                 self._last_command[replica.group] = number
             command = Command(b"expiry/%d/%d" % (replica.term, number), log_time_ms, b"".join(checks))
-            outcome = self._propose(replica.group, command.encode(), log_time_ms, len(checks) or 1, grows=False)
+            outcome = self._propose(replica.group, command.encode(), log_time_ms, len(checks) or 1)
             self._pending[number] = replica.group
             outcome.add_done_callback(partial(self._end_command, number))
 

@@ -27,6 +27,7 @@ from ..runtime.log_limit import LogRateLimit
 from ..statemachine.contract import StateMachine, UnknownCommand
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS
 from ..statemachine.expiry import ReadTime
+from ..statemachine.operations import needs_space, parse_command
 from ..statemachine.records import parse_commands
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
@@ -424,15 +425,14 @@ class Groups:
         anchor_ms: int,
         mutations: int = 1,
         *,
-        grows: bool = True,
         ahead_ms_max: int = ANCHOR_AHEAD_MS_MAX,
     ) -> "asyncio.Future[Applied]":
         """Propose a command. The future returns its outcome when the command is committed and applied.
 
         If the same command is already pending here, it is not appended again. The future then has the same outcome.
 
-        `mutations` is the number of mutations in the command. `grows` means that it may need more disk space. If the
-        disk is full such commands are refused, but not in the system group: they may admit the node that brings space.
+        `mutations` is the number of mutations in the command. A full disk rejects commands that need space, but not
+        those of the system group: they may admit the node that brings space.
 
         Raises NotLeader, AnchorOutOfRange, Overloaded or Unavailable if the command was not appended and never will be.
         The future raises NotLeader for the same reason, and LeadershipLost if the outcome is unknown.
@@ -446,7 +446,8 @@ class Groups:
         repeated = self._admission.repeat(command_id)
         if repeated is not None:
             return repeated
-        if (self._support.is_disk_full or self._support.full_disks) and grows and group != SYSTEM_GROUP:
+        is_a_disk_full = self._support.is_disk_full or self._support.full_disks
+        if is_a_disk_full and group != SYSTEM_GROUP and needs_space(parse_command(command).operations):
             self._transfers.check_disk_space(replica, self._clock.now())
         if self._write_loop.refuses_commands and group != SYSTEM_GROUP:
             reason = "the storage engine is written to faster than it can compact its files"

@@ -21,17 +21,8 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader, Row
 from ..storage.keyspace import Kind, dedupe_key, kind_range, prefix
-from .encoding import (
-    Outcome,
-    ParsedCommand,
-    Verdict,
-    decode_outcome,
-    encode_outcome,
-    fingerprint_in,
-    keeps_rows,
-    split_owner,
-    with_owner,
-)
+from .encoding import Outcome, Verdict, decode_outcome, encode_outcome, fingerprint_in
+from .operations import ParsedCommand, keeps_rows, split_owner, with_owner
 from .staged import StagedBatch
 
 DEDUPE_WINDOW_MS = 300_000

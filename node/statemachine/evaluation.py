@@ -1,35 +1,40 @@
-"""Operations whose effect depends on the record that exists: conditional ones, comparisons and increments.
+"""What each kind of operation does to the record that exists.
 
-When their entry is applied, they are refused or become plain operations. At no earlier time is it known what the
+When its entry is applied, an operation is refused or becomes a plain one. At no earlier time is it known what the
 record will be (P2).
 """
 
 import re
+from typing import NamedTuple
 
 from .encoding import (
-    CHECK_VALUE,
     CONDITION_NOT_MET,
-    CONDITIONAL,
-    INCREMENT,
-    INCREMENT_WITH_TTL,
     NO_INDEXES,
     NOT_A_NUMBER,
     NOT_FOUND,
     NUMBER_BYTES,
     NUMBER_OUT_OF_RANGE,
     ROW_HEAD_BYTES,
+    encode_effect,
+    value_of,
+)
+from .operations import (
+    CHECK_VALUE,
+    CONDITIONAL,
+    DELETE,
+    INCREMENT,
+    INCREMENT_WITH_TTL,
+    OPCODES,
+    SET,
     SET_KEEPING_TTL,
     SET_WITH_TTL,
     TOUCH,
-    TTL_IF_NEW,
-    encode_effect,
-    split_condition,
-    value_of,
+    Acts,
+    split_operation,
 )
 
 NUMBER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 NUMBER_MIN, NUMBER_MAX = -(2**63), 2**63 - 1
-NO_TTL = bytes(NUMBER_BYTES)
 
 
 class Refused(Exception):
@@ -40,30 +45,46 @@ class Refused(Exception):
         self.effect = encode_effect(reason, version)
 
 
-def to_plain_operation(kind: int, content: bytes, row: bytes) -> tuple[int, bytes, bytes]:
-    """The kind and the content of a plain operation with the same effect, and the new number of an increment, encoded.
+class PlainOperation(NamedTuple):
+    """What becomes of a record. `kind` is SET or DELETE, or None if the record keeps its content and its version.
 
-    `row` is the payload of the present row without its expiry, empty if there is none. Raises Refused.
-    A result of the kind SET_KEEPING_TTL has only the content of the record.
+    `ttl_ms` is 0 for no TTL, and None if the expiry stays as it is. `number` is the new number of an increment.
+    """
+
+    kind: int | None
+    content: bytes
+    ttl_ms: int | None
+    number: bytes = b""
+
+
+def to_plain_operation(kind: int, rest: bytes, row: bytes) -> PlainOperation | None:
+    """What a valid operation does to its record; None for nothing. Raises Refused.
+
+    `row` is the payload of the present row without its expiry, empty if there is none.
     """
     version = int.from_bytes(row[1:9], "big")
-    if kind & CONDITIONAL:
-        kind ^= CONDITIONAL
-        condition, content = split_condition(content)
-        if not condition.is_met(version):
-            raise Refused(CONDITION_NOT_MET, version)
-    if kind == TOUCH and not row:
-        raise Refused(NOT_FOUND, 0)
-    if kind == CHECK_VALUE and (not row or value_of(row[ROW_HEAD_BYTES:]) != content):
+    condition, ttl_ms, operand = split_operation(kind, rest)
+    kind &= ~CONDITIONAL
+    if condition is not None and not condition.is_met(version):
         raise Refused(CONDITION_NOT_MET, version)
-    ttl, number = NO_TTL, b""
-    if kind in TTL_IF_NEW:
-        ttl, content = content[:NUMBER_BYTES], content[NUMBER_BYTES:]
+    if kind in (SET, SET_WITH_TTL):
+        return PlainOperation(SET, operand, ttl_ms)
+    if kind == DELETE:
+        return PlainOperation(DELETE, b"", 0)
+    if kind == SET_KEEPING_TTL:
+        return PlainOperation(SET, operand, None if row else ttl_ms)
     if kind in (INCREMENT, INCREMENT_WITH_TTL):
-        content, number = incremented(content, row, version)
-    elif kind != SET_KEEPING_TTL:
-        return kind, content, b""
-    return (SET_KEEPING_TTL, content, number) if row else (SET_WITH_TTL, ttl + content, number)
+        content, number = incremented(operand, row, version)
+        return PlainOperation(SET, content, None if row else ttl_ms, number)
+    if kind == TOUCH:
+        if not row:
+            raise Refused(NOT_FOUND, 0)
+        return PlainOperation(None, b"", ttl_ms)
+    if kind == CHECK_VALUE and (not row or value_of(row[ROW_HEAD_BYTES:]) != operand):
+        raise Refused(CONDITION_NOT_MET, version)
+    # No assertion against ON_GROUP: another node can send such an operation in a place where it does not act (P11).
+    assert OPCODES[kind].acts in (Acts.NEVER, Acts.ON_GROUP), f"the kind {kind} has a row of OPCODES, but no effect"
+    return None
 
 
 def incremented(delta: bytes, row: bytes, version: int) -> tuple[bytes, bytes]:

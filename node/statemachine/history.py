@@ -16,8 +16,11 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..storage.checksums import HEADER_BYTES, Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader
 from ..storage.keyspace import history_key
-from .encoding import KEEP_ELASTIC_HISTORY, StoredRecord, decode_row, with_expiry
+from .encoding import StoredRecord, decode_row, with_expiry
+from .operations import KEEP_ELASTIC_HISTORY, KEEP_HISTORY
 from .staged import StagedBatch
+
+KEEPING_HISTORY = (KEEP_HISTORY, KEEP_ELASTIC_HISTORY)
 
 HISTORY_KEPT_MS = 3_600_000
 """How long a group records its changes after the command KEEP_HISTORY."""

@@ -1,33 +1,14 @@
-"""The feature level that each operation needs, so that no replica gets a command that its release can't apply.
+"""Checks the feature level that operations need, so that no replica gets a command that its release can't apply.
 
 Replicas never read the level when they apply a command: they learn of a new level at different times, and would
 diverge. Whatever changes what a replica stores or answers is therefore a new kind of operation or command, with a new
-level here. See docs/upgrade.md.
+level in its row of `OPCODES`. See docs/upgrade.md.
 """
-
-from collections.abc import Mapping
 
 from ...api.errors import Reason, RingholdError, error_for
 from ...ring.access import Permissions
 from ...ring.topology import FEATURE_LEVEL
-from . import encoding
-
-OPERATION_LEVELS: Mapping[int, int] = {
-    encoding.SET: 1,
-    encoding.DELETE: 1,
-    encoding.INCREMENT: 1,
-    encoding.SET_WITH_TTL: 1,
-    encoding.TOUCH: 1,
-    encoding.CHECK: 1,
-    encoding.CHECK_VALUE: 1,
-    encoding.READ: 1,
-    encoding.TRANSACT: 1,
-    encoding.DELETE_RANGE: 1,
-    encoding.KEEP_HISTORY: 1,
-    encoding.SET_KEEPING_TTL: 2,
-    encoding.INCREMENT_WITH_TTL: 2,
-    encoding.KEEP_ELASTIC_HISTORY: 2,
-}
+from .operations import CONDITIONAL, OPCODES, parse_operations
 
 OWNER_LEVEL = 2
 """From this level on, the commands of clients have an owner."""
@@ -40,19 +21,15 @@ def owner_at(feature_level: int, user: Permissions | None) -> bytes | None:
     return b"" if user is None else user.user.encode()
 
 
-def level_of(operations: bytes) -> int:
-    """The lowest feature level that allows all of the encoded operations."""
-    parsed = encoding.parse_operations(operations)
-    return max((OPERATION_LEVELS[kind & ~encoding.CONDITIONAL] for kind, _, _ in parsed), default=1)
-
-
 def check_enabled(operations: bytes, feature_level: int) -> None:
     """Raises Unsupported (FEATURE_NOT_ENABLED) if a cluster at this level must not get the encoded operations.
 
     The gateway calls this, not the leader, which may run the release that lacks the operation.
     """
-    if feature_level < FEATURE_LEVEL and (needed := level_of(operations)) > feature_level:
-        raise not_enabled(needed, feature_level)
+    if feature_level < FEATURE_LEVEL:
+        needed = max((OPCODES[kind & ~CONDITIONAL].level for kind, _, _ in parse_operations(operations)), default=1)
+        if needed > feature_level:
+            raise not_enabled(needed, feature_level)
 
 
 def not_enabled(needed: int, feature_level: int) -> RingholdError:

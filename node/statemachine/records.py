@@ -6,6 +6,7 @@ are written atomically (P4). See docs/storage-format.md.
 
 from collections.abc import Sequence
 from itertools import accumulate
+from operator import itemgetter
 
 from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
@@ -15,54 +16,52 @@ from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, prefix, row_ranges
 from .contract import advance, stage_state
 from .dedupe import DEDUPE_BYTES_MAX, DEDUPE_RECORDS_MAX, DedupeTable
 from .encoding import (
-    BRANCH_SIZES,
     CHANGED,
-    CHECK,
     COUNTED,
     CREATED,
-    DELETE,
-    DELETE_RANGE,
+    EXPIRY_SET,
     FOUND,
-    KEEP_ELASTIC_HISTORY,
-    KEEP_HISTORY,
-    KEEPING_HISTORY,
     NO_INDEXES,
     OTHERWISE,
-    READ,
     READS_TOO_LARGE,
     REFUSED,
     ROW,
     ROW_HEAD_BYTES,
-    SET,
-    SET_KEEPING_TTL,
-    SET_WITH_TTL,
     SIZE_BYTES,
     THEN,
-    TOUCH,
-    TOUCHED,
-    TRANSACT,
     UNCHANGED,
-    Operation,
-    ParsedCommand,
     Verdict,
     decode_row,
     encode_effect,
     encode_outcome,
-    is_read_only,
     lacks_rows,
-    parse_command,
     split_expiry,
     split_indexes,
-    split_ttl,
     without_rows,
 )
 from .entry_progress import EntryProgress
 from .evaluation import Refused, to_plain_operation
 from .expiry import ExpiryIndex, ReadTime
-from .history import NO_EXPIRIES, Expiries, History
+from .history import KEEPING_HISTORY, NO_EXPIRIES, Expiries, History
+from .operations import (
+    BRANCH_SIZES,
+    CHECK,
+    DELETE,
+    DELETE_RANGE,
+    GROUP_KINDS,
+    PLAIN_KINDS,
+    READ,
+    SET,
+    TRANSACT,
+    Operation,
+    ParsedCommand,
+    is_read_only,
+    parse_command,
+)
 from .staged import StagedBatch
 
 NO_EFFECT = bytes([UNCHANGED])
+KIND_OF = itemgetter(0)
 
 READ_BYTES_MAX = 2 * MIB
 """What a transaction may read. Its outcome stores the rows, so that a retry returns the same ones (P3)."""
@@ -182,19 +181,22 @@ class RecordStateMachine:
                 self._remove_expired(operations[progress.operations][1], staged)
                 progress.operations += 1
             progress.version, progress.operations = self.state.revision + 1, 0
-        if not operations or (not self.state.expiring_keys and max(operations)[0] <= DELETE):
+        if not operations or (not self.state.expiring_keys and PLAIN_KINDS.issuperset(map(KIND_OF, operations))):
+            # Nothing that is stored matters to these operations, so they skip `_evaluate`.
             progress.effects += self._change_records(operations[progress.operations :], staged)
             progress.operations = len(progress.effects)
             return progress.operations == len(operations)
-        if operations[0][0] == TRANSACT:
+        kind, key, rest = operations[0]
+        if kind == TRANSACT:
             is_refused = command.owner is not None and self._names_too_much(operations[1:], staged)
             progress.effects = NAMES_TOO_MUCH if is_refused else self._transact(operations, staged)
-        elif operations[0][0] == DELETE_RANGE:
-            progress.effects = self._delete_range(Bounds(*operations[0][1:]), staged)
-        elif operations[0][0] in KEEPING_HISTORY:
-            self.history.keep(operations[0][0])
+        elif kind == DELETE_RANGE:
+            progress.effects = self._delete_range(Bounds(key, rest), staged)
+        elif kind in KEEPING_HISTORY:
+            self.history.keep(kind)
             progress.effects = NO_EFFECT
         else:
+            assert kind not in GROUP_KINDS, f"the kind {kind} has a row of OPCODES, but no effect"
             for operation in operations[progress.operations :]:
                 progress.effects += self._evaluate(operation, staged)
                 progress.operations += 1
@@ -263,30 +265,25 @@ class RecordStateMachine:
 
     def _evaluate(self, operation: Operation, staged: StagedBatch) -> bytes:
         """Apply an operation of any kind to a record that has not expired. Returns its effect."""
-        kind, key, content = operation
-        row, expiry_ms = split_expiry(self._row(key, staged))
+        kind, key, rest = operation
+        row, old_expiry_ms = split_expiry(self._row(key, staged))
         try:
-            kind, content, number = to_plain_operation(kind, content, row)
+            plain = to_plain_operation(kind, rest, row)
         except Refused as refused:
             return refused.effect
-        if CHECK <= kind <= KEEP_HISTORY or kind == KEEP_ELASTIC_HISTORY:
+        if plain is None:
             return NO_EFFECT
-        old_expiry_ms = expiry_ms
-        if expiry_ms:
-            self.expiry_index.detach(key, row, expiry_ms, staged)
-        if kind in (SET_WITH_TTL, TOUCH):
-            ttl_ms, content = split_ttl(content)
-            expiry_ms = ttl_ms and self.state.log_time_ms + ttl_ms
-        elif kind != SET_KEEPING_TTL:
-            expiry_ms = 0
-        if kind == TOUCH:
-            effect = encode_effect(TOUCHED, version_of(row))
+        expiry_ms = old_expiry_ms if plain.ttl_ms is None else plain.ttl_ms and self.state.log_time_ms + plain.ttl_ms
+        if old_expiry_ms:
+            self.expiry_index.detach(key, row, old_expiry_ms, staged)
+        if plain.kind is None:
+            effect = encode_effect(EXPIRY_SET, version_of(row))
         else:
-            plain = DELETE if kind == DELETE else SET, key, content
-            effect = self._change_records([plain], staged, Expiries(old_expiry_ms, expiry_ms))
+            expiries = Expiries(old_expiry_ms, expiry_ms)
+            effect = self._change_records([(plain.kind, key, plain.content)], staged, expiries)
         if expiry_ms:
             self.expiry_index.attach(key, self._row(key, staged), expiry_ms, staged)
-        return bytes([effect[0] | COUNTED]) + number if number else effect
+        return bytes([effect[0] | COUNTED]) + plain.number if plain.number else effect
 
     def _change_records(
         self, operations: Sequence[Operation], staged: StagedBatch, expiries: Expiries = NO_EXPIRIES

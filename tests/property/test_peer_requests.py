@@ -16,7 +16,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     Reply,
     Request,
 )
-from ringhold.node.statemachine.encoding import Command
+from ringhold.node.statemachine.operations import Command
 
 GROUPS = st.integers(0, 4) | st.just(2**32 - 1)
 LIMITS = st.sampled_from([0, 1, 1_000, 2**32 - 1])

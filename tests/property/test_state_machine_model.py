@@ -13,16 +13,10 @@ from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
 from ringhold.node.statemachine.encoding import (
     CONDITION_NOT_MET,
-    CONDITIONAL,
-    DELETE,
-    INCREMENT,
     NOT_A_NUMBER,
     NUMBER_OUT_OF_RANGE,
     ROW_HEAD_BYTES,
-    Condition,
-    ConditionKind,
     IndexEntry,
-    Operation,
     OperationResult,
     StoredRecord,
     Verdict,
@@ -30,8 +24,16 @@ from ringhold.node.statemachine.encoding import (
     decode_outcome,
     decode_row,
     encode_content,
+)
+from ringhold.node.statemachine.operations import (
+    CONDITIONAL,
+    DELETE,
+    INCREMENT,
+    Condition,
+    ConditionKind,
+    Operation,
     parse_command,
-    split_condition,
+    split_operation,
 )
 from ringhold.node.statemachine.records import RecordStateMachine, record_bytes
 from ringhold.node.storage import keyspace
@@ -115,7 +117,7 @@ class Model:
         kind, key, content = operation
         old = self.rows.get(key)
         if kind & CONDITIONAL:
-            condition, content = split_condition(content)
+            condition, _, content = split_operation(kind, content)
             if not is_met(condition, old):
                 return refusal(CONDITION_NOT_MET, old)
             kind -= CONDITIONAL

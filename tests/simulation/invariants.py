@@ -25,7 +25,7 @@ from ringhold.node.raft.support import DRIFT_MAX
 from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.replicas import ReplicaSet
 from ringhold.node.replication.write_loop import WriteLoop
-from ringhold.node.statemachine.encoding import ParsedCommand
+from ringhold.node.statemachine.operations import ParsedCommand
 from ringhold.node.statemachine.records import RecordStateMachine
 
 from . import seams

@@ -13,7 +13,8 @@ from ringhold.node.peers.exchange import RequestLost, RequestNotSent
 from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.pending import ReadAnswer
 from ringhold.node.statemachine.dedupe import DedupeTable
-from ringhold.node.statemachine.encoding import ROW, SET, parse_command
+from ringhold.node.statemachine.encoding import ROW
+from ringhold.node.statemachine.operations import SET, parse_command
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Bounds, Kind
 from ringhold.node.storage.memory import MemoryEngine

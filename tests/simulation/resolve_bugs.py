@@ -8,7 +8,8 @@ from typing import Any
 from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.pending import Applied
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
-from ringhold.node.statemachine.encoding import Command, Verdict, encode_outcome, split_owner
+from ringhold.node.statemachine.encoding import Verdict, encode_outcome
+from ringhold.node.statemachine.operations import Command, split_owner
 from ringhold.node.storage.checksums import verify_checksum
 from ringhold.node.storage.keyspace import dedupe_key
 

@@ -56,11 +56,11 @@ from ringhold.node.snapshots.installer import SnapshotInstaller
 from ringhold.node.snapshots.source import SnapshotSource
 from ringhold.node.statemachine import history, merge, queries, records
 from ringhold.node.statemachine.dedupe import DedupeTable
-from ringhold.node.statemachine.encoding import Condition
 from ringhold.node.statemachine.evaluation import to_plain_operation
 from ringhold.node.statemachine.expiry import ExpiryIndex
 from ringhold.node.statemachine.history import History
 from ringhold.node.statemachine.merge import merge_page
+from ringhold.node.statemachine.operations import Condition
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import verify_checksum

@@ -15,7 +15,7 @@ from ringhold.node.replication.replicas import ReplicaSet
 from ringhold.node.snapshots.chunks import SnapshotRows
 from ringhold.node.snapshots.source import ServedView, SnapshotSource
 from ringhold.node.statemachine.dedupe import DedupeTable
-from ringhold.node.statemachine.encoding import ParsedCommand
+from ringhold.node.statemachine.operations import ParsedCommand
 from ringhold.node.storage.checksums import HEADER_BYTES
 from ringhold.node.storage.engine import Row, WriteBatch
 from ringhold.node.storage.keyspace import Kind, kind_of, kind_range, row_key

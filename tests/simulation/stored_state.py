@@ -6,7 +6,8 @@ from collections.abc import Iterable, Mapping
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.dedupe import SHARES_MINUTE, decode_share
-from ringhold.node.statemachine.encoding import StoredRecord, decode_row, encode_content, split_owner
+from ringhold.node.statemachine.encoding import StoredRecord, decode_row, encode_content
+from ringhold.node.statemachine.operations import split_owner
 from ringhold.node.statemachine.records import record_bytes
 from ringhold.node.storage.checksums import HEADER_BYTES, verify_checksum
 from ringhold.node.storage.engine import Engine

@@ -10,15 +10,9 @@ from simulation.applications import APPLICATION_SEEDS, run_applications
 from simulation.bug_search import is_broken_patch
 from simulation.patches import Replace, patched
 
-from ringhold.node.statemachine.encoding import (
-    CONDITIONAL,
-    Command,
-    decode_outcome,
-    encode_operation,
-    parse_command,
-    split_condition,
-)
+from ringhold.node.statemachine.encoding import decode_outcome
 from ringhold.node.statemachine.history import NO_EXPIRIES
+from ringhold.node.statemachine.operations import CONDITIONAL, Command, encode_operation, parse_command, split_operation
 from ringhold.node.statemachine.records import version_of
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind
@@ -100,11 +94,14 @@ def check_when_proposed(original: Any) -> Any:
     return propose
 
 
+CONDITION_BYTES = 9
+
+
 def without_met_condition(groups: Any, group: int, kind: int, key: bytes, content: bytes) -> bytes:
     if kind & CONDITIONAL:
-        (row,), (condition, rest) = groups.read_stale(group, [key]).rows, split_condition(content)
+        (row,), (condition, _, _) = groups.read_stale(group, [key]).rows, split_operation(kind, content)
         if condition.is_met(version_of(row) if row else 0):
-            return encode_operation(kind ^ CONDITIONAL, key, rest)
+            return encode_operation(kind ^ CONDITIONAL, key, content[CONDITION_BYTES:])
     return encode_operation(kind, key, content)
 
 

@@ -29,15 +29,7 @@ from simulation.simulator import Simulator
 from simulation.test_applications import BUGS as APPLICATION_BUGS
 from simulation.test_linearizability import random_history
 
-from ringhold.node.statemachine.encoding import (
-    INCREMENT,
-    SET,
-    SET_KEEPING_TTL,
-    SET_WITH_TTL,
-    TOUCH,
-    ConditionKind,
-    split_ttl,
-)
+from ringhold.node.statemachine.operations import INCREMENT, TOUCH, ConditionKind
 
 HISTORIES = 1_500
 SECONDS = 8.0
@@ -206,15 +198,15 @@ def count_from_zero(original: Any) -> Any:
     return to_plain
 
 
-def forget_ttl(plain_kind: int, *, of_increments: bool) -> Replace:
-    """Sets or increments that become an operation of this kind store a record without a TTL."""
+def forget_ttl(*, of_increments: bool) -> Replace:
+    """Increments that create a record, or else Sets that should keep its TTL, store it without a TTL."""
 
     def make(original: Any) -> Any:
         def to_plain(kind: int, content: bytes, row: bytes) -> Any:
-            kind, content, number = original(kind, content, row)
-            if kind != plain_kind or bool(number) != of_increments:
-                return kind, content, number
-            return SET, split_ttl(content)[1] if kind == SET_WITH_TTL else content, number
+            plain = original(kind, content, row)
+            if plain is None or bool(plain.number) != of_increments or (plain.ttl_ms is None) == of_increments:
+                return plain
+            return plain._replace(ttl_ms=0)
 
         return to_plain
 
@@ -233,8 +225,8 @@ BUGS: Mapping[str, tuple[seams.Seam, Replace]] = {
     **{f"{kind.name.lower()}_ignored": (seams.CONDITION_IS_MET, ignore_condition(kind)) for kind in ConditionKind},
     "touch_without_effect": (seams.RECORD_STATE_MACHINE_EVALUATE, drop_operations(TOUCH)),
     "increment_counts_from_zero": (seams.RECORDS_TO_PLAIN_OPERATION, count_from_zero),
-    "ttl_not_kept": (seams.RECORDS_TO_PLAIN_OPERATION, forget_ttl(SET_KEEPING_TTL, of_increments=False)),
-    "new_counter_without_ttl": (seams.RECORDS_TO_PLAIN_OPERATION, forget_ttl(SET_WITH_TTL, of_increments=True)),
+    "ttl_not_kept": (seams.RECORDS_TO_PLAIN_OPERATION, forget_ttl(of_increments=False)),
+    "new_counter_without_ttl": (seams.RECORDS_TO_PLAIN_OPERATION, forget_ttl(of_increments=True)),
     "transaction_misses_own_writes": (seams.RECORD_STATE_MACHINE_READ, read_before_the_branch),
     "range_skips_first_key": (seams.RECORD_STATE_MACHINE_DELETE_RANGE, skip_first_key),
     **{

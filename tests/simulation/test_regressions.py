@@ -35,7 +35,8 @@ from ringhold.node.rebalance.topology_changes import TopologyChanges, run_inline
 from ringhold.node.replication.groups import Groups, NodeProcess
 from ringhold.node.replication.pending import AnchorOutOfRange, Applied
 from ringhold.node.replication.raft_storage import load_replica
-from ringhold.node.statemachine.encoding import Command, Verdict, encode_outcome
+from ringhold.node.statemachine.encoding import Verdict, encode_outcome
+from ringhold.node.statemachine.operations import Command
 from ringhold.node.statemachine.queries import QuerySpec
 from ringhold.node.statemachine.topology import encode_change
 from ringhold.node.storage import keyspace

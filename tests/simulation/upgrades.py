@@ -17,7 +17,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.api.proto.ringhold.v1.kv_pb2 import IncrementRequest, ResolveRequest, SetRequest
 from ringhold.node.gateway.gateway import Gateway
-from ringhold.node.statemachine.encoding import CONDITIONAL, KEEP_HISTORY, parse_command
+from ringhold.node.statemachine.operations import CONDITIONAL, KEEP_HISTORY, parse_command
 from ringhold.node.statemachine.topology import decode_change
 from ringhold.node.storage.engine import EngineFailed
 from ringhold.ring.access import permissions_of

@@ -4,16 +4,14 @@ from collections.abc import Sequence
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as records
 from ringhold.node.statemachine.contract import StateMachine
-from ringhold.node.statemachine.encoding import (
-    DELETE,
+from ringhold.node.statemachine.merge import NodeMatches
+from ringhold.node.statemachine.operations import (
     Command,
     Condition,
     encode_delete,
     encode_increment,
     encode_set,
-    kind_of,
 )
-from ringhold.node.statemachine.merge import NodeMatches
 from ringhold.node.statemachine.queries import QuerySpec, query_in_slices
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage import keyspace
@@ -97,5 +95,4 @@ def resolve_of(request_id: bytes, anchor_ms: int) -> bytes:
 
 
 def command_of(*operations: bytes, request_id: bytes, anchor_ms: int = 0) -> bytes:
-    grows = any(kind_of(operation) != DELETE for operation in operations)
-    return Command(request_id, anchor_ms, b"".join(operations), len(operations), grows).encode()
+    return Command(request_id, anchor_ms, b"".join(operations), len(operations)).encode()

@@ -11,9 +11,8 @@ from ....ring.topology import SYSTEM_GROUP
 from ...replication.groups import Groups
 from ...replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
 from ...runtime.clock import Clock
-from ...statemachine.encoding import KEEP_ELASTIC_HISTORY, KEEP_HISTORY, Command, encode_operation
 from ...statemachine.history import HISTORY_KEPT_MS, size_of
-from ...statemachine.levels import OPERATION_LEVELS
+from ...statemachine.operations import KEEP_ELASTIC_HISTORY, KEEP_HISTORY, OPCODES, Command, encode_operation
 from ...statemachine.records import RecordStateMachine
 from ...storage.checksums import Damaged
 from ...storage.engine import Engine
@@ -91,7 +90,7 @@ class LocalHistory:
         )
 
     def _keeping_kind(self) -> int:
-        is_enabled = self._feature_level() >= OPERATION_LEVELS[KEEP_ELASTIC_HISTORY]
+        is_enabled = self._feature_level() >= OPCODES[KEEP_ELASTIC_HISTORY].level
         return KEEP_ELASTIC_HISTORY if is_enabled else KEEP_HISTORY
 
     async def _keep_history(self, group: int) -> None:
@@ -102,7 +101,7 @@ class LocalHistory:
         command = Command(b"history/%d" % log_time_ms, log_time_ms, encode_operation(self._keeping_kind(), b""))
         with suppress(NotLeader, LeadershipLost, AnchorOutOfRange, Overloaded, Unavailable, TimeoutError):
             async with asyncio.timeout(KEEP_TIMEOUT_S):
-                await self._groups.propose(group, command.encode(), log_time_ms, grows=False)
+                await self._groups.propose(group, command.encode(), log_time_ms)
 
     async def _wait_for_change(self, after: Mapping[int, int]) -> None:
         with suppress(TimeoutError):

@@ -23,15 +23,8 @@ from ...replication.groups import Groups
 from ...replication.pending import AnchorOutOfRange, Applied, LeadershipLost, NotLeader, ReadAnswer
 from ...runtime.supervisor import Supervisor
 from ...statemachine.contract import UnknownCommand
-from ...statemachine.encoding import (
-    NO_INDEXES,
-    SET,
-    ParsedCommand,
-    decode_indexes,
-    parse_command,
-    record_content,
-    value_of,
-)
+from ...statemachine.encoding import NO_INDEXES, decode_indexes, value_of
+from ...statemachine.operations import SET, ParsedCommand, parse_command, record_content
 from ...statemachine.queries import FILTERS_MAX
 from ..queries.index_query import query_spec
 from ..routing.router import call_when_done, propose_locally, time_out, to_failure

@@ -18,7 +18,8 @@ from ....api.proto.ringhold.internal.v1.peer_pb2 import ProposeRequest, Reply, R
 from ...peers.exchange import RequestLost, RequestNotSent
 from ...replication.groups import Groups
 from ...replication.pending import AnchorOutOfRange, Applied, NotLeader
-from ...statemachine.encoding import Command, Verdict, changed_keys
+from ...statemachine.encoding import Verdict
+from ...statemachine.operations import Command, changed_keys
 from .retries import RetryPolicy
 from .router import Router, applied_in, propose_locally
 

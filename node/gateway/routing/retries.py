@@ -9,7 +9,7 @@ from ....ring.topology import SYSTEM_GROUP, partition_of_group
 from ...peers.exchange import RequestLost, RequestNotSent
 from ...replication.pending import AnchorOutOfRange, NotLeader
 from ...runtime.clock import Clock
-from ...statemachine.encoding import Command, changed_keys
+from ...statemachine.operations import Command, changed_keys
 from .leader_cache import IsReachable, LeaderCache
 from .lost_groups import LostReplicas, group_name, no_healthy_replica
 

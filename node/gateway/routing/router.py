@@ -20,7 +20,8 @@ from ...replication.groups import ANCHOR_AHEAD_MS_MAX, Groups
 from ...replication.pending import AnchorOutOfRange, Applied, LeadershipLost, NotLeader, ReadAnswer
 from ...runtime.clock import Clock
 from ...statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
-from ...statemachine.encoding import Command, ParsedCommand, Verdict
+from ...statemachine.encoding import Verdict
+from ...statemachine.operations import Command, ParsedCommand
 from ..outcomes import check_room
 from .leader_cache import IsReachable, LeaderCache
 from .lost_groups import no_healthy_replica
@@ -498,7 +499,7 @@ def propose_locally(
         anchor_ms = max(anchor_ms, groups.log_time_ms(group))
     ahead_ms_max = ANCHOR_AHEAD_MS_MAX if command.owner is None else OWNED_ANCHOR_AHEAD_MS_MAX
     mutations = max(1, command.operation_count)
-    return groups.propose(group, encoded, anchor_ms, mutations, grows=command.grows, ahead_ms_max=ahead_ms_max)
+    return groups.propose(group, encoded, anchor_ms, mutations, ahead_ms_max=ahead_ms_max)
 
 
 def check_reply(reply: Reply, group: int) -> Reply:

@@ -9,7 +9,8 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
 from ringhold.node.gateway.leader.peer_service import parse_proposed
 from ringhold.node.statemachine.contract import UnknownCommand
-from ringhold.node.statemachine.encoding import (
+from ringhold.node.statemachine.encoding import decode_outcome, decode_row
+from ringhold.node.statemachine.operations import (
     BRANCH_SIZES,
     CHECK,
     CHECK_VALUE,
@@ -21,8 +22,6 @@ from ringhold.node.statemachine.encoding import (
     Command,
     Condition,
     ConditionKind,
-    decode_outcome,
-    decode_row,
     encode_delete,
     encode_increment,
     encode_operation,

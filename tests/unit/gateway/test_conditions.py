@@ -8,7 +8,7 @@ from ringhold.api.errors import ConditionNotMet, Conflict, InvalidRequest, Ringh
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.leader.peer_service import parse_proposed
-from ringhold.node.statemachine.encoding import Command, Condition, ConditionKind, encode_set
+from ringhold.node.statemachine.operations import Command, Condition, ConditionKind, encode_set
 
 ABSENT = kv_pb2.Condition(absent=True)
 

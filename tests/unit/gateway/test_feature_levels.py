@@ -8,16 +8,6 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.errors import KeyNotFound, Unsupported
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.statemachine import levels
-from ringhold.node.statemachine.encoding import CONDITIONAL, is_valid_operation
-from ringhold.ring.topology import FEATURE_LEVEL
-
-
-def test_every_operation_has_a_level():
-    """A new kind of operation can't be added without deciding which releases may get it."""
-    kinds = {kind for kind in range(CONDITIONAL) for size in range(17) if is_valid_operation(kind, bytes(size))}
-    assert kinds == levels.OPERATION_LEVELS.keys()
-    assert max(levels.OPERATION_LEVELS.values()) <= FEATURE_LEVEL
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,8 @@ from ringhold.node.gateway.routing.router import applied_in, from_failure, to_fa
 from ringhold.node.peers.exchange import RequestLost, RequestNotSent
 from ringhold.node.replication.pending import AnchorOutOfRange, NotLeader
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
-from ringhold.node.statemachine.encoding import Command, Verdict, decode_outcome, decode_row, parse_command
+from ringhold.node.statemachine.encoding import Verdict, decode_outcome, decode_row
+from ringhold.node.statemachine.operations import Command, parse_command
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import SYSTEM_GROUP, group_of_partition
 
@@ -26,7 +27,7 @@ def group_of(cluster: SmallCluster, key: bytes) -> int:
 
 
 def command(key: bytes, *, anchor_ms: int = 0, request_id: bytes = b"id") -> Command:
-    return Command(request_id, anchor_ms, set_of(key, b"v"), 1, grows=True)
+    return Command(request_id, anchor_ms, set_of(key, b"v"), 1)
 
 
 def anchors_of(cluster: SmallCluster, node_id: str) -> list[int]:

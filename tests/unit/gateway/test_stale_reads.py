@@ -9,7 +9,8 @@ from ringhold.api.errors import DataLoss, InvalidRequest, KeyNotFound, Unavailab
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.replication.pending import NotLeader, ReadAnswer
-from ringhold.node.statemachine.encoding import Command, StoredRecord, decode_row
+from ringhold.node.statemachine.encoding import StoredRecord, decode_row
+from ringhold.node.statemachine.operations import Command
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
@@ -177,7 +178,7 @@ async def test_other_nodes_receive_the_staleness_bound() -> None:
     async with small_cluster() as cluster:
         key = cluster.key_at("b")
         group = group_of(cluster, key)
-        command = Command(b"id", 0, set_of(key, b"v"), 1, grows=True)
+        command = Command(b"id", 0, set_of(key, b"v"), 1)
         await cluster.nodes["b"].router.propose(group, command, cluster.deadline)
         answer = await cluster.nodes["a"].router.read_stale(group, [key], cluster.deadline)
         assert decode_row(answer.rows[0] or b"").value == b"v"

@@ -14,7 +14,7 @@ from ringhold.node.gateway.leader.peer_service import parse_proposed
 from ringhold.node.replication import expiry
 from ringhold.node.replication.groups import Groups
 from ringhold.node.statemachine import queries
-from ringhold.node.statemachine.encoding import Command, encode_set_keeping_ttl
+from ringhold.node.statemachine.operations import Command, encode_set_keeping_ttl, needs_space
 from ringhold.node.storage.keyspace import Kind
 from ringhold.ring.hashing import partition_of
 
@@ -127,7 +127,7 @@ async def test_a_ttl_for_a_new_record_is_checked(kind: str) -> None:
 def test_a_leader_limits_a_set_that_keeps_the_ttl() -> None:
     """Whatever the node that proposes it has checked."""
     command = Command(b"id", 1, encode_set_keeping_ttl(b"k", b"12345")).encode()
-    assert parse_proposed(1, command, Limits(value_bytes_max=5)).grows
+    assert needs_space(parse_proposed(1, command, Limits(value_bytes_max=5)).operations)
     with pytest.raises(InvalidRequest, match="the value has 5 bytes"):
         parse_proposed(1, command, Limits(value_bytes_max=4))
 

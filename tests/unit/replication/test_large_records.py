@@ -10,20 +10,31 @@ from support.virtual_time import end_tasks, eventually, virtual_time
 from ringhold.api.limits import KIB
 from ringhold.node.replication.applier import ApplierConfig
 from ringhold.node.replication.groups import GroupsConfig
-from ringhold.node.statemachine import encoding, staged
+from ringhold.node.statemachine import staged
 from ringhold.node.statemachine.contract import load_state
+from ringhold.node.statemachine.encoding import decode_outcome
+from ringhold.node.statemachine.operations import (
+    KEEP_HISTORY,
+    Condition,
+    ConditionKind,
+    encode_delete,
+    encode_increment,
+    encode_operation,
+    encode_set,
+    encode_touch,
+)
 from ringhold.node.storage.memory import MemoryEngine
 
 VALUE = bytes(64 * KIB)
 KEYS = [b"%02d" % number for number in range(90)]
 CONFIG = GroupsConfig(applier=ApplierConfig(bytes_read_max=2 * len(VALUE)))
-PRESENT = encoding.Condition(encoding.ConditionKind.PRESENT)
+PRESENT = Condition(ConditionKind.PRESENT)
 MUTATIONS = {
-    "touch": lambda key: encoding.encode_touch(key, 60_000),
-    "increment": lambda key: encoding.encode_increment(key, 1),
-    "set": lambda key: encoding.encode_set(key, b"small"),
-    "conditional set": lambda key: encoding.encode_set(key, b"small", condition=PRESENT),
-    "delete": encoding.encode_delete,
+    "touch": lambda key: encode_touch(key, 60_000),
+    "increment": lambda key: encode_increment(key, 1),
+    "set": lambda key: encode_set(key, b"small"),
+    "conditional set": lambda key: encode_set(key, b"small", condition=PRESENT),
+    "delete": encode_delete,
 }
 
 
@@ -52,8 +63,8 @@ class MeteredEngine(MemoryEngine):
 async def fill(groups, engine, *, level=2, ttl_ms=0):
     groups.set_feature_level(level)
     for key in KEYS:
-        await propose(groups, 1, encoding.encode_set(key, VALUE, ttl_ms=ttl_ms), request_id=key)
-    await propose(groups, 1, encoding.encode_operation(encoding.KEEP_HISTORY, b""), request_id=b"watch")
+        await propose(groups, 1, encode_set(key, VALUE, ttl_ms=ttl_ms), request_id=key)
+    await propose(groups, 1, encode_operation(KEEP_HISTORY, b""), request_id=b"watch")
     engine.costs.clear()
 
 
@@ -72,7 +83,7 @@ async def test_a_command_is_sliced_by_the_records_that_it_touches(kind):
     async with leading_groups(engine, config=CONFIG) as groups:
         await fill(groups, engine)
         applied = await propose(groups, 1, *map(MUTATIONS[kind], KEYS), request_id=b"all")
-    assert len(encoding.decode_outcome(applied.outcome).results) == len(KEYS)
+    assert len(decode_outcome(applied.outcome).results) == len(KEYS)
     assert_sliced(engine)
 
 
@@ -92,7 +103,7 @@ async def test_other_groups_go_on_and_the_own_one_keeps_its_order():
     engine = MeteredEngine()
     async with leading_groups(engine, config=CONFIG) as groups:
         await fill(groups, engine)
-        slow = propose(groups, 1, *map(encoding.encode_delete, KEYS), request_id=b"all")
+        slow = propose(groups, 1, *map(encode_delete, KEYS), request_id=b"all")
         later = propose(groups, 1, *[set_of(KEYS[-1], b"new")] * 10, request_id=b"later")
         for number in range(3):
             await propose(groups, 2, set_of(b"k"), request_id=b"%d" % number)
@@ -108,15 +119,15 @@ async def test_a_restart_continues_within_the_entry():
     engine = MeteredEngine()
     async with leading_groups(engine, config=CONFIG) as groups:
         await fill(groups, engine)
-        deleting = propose(groups, 1, *map(encoding.encode_delete, KEYS), request_id=b"all")
+        deleting = propose(groups, 1, *map(encode_delete, KEYS), request_id=b"all")
         anchor_ms = groups.log_time_ms(1)
         while not load_state(engine, 1).HasField("unfinished"):  # noqa: ASYNC110 - it lasts only for turns of the loop
             await asyncio.sleep(0)
         await end_tasks([deleting])
     assert 0 < len(rows_of(engine, 1)) < len(KEYS)
     async with leading_groups(engine, config=CONFIG) as groups:
-        again = await propose(groups, 1, *map(encoding.encode_delete, KEYS), request_id=b"all", anchor_ms=anchor_ms)
-    versions = [result.version for result in encoding.decode_outcome(again.outcome).results]
+        again = await propose(groups, 1, *map(encode_delete, KEYS), request_id=b"all", anchor_ms=anchor_ms)
+    versions = [result.version for result in decode_outcome(again.outcome).results]
     assert versions == list(range(len(KEYS) + 1, 2 * len(KEYS) + 1))
 
 

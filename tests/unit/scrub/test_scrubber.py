@@ -27,7 +27,7 @@ from ringhold.node.scrub import checks
 from ringhold.node.scrub.checks import is_damaged
 from ringhold.node.scrub.scrubber import FIRST_PASS_DELAY_S, Damage, Scrubber, ScrubPass
 from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.encoding import encode_set
+from ringhold.node.statemachine.operations import encode_set
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.cache import CachedEngine
 from ringhold.node.storage.checksums import verify_checksum

@@ -10,13 +10,11 @@ from ringhold.api.limits import KIB
 from ringhold.node.scrub.checks import RecordCount, check_group
 from ringhold.node.statemachine.contract import UnknownCommand
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
-from ringhold.node.statemachine.encoding import (
+from ringhold.node.statemachine.encoding import Outcome, Verdict, decode_row
+from ringhold.node.statemachine.operations import (
     KEEP_HISTORY,
     READ,
     Command,
-    Outcome,
-    Verdict,
-    decode_row,
     encode_delete,
     encode_increment,
     encode_operation,

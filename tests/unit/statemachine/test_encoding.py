@@ -7,32 +7,35 @@ from hypothesis import strategies as st
 from ringhold.node.statemachine.contract import UnknownCommand
 from ringhold.node.statemachine.encoding import (
     CHANGED,
-    CHECK_VALUE,
     CONDITION_NOT_MET,
     COUNTED,
     CREATED,
     NOT_A_NUMBER,
-    READ,
     SIZE_BYTES,
     UNCHANGED,
-    Command,
-    Condition,
-    ConditionKind,
     OperationResult,
     Outcome,
     StoredRecord,
     Verdict,
-    changed_keys,
     decode_outcome,
     decode_row,
+    encode_outcome,
+    is_valid_content,
+)
+from ringhold.node.statemachine.operations import (
+    CHECK_VALUE,
+    READ,
+    Command,
+    Condition,
+    ConditionKind,
+    changed_keys,
     encode_delete,
     encode_increment,
     encode_operation,
-    encode_outcome,
     encode_set,
     encode_touch,
     encode_transaction,
-    is_valid_content,
+    needs_space,
     parse_command,
 )
 from ringhold.node.storage.keyspace import escape
@@ -47,7 +50,7 @@ def test_the_stored_formats_never_change() -> None:
     assert operations.hex(" ") == (
         "01 00 00 00 01 00 00 00 10 6b 00 00 00 0b 00 00 00 07 61 00 01 00 ff 00 01 76 02 00 00 00 02 00 00 00 00 6b 6b"
     )
-    command = Command(b"id", 7, operations, 2, grows=True).encode()
+    command = Command(b"id", 7, operations, 2).encode()
     assert command == bytes.fromhex("01 0000000000000007 00000002 6964") + operations
     assert Command(b"id", 7, is_resolve=True).encode() == bytes.fromhex("02 0000000000000007 00000002 6964")
     row = StoredRecord(b"v", 3, 2, [("a", b"\0")]).encode()
@@ -215,4 +218,4 @@ def test_the_formats_of_ttls_and_transactions_never_change() -> None:
 def test_transactions_that_only_delete_need_no_disk_space(then, otherwise, grows) -> None:
     """They may compare, and return the records that they delete."""
     transaction = encode_transaction(b"k", [encode_operation(CHECK_VALUE, b"k", b"v")], then, otherwise)
-    assert parse_command(Command(b"id", 0, transaction).encode()).grows == grows
+    assert needs_space(parse_command(Command(b"id", 0, transaction).encode()).operations) == grows

@@ -9,8 +9,21 @@ from support.rows import DictEngine, command_of
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
 from ringhold.node.gateway.mutations import refusal_of
-from ringhold.node.statemachine import encoding, history
+from ringhold.node.statemachine import history
 from ringhold.node.statemachine.contract import load_state
+from ringhold.node.statemachine.operations import (
+    DELETE_RANGE,
+    KEEP_HISTORY,
+    Command,
+    Condition,
+    ConditionKind,
+    encode_delete,
+    encode_increment,
+    encode_operation,
+    encode_set,
+    encode_touch,
+    encode_transaction,
+)
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage.checksums import Damaged
@@ -19,22 +32,22 @@ from ringhold.node.storage.engine import WriteBatch
 KEYS = st.sampled_from([b"a", b"b", b"c", b"d"])
 VALUES = st.sampled_from([b"1", b"text" * 20])
 INDEXES = st.sampled_from([(), [("i", b"x")], [("i", b"y")]])
-CONDITIONS = st.sampled_from([None, encoding.Condition(encoding.ConditionKind.PRESENT)])
+CONDITIONS = st.sampled_from([None, Condition(ConditionKind.PRESENT)])
 TTLS = st.sampled_from([0, 5, 1_000])
-PLAIN = st.builds(encoding.encode_set, KEYS, VALUES, INDEXES) | st.builds(encoding.encode_delete, KEYS)
+PLAIN = st.builds(encode_set, KEYS, VALUES, INDEXES) | st.builds(encode_delete, KEYS)
 OPERATIONS = st.one_of(
     PLAIN,
-    st.builds(encoding.encode_set, KEYS, VALUES, INDEXES, CONDITIONS, TTLS),
-    st.builds(encoding.encode_touch, KEYS, TTLS),
-    st.builds(encoding.encode_increment, KEYS, st.just(1)),
+    st.builds(encode_set, KEYS, VALUES, INDEXES, CONDITIONS, TTLS),
+    st.builds(encode_touch, KEYS, TTLS),
+    st.builds(encode_increment, KEYS, st.just(1)),
 )
 SOME = st.lists(OPERATIONS, min_size=1, max_size=6)
 COMMANDS = st.one_of(
     st.lists(PLAIN, min_size=1, max_size=6),
     SOME,
-    SOME.map(lambda then: [encoding.encode_transaction(b"a", (), then, ())]),
-    st.just([encoding.encode_operation(encoding.DELETE_RANGE, b"b", b"d")]),
-    st.just([encoding.encode_operation(encoding.KEEP_HISTORY, b"")]),
+    SOME.map(lambda then: [encode_transaction(b"a", (), then, ())]),
+    st.just([encode_operation(DELETE_RANGE, b"b", b"d")]),
+    st.just([encode_operation(KEEP_HISTORY, b"")]),
 )
 ENTRIES = st.lists(st.lists(st.tuples(st.integers(0, 20), COMMANDS), max_size=4), min_size=1, max_size=6)
 
@@ -75,7 +88,7 @@ def test_pauses_change_neither_rows_nor_outcomes(entries, pause_at_bytes):
 def test_another_entry_is_not_continued():
     """The progress of an entry with another term is damage."""
     rows, machine = DictEngine(), RecordStateMachine(group=GROUP, state=GroupState())
-    command = command_of(*[encoding.encode_set(b"a", b"1")] * 3, request_id=b"1", anchor_ms=START_MS)
+    command = command_of(*[encode_set(b"a", b"1")] * 3, request_id=b"1", anchor_ms=START_MS)
     assert step(rows, machine, LogEntry(term=1, log_time_ms=START_MS, commands=[command]), 1) is None
     with pytest.raises(Damaged, match="another entry"):
         step(rows, machine, LogEntry(term=2, log_time_ms=START_MS, commands=[command]), 1)
@@ -85,10 +98,10 @@ def test_another_entry_is_not_continued():
 def test_a_transaction_names_a_limited_size(owner, parts, is_refused):
     """It can't pause, so it is refused, and changes nothing. A command of feature level 1 has no owner and no limit."""
     group = Group()
-    group.run(encoding.encode_set(b"a", bytes(MIB)))
-    then = [*[encoding.encode_touch(b"a", 0)] * parts, encoding.encode_set(b"b", b"1")]
-    transaction = encoding.encode_transaction(b"a", (), then, ())
-    (outcome,) = group.apply(encoding.Command(b"id", START_MS, transaction, owner=owner).encode())
+    group.run(encode_set(b"a", bytes(MIB)))
+    then = [*[encode_touch(b"a", 0)] * parts, encode_set(b"b", b"1")]
+    transaction = encode_transaction(b"a", (), then, ())
+    (outcome,) = group.apply(Command(b"id", START_MS, transaction, owner=owner).encode())
     assert (group.row(b"b") is None) == is_refused
     if is_refused:
         assert refusal_of(outcome.results[-1], START_MS).reason == "TRANSACTION_INVALID"

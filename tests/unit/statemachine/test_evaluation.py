@@ -9,12 +9,11 @@ from ringhold.node.statemachine.encoding import (
     CONDITION_NOT_MET,
     NOT_A_NUMBER,
     NUMBER_OUT_OF_RANGE,
-    Condition,
-    ConditionKind,
     OperationResult,
     Outcome,
     Verdict,
 )
+from ringhold.node.statemachine.operations import Condition, ConditionKind
 
 ABSENT = Condition(ConditionKind.ABSENT)
 PRESENT = Condition(ConditionKind.PRESENT)

@@ -9,12 +9,8 @@ from support.rows import DictEngine, apply, command_of, delete_of, resolve_of, s
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as records
 from ringhold.node.statemachine.contract import UnknownCommand, load_state
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
-from ringhold.node.statemachine.encoding import (
-    Outcome,
-    Verdict,
-    encode_content,
-    parse_command,
-)
+from ringhold.node.statemachine.encoding import Outcome, Verdict, encode_content
+from ringhold.node.statemachine.operations import needs_space, parse_command
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import Damaged, add_checksum, verify_checksum
@@ -281,8 +277,8 @@ def test_keys_of_an_entry_are_prefetched(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_disk_space_of_commands() -> None:
     """On a full disk, records can be deleted and unknown outcomes resolved."""
     for operations, expected in (([], False), ([delete_of(b"k")], False), ([delete_of(b"k"), set_of(b"k")], True)):
-        assert parse_command(command_of(*operations, request_id=b"id")).grows == expected
-    assert not parse_command(resolve_of(b"id", START_MS)).grows
+        assert needs_space(parse_command(command_of(*operations, request_id=b"id")).operations) == expected
+    assert not needs_space(parse_command(resolve_of(b"id", START_MS)).operations)
 
 
 def test_records_in_the_window_are_not_evicted() -> None:

@@ -1,0 +1,366 @@
+"""The commands of a log and their operations: the one table of opcodes, and their format (docs/storage-format.md).
+
+A command contains the *content* of a record exactly as the row stores it (encoding.py). Replicas therefore copy it as
+it is: nothing that a client has sent is parsed and encoded again. Numbers are unsigned and big-endian.
+
+    command     kind (1) | anchor in ms (8) | size of request_id (4) | request_id | owner if OWNED | operations
+    owner       128 + size of the user's name (1) | name
+    operation   kind (1) | size of key (4) | size of the rest (4) | key | condition if CONDITIONAL | TTL (8) | operand
+    condition   kind (1) | version (8)
+
+A new kind of operation needs a number, a row of `OPCODES` and a function that encodes it here, and its effect on a
+record in evaluation.py.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from enum import Enum, IntEnum, auto
+from struct import Struct, error
+from typing import NamedTuple, TypeAlias
+
+import msgspec
+from xxhash import xxh3_64_digest
+
+from ...api.limits import TTL_MS_MAX
+from .contract import UnknownCommand
+from .encoding import NUMBER_BYTES, IndexEntry, encode_content, is_valid_content
+
+MUTATE = 1
+RESOLVE = 2
+OWNED_MUTATE = 3
+OWNED_RESOLVE = 4
+"""The kinds of commands. Never reuse a value."""
+
+OWNER_MARK = 0x80
+"""Added to the size of an owner's name. No outcome begins with such a byte."""
+
+SET = 1
+DELETE = 2
+INCREMENT = 3
+SET_WITH_TTL = 4
+TOUCH = 5
+CHECK = 6
+CHECK_VALUE = 7
+READ = 8
+TRANSACT = 9
+DELETE_RANGE = 10
+KEEP_HISTORY = 11
+SET_KEEPING_TTL = 12
+INCREMENT_WITH_TTL = 13
+KEEP_ELASTIC_HISTORY = 14
+"""The kinds of operations. Never reuse a value. Their order means nothing."""
+
+CONDITIONAL = 0x80
+"""Added to the kind of an operation that has a condition."""
+
+_COMMAND_HEAD = Struct(">BQI")
+_OPERATION_HEAD = Struct(">BII")
+_CONDITION = Struct(">BQ")
+BRANCH_SIZES = Struct(">HH")
+"""The numbers of comparisons and of operations for THEN, which follow a TRANSACT. The rest is for OTHERWISE."""
+
+
+class Acts(Enum):
+    """How an operation changes its group.
+
+    * `PLAINLY`: it stores or deletes its record, whatever was there.
+    * `ON_RECORD`: what it stores depends on the stored record or on the log time.
+    * `ON_GROUP`: on more than one record, and only as the first operation of a command, without a condition.
+    * `NEVER`: it changes nothing. It compares, reads, or says which of the following operations run.
+    """
+
+    PLAINLY = auto()
+    ON_RECORD = auto()
+    ON_GROUP = auto()
+    NEVER = auto()
+
+
+class Operand(Enum):
+    """What an operation has after its condition and its TTL.
+
+    `CONTENT` is that of a record, `NUMBER` is signed (8), `BRANCHES` are the BRANCH_SIZES. `BYTES` are the value that
+    is compared, or the end of a range that starts with the key.
+    """
+
+    NONE = auto()
+    CONTENT = auto()
+    NUMBER = auto()
+    BRANCHES = auto()
+    BYTES = auto()
+
+
+_OPERAND_SIZES = {Operand.NONE: 0, Operand.NUMBER: NUMBER_BYTES, Operand.BRANCHES: BRANCH_SIZES.size}
+
+
+@dataclass(frozen=True, slots=True)
+class Opcode:
+    """What is known of a kind of operation without running it. No field has a default, so that each one is decided.
+
+    `level` is the feature level that it needs (levels.py). `has_ttl`: a TTL in ms precedes the operand, 0 for none.
+    `needs_space`: the stored data may grow by more than a small outcome, so a full disk rejects it.
+    """
+
+    acts: Acts
+    operand: Operand
+    level: int
+    has_ttl: bool
+    needs_space: bool
+
+
+OPCODES: Mapping[int, Opcode] = {
+    SET: Opcode(Acts.PLAINLY, Operand.CONTENT, level=1, has_ttl=False, needs_space=True),
+    DELETE: Opcode(Acts.PLAINLY, Operand.NONE, level=1, has_ttl=False, needs_space=False),
+    INCREMENT: Opcode(Acts.ON_RECORD, Operand.NUMBER, level=1, has_ttl=False, needs_space=True),
+    SET_WITH_TTL: Opcode(Acts.ON_RECORD, Operand.CONTENT, level=1, has_ttl=True, needs_space=True),
+    TOUCH: Opcode(Acts.ON_RECORD, Operand.NONE, level=1, has_ttl=True, needs_space=True),
+    CHECK: Opcode(Acts.NEVER, Operand.NONE, level=1, has_ttl=False, needs_space=False),
+    CHECK_VALUE: Opcode(Acts.NEVER, Operand.BYTES, level=1, has_ttl=False, needs_space=False),
+    READ: Opcode(Acts.NEVER, Operand.NONE, level=1, has_ttl=False, needs_space=True),  # the outcome stores the row
+    TRANSACT: Opcode(Acts.NEVER, Operand.BRANCHES, level=1, has_ttl=False, needs_space=False),
+    DELETE_RANGE: Opcode(Acts.ON_GROUP, Operand.BYTES, level=1, has_ttl=False, needs_space=False),
+    KEEP_HISTORY: Opcode(Acts.ON_GROUP, Operand.NONE, level=1, has_ttl=False, needs_space=False),
+    SET_KEEPING_TTL: Opcode(Acts.ON_RECORD, Operand.CONTENT, level=2, has_ttl=True, needs_space=True),
+    INCREMENT_WITH_TTL: Opcode(Acts.ON_RECORD, Operand.NUMBER, level=2, has_ttl=True, needs_space=True),
+    KEEP_ELASTIC_HISTORY: Opcode(Acts.ON_GROUP, Operand.NONE, level=2, has_ttl=False, needs_space=False),
+}
+
+PLAIN_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts is Acts.PLAINLY)
+GROUP_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts is Acts.ON_GROUP)
+
+Operation: TypeAlias = tuple[int, bytes, bytes]
+"""(kind, key, the rest): the condition if the kind has CONDITIONAL, the TTL if its opcode has one, and the operand."""
+
+
+class ConditionKind(IntEnum):
+    """What a condition requires of the record. Never reuse a value."""
+
+    ABSENT = 1
+    PRESENT = 2
+    VERSION = 3
+
+
+class Condition(NamedTuple):
+    """An operation takes effect only if its condition is met. `version` is 0 unless the kind is VERSION."""
+
+    kind: ConditionKind
+    version: int = 0
+
+    def is_met(self, version: int) -> bool:
+        """Whether a record with this version meets it; 0 if there is no record."""
+        if self.kind is ConditionKind.VERSION:
+            return version == self.version
+        return (version == 0) == (self.kind is ConditionKind.ABSENT)
+
+
+class Command(msgspec.Struct):
+    """The operations of one request for one group. They are applied atomically, and at most once per request_id.
+
+    `operations` are encoded; `operation_count` is their number. `is_resolve`: there are no operations. The command
+    returns the outcome of the request. If the request was not applied yet, it never will be. `owner` is the name of the
+    user whose request it is, empty if there are no users. It is None below feature level 2, and in the commands that
+    nodes make for themselves.
+    """
+
+    request_id: bytes
+    anchor_ms: int = 0
+    operations: bytes = b""
+    operation_count: int = 0
+    is_resolve: bool = False
+    owner: bytes | None = None
+
+    def encode(self) -> bytes:
+        if self.owner is None:
+            kind, owner = RESOLVE if self.is_resolve else MUTATE, b""
+        else:
+            kind, owner = OWNED_RESOLVE if self.is_resolve else OWNED_MUTATE, with_owner(self.owner, b"")
+        head = _COMMAND_HEAD.pack(kind, self.anchor_ms, len(self.request_id))
+        return head + self.request_id + owner + self.operations
+
+
+class ParsedCommand(msgspec.Struct, frozen=True):
+    """A command as the state machine applies it. The fingerprint has 8 bytes."""
+
+    request_id: bytes
+    anchor_ms: int
+    operations: Sequence[Operation]
+    fingerprint: bytes
+    is_resolve: bool
+    owner: bytes | None = None
+
+    @property
+    def operation_count(self) -> int:
+        """See `Command`."""
+        return len(self.operations)
+
+
+def parse_command(encoded: bytes) -> ParsedCommand:
+    """Raises UnknownCommand if the command is invalid or has parts that this version does not know.
+
+    Leaders call it before they append the command of another node, because a command in the log that can't be parsed
+    stops every replica.
+    """
+    try:
+        kind, anchor_ms, size = _COMMAND_HEAD.unpack_from(encoded)
+        start = _COMMAND_HEAD.size + size
+        request_id, owner = encoded[_COMMAND_HEAD.size : start], None
+        if kind in (OWNED_MUTATE, OWNED_RESOLVE):
+            owner, _ = split_owner(encoded[start : start + OWNER_MARK])
+            if owner is None:
+                raise UnknownCommand("the command lacks its owner")
+            kind, start = MUTATE if kind == OWNED_MUTATE else RESOLVE, start + 1 + len(owner)
+        operations = parse_operations(encoded, start)
+    except error as problem:
+        raise UnknownCommand(f"{len(encoded)} bytes are not a valid command") from problem
+    if kind not in (MUTATE, RESOLVE) or (kind == RESOLVE and operations):
+        raise UnknownCommand("the command has parts that this version does not know")
+    return ParsedCommand(request_id, anchor_ms, operations, xxh3_64_digest(encoded[start:]), kind == RESOLVE, owner)
+
+
+def with_owner(owner: bytes, rest: bytes) -> bytes:
+    """Put an owner, of less than 128 bytes, before the operations of a command or before an outcome."""
+    return b"%c%b%b" % (OWNER_MARK + len(owner), owner, rest)
+
+
+def split_owner(encoded: bytes) -> tuple[bytes | None, bytes]:
+    """The inverse of `with_owner`. The owner is None if the bytes do not begin with a whole one."""
+    end = encoded[0] - OWNER_MARK + 1 if encoded else 0
+    return (encoded[1:end], encoded[end:]) if 0 < end <= len(encoded) else (None, encoded)
+
+
+def parse_operations(encoded: bytes, start: int = 0) -> list[Operation]:
+    """The operations that are encoded from `start` on. Raises UnknownCommand and struct.error."""
+    operations: list[Operation] = []
+    end = len(encoded)
+    while start != end:
+        kind, key_size, content_size = _OPERATION_HEAD.unpack_from(encoded, start)
+        key_start = start + _OPERATION_HEAD.size
+        content_start = key_start + key_size
+        start = content_start + content_size
+        content = encoded[content_start:start]
+        is_valid = is_valid_content(content) if kind == SET else is_valid_operation(kind, content)
+        if start > end or not is_valid:
+            raise UnknownCommand("the command has an operation that this version does not know")
+        operations.append((kind, encoded[key_start:content_start], content))
+    return operations
+
+
+def is_valid_operation(kind: int, rest: bytes) -> bool:
+    """Whether this version knows the kind, and the rest of the operation fits it."""
+    if kind == DELETE:
+        return not rest  # as below, but faster
+    try:
+        _, ttl_ms, operand = split_operation(kind, rest)
+    except ValueError:
+        return False
+    if ttl_ms > TTL_MS_MAX:
+        return False
+    expected = OPCODES[kind & ~CONDITIONAL].operand
+    if expected is Operand.CONTENT:
+        return is_valid_content(operand)
+    return expected is Operand.BYTES or len(operand) == _OPERAND_SIZES[expected]
+
+
+def split_operation(kind: int, rest: bytes) -> tuple[Condition | None, int, bytes]:
+    """The condition of an operation, its TTL in ms or 0, and its operand. Raises ValueError."""
+    opcode, condition, ttl_ms = OPCODES.get(kind & ~CONDITIONAL), None, 0
+    if opcode is None:
+        raise ValueError(f"unknown kind {kind}")
+    if kind & CONDITIONAL:
+        if len(rest) < _CONDITION.size:
+            raise ValueError("the condition is incomplete")
+        required, version = _CONDITION.unpack_from(rest)
+        condition, rest = Condition(ConditionKind(required), version), rest[_CONDITION.size :]
+    if opcode.has_ttl:
+        if len(rest) < NUMBER_BYTES:
+            raise ValueError("the TTL is incomplete")
+        ttl_ms, rest = int.from_bytes(rest[:NUMBER_BYTES], "big"), rest[NUMBER_BYTES:]
+    return condition, ttl_ms, rest
+
+
+def record_content(kind: int, rest: bytes) -> bytes:
+    """The content of a record that a valid operation carries; no bytes if it carries none."""
+    return split_operation(kind, rest)[2] if OPCODES[kind & ~CONDITIONAL].operand is Operand.CONTENT else b""
+
+
+def needs_space(operations: Sequence[Operation]) -> bool:
+    """Whether a full disk must reject the operations. Clients can always compare, delete and resolve."""
+    deleted = {key for kind, key, _ in operations if kind & ~CONDITIONAL == DELETE}
+    # A row that is read and deleted only moves into the outcome.
+    remaining = (kind for kind, key, _ in operations if kind != READ or key not in deleted)
+    return any(OPCODES[kind & ~CONDITIONAL].needs_space for kind in remaining)
+
+
+def is_read_only(operations: Sequence[Operation]) -> bool:
+    """Whether the operations change nothing, whatever their comparisons find."""
+    return all(OPCODES[kind & ~CONDITIONAL].acts is Acts.NEVER for kind, _, _ in operations)
+
+
+def keeps_rows(operations: Sequence[Operation]) -> bool:
+    """Whether the outcome must keep the rows that the operations read, because they can't be applied again."""
+    return any(kind == READ for kind, _, _ in operations) and not is_read_only(operations)
+
+
+def changed_keys(operations: bytes) -> list[bytes]:
+    """The keys of encoded operations, in their order."""
+    return [key for _, key, _ in parse_operations(operations)]
+
+
+def encode_set(
+    key: bytes, value: bytes, indexes: Iterable[IndexEntry] = (), condition: Condition | None = None, ttl_ms: int = 0
+) -> bytes:
+    """The operation that stores a record."""
+    if ttl_ms:
+        content = ttl_ms.to_bytes(NUMBER_BYTES, "big") + encode_content(value, indexes)
+        return encode_operation(SET_WITH_TTL, key, content, condition)
+    return encode_operation(SET, key, encode_content(value, indexes), condition)
+
+
+def encode_set_keeping_ttl(
+    key: bytes, value: bytes, indexes: Iterable[IndexEntry] = (), condition: Condition | None = None, ttl_ms: int = 0
+) -> bytes:
+    """The operation that stores a record without changing its expiry. `ttl_ms` is for a new one."""
+    content = ttl_ms.to_bytes(NUMBER_BYTES, "big") + encode_content(value, indexes)
+    return encode_operation(SET_KEEPING_TTL, key, content, condition)
+
+
+def encode_delete(key: bytes, condition: Condition | None = None) -> bytes:
+    """The operation that deletes a record."""
+    return encode_operation(DELETE, key, b"", condition)
+
+
+def encode_increment(key: bytes, delta: int, condition: Condition | None = None, ttl_ms: int = 0) -> bytes:
+    """The operation that adds `delta`, a signed number of 64 bits, to a record. `ttl_ms` is for a new one."""
+    content = delta.to_bytes(NUMBER_BYTES, "big", signed=True)
+    if ttl_ms:
+        return encode_operation(INCREMENT_WITH_TTL, key, ttl_ms.to_bytes(NUMBER_BYTES, "big") + content, condition)
+    return encode_operation(INCREMENT, key, content, condition)
+
+
+def encode_touch(key: bytes, ttl_ms: int, condition: Condition | None = None) -> bytes:
+    """The operation that replaces the TTL of a record, or removes it if `ttl_ms` is 0."""
+    return encode_operation(TOUCH, key, ttl_ms.to_bytes(NUMBER_BYTES, "big"), condition)
+
+
+def encode_transaction(key: bytes, when: Sequence[bytes], then: Sequence[bytes], otherwise: Sequence[bytes]) -> bytes:
+    """All operations of the command of a transaction. `key` is one of its keys."""
+    head = encode_operation(TRANSACT, key, BRANCH_SIZES.pack(len(when), len(then)))
+    return b"".join((head, *when, *then, *otherwise))
+
+
+def encode_operation(kind: int, key: bytes, content: bytes = b"", condition: Condition | None = None) -> bytes:
+    """`content` is the TTL, if the opcode has one, and the operand."""
+    if condition is not None:
+        kind |= CONDITIONAL
+        content = _CONDITION.pack(*condition) + content
+    return _OPERATION_HEAD.pack(kind, len(key), len(content)) + key + content
+
+
+def kind_of(operation: bytes) -> int:
+    """The kind of an encoded operation, without CONDITIONAL."""
+    return operation[0] & ~CONDITIONAL
+
+
+def key_of(operation: bytes) -> bytes:
+    """The key of an encoded operation."""
+    _, size, _ = _OPERATION_HEAD.unpack_from(operation)
+    return operation[_OPERATION_HEAD.size : _OPERATION_HEAD.size + size]
