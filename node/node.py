@@ -1,6 +1,6 @@
 """Composes one node from its parts, and runs it from `start` to `stop`.
 
-Time, network, storage and randomness are passed in as `NodeParts`: process.py passes the real ones, and the simulator
+Time, network, storage and randomness are passed in as `NodeParts`: process/ passes the real ones, and the simulator
 passes its own. docs/tour.md follows three requests through the parts.
 """
 

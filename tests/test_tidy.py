@@ -391,7 +391,7 @@ def test_imported_distributions_are_required() -> None:
 INTERNALS = {
     "node/cli/root.py": "typer",
     "node/peers/raft_websocket.py": "aiohttp",
-    "node/process.py": "protobuf",
+    "node/process/startup.py": "protobuf",
     "node/server/http_connections.py": "aiohttp",
     "node/storage/rocksdb_views.py": "rocksdict",
     "node/storage/sqlite_connections.py": "sqlitedict",

@@ -11,7 +11,7 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.status import from_rpc_error
 from ringhold.node.config import GrpcImplementation
-from ringhold.node.process import make_grpc_server
+from ringhold.node.process.servers import make_grpc_server
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.server.calls import GrpcCalls

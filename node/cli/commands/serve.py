@@ -59,7 +59,8 @@ def run_until_stopped(flags: Mapping[str, str], file: Path | None) -> None:
     given = given_settings(flags, file)
     config = make_config(given)  # before the slow imports, so that a wrong setting is reported at once
     from ...logs import configure_logs, get_logger
-    from ...process import StartupError, run_node
+    from ...process.lifetime import run_node
+    from ...process.startup import StartupError
     from ...runtime.event_loop import NodeEventLoop
     from ...runtime.signals import exit_on_signals
 

@@ -21,7 +21,7 @@ from ringhold.api.limits import Limits
 from ringhold.node.config import GrpcImplementation
 from ringhold.node.peers import grpc_snapshots, peer_channel, raft_websocket
 from ringhold.node.peers.raft_websocket import RaftWebSocket, connect, make_client_session, raft_route
-from ringhold.node.process import make_grpc_server
+from ringhold.node.process.servers import make_grpc_server
 
 PROXY_VARIABLES = ("http_proxy", "https_proxy", "grpc_proxy", "HTTP_PROXY", "HTTPS_PROXY")
 

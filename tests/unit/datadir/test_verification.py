@@ -24,7 +24,7 @@ from ringhold.node.datadir.verification import (
 from ringhold.node.own_records.known_members import MEMBER_PREFIX, load_known_members, member_key
 from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine, load_rebuilt_engine
 from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY
-from ringhold.node.process import complete_adoption
+from ringhold.node.process.startup import complete_adoption
 from ringhold.node.storage.cache import CachedEngine
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import Engine, EngineDamaged, EngineFailed, WriteBatch

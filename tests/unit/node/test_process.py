@@ -7,7 +7,9 @@ import pytest
 from ringhold.node.config import NodeConfig
 from ringhold.node.datadir.cluster_secret import SECRET_FILE, ClusterSecretError
 from ringhold.node.datadir.folder import DataFolder, Identity
-from ringhold.node.process import node_settings, open_cluster_secrets, start_generation, stop_policy
+from ringhold.node.process.environment import node_settings
+from ringhold.node.process.startup import open_cluster_secrets, start_generation
+from ringhold.node.process.stopping import stop_policy
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.shutdown.kubernetes import KubernetesPolicy
 from ringhold.node.shutdown.policy import StopAction

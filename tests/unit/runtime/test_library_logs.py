@@ -168,7 +168,7 @@ STOPPED_UNDER_A_CALL = """
 import asyncio, sys
 import grpc
 from ringhold.node.cli import app
-from ringhold.node.process import wait_for_library_tasks
+from ringhold.node.process.stopping import wait_for_library_tasks
 
 async def end_a_connection():
     server, called = grpc.aio.server(), asyncio.Event()

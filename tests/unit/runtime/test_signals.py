@@ -13,7 +13,7 @@ import pytest
 from support.nodes import wait_until
 from support.skips import skip_without
 
-from ringhold.node.process import install_signal_handlers
+from ringhold.node.process.stopping import install_signal_handlers
 from ringhold.node.shutdown.shutdown import StopSignals
 
 IN_A_CONTAINER = ("unshare", "--pid", "--fork", "--kill-child")

@@ -11,8 +11,8 @@ from support.call_server import call_server
 
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node import process
 from ringhold.node.config import GrpcImplementation
+from ringhold.node.process import servers
 from ringhold.node.server import http_connections
 from ringhold.node.server.http import live
 from ringhold.node.server.http_connections import HttpHandler, serving_http
@@ -56,7 +56,7 @@ async def test_grpc_connections_without_a_handshake(
     monkeypatch: pytest.MonkeyPatch, implementation: GrpcImplementation, beginning: bytes
 ) -> None:
     """They are closed."""
-    monkeypatch.setattr(process, "HANDSHAKE_MS_MAX", 200)
+    monkeypatch.setattr(servers, "HANDSHAKE_MS_MAX", 200)
 
     async def answer(request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
         return kv_pb2.GetResponse()

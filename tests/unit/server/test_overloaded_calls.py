@@ -13,7 +13,7 @@ from support.rest import rest_node
 from ringhold.api.limits import KIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.status import from_rpc_error
-from ringhold.node.process import make_grpc_server
+from ringhold.node.process.servers import make_grpc_server
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.server.admission import Lane

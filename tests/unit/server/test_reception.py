@@ -17,7 +17,7 @@ from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.status import from_rpc_error
 from ringhold.node.memory_budget import MemoryBudget
 from ringhold.node.peers.peer_methods import PeerMethod, peer_service
-from ringhold.node.process import make_grpc_server
+from ringhold.node.process.servers import make_grpc_server
 from ringhold.node.server.grpc import reception
 from ringhold.node.server.grpc.standard_services import add_standard_services
 from ringhold.node.server.http_connections import serving_http

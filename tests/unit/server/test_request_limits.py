@@ -9,7 +9,7 @@ from support.rest import rest_node
 from ringhold.api.limits import MIB, Limits
 from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ringhold.api.status import from_rpc_error
-from ringhold.node.process import make_grpc_server
+from ringhold.node.process.servers import make_grpc_server
 from ringhold.ring.access import AccessRules, Token, User
 
 RULES = AccessRules().changed([User("root", ("admin",)), User("nobody"), Token(sha256(b"t").digest(), "nobody")])

@@ -1,0 +1,142 @@
+"""Gives the node that node.py composes its settings, and the real clock, network and disk."""
+
+import asyncio
+import random
+import secrets
+import socket
+from collections.abc import Callable
+
+from ...api.addresses import is_loopback, parse_address
+from ...gossip.config import lan, local
+from ...gossip.http import HttpGossipTransport
+from ...ring.node import NodeDescriptor
+from ..admin.node_description import ConnectionSecurity
+from ..config import NodeConfig
+from ..datadir.disk_space import FolderDevice
+from ..datadir.folder import Identity
+from ..logs import event_log, get_logger
+from ..membership.identity import NodeSettings
+from ..node import NodeParts, RunningNode
+from ..peers.authentication import Authenticator
+from ..peers.dial_log import DialLog
+from ..peers.incarnations import Incarnations
+from ..peers.network_transport import NetworkTransport
+from ..peers.transport import Transport
+from ..rebalance.topology_changes import run_in_thread
+from ..runtime.clock import BootClock
+from ..runtime.events import EventLog
+from ..runtime.log_limit import LogRateLimit
+from ..runtime.supervisor import ErrorHandler, Supervisor
+from ..server.grpc.standard_services import HealthService
+from ..server.http import ClusterChecks
+from .startup import OpenedFolder
+
+
+def make_node(
+    config: NodeConfig,
+    opened: OpenedFolder,
+    checks: ClusterChecks,
+    exchange: HttpGossipTransport,
+    health: HealthService,
+    fail: Callable[[str, BaseException], None],
+) -> RunningNode:
+    """Compose the node with the real clock, network and disk."""
+    settings = node_settings(config, opened.identity)
+    rng = random.Random(secrets.randbits(128))
+    logger = get_logger("node").bind(node=settings.node.name)
+
+    async def persist_cluster(cluster_id: str, formed: bool) -> None:
+        await asyncio.to_thread(opened.folder.save_cluster, cluster_id, formed=formed)
+        checks.guard.join(cluster_id)
+
+    async def pin_level(feature_level: int) -> None:
+        await asyncio.to_thread(opened.folder.pin_level, feature_level)
+
+    def make_transport(
+        cluster_id: Callable[[], str], incarnations: Incarnations, supervisor: Supervisor, dial_log: DialLog
+    ) -> Transport:
+        return NetworkTransport(
+            node_id=settings.node.id,
+            cluster_id=cluster_id,
+            incarnations=incarnations,
+            supervisor=supervisor,
+            rng=rng,
+            dials=dial_log,
+            authenticator=Authenticator(
+                cluster_secrets=checks.secrets,
+                report_refusal=checks.refused_callers.record,
+                tls=checks.tls,
+                timeout_factor=settings.timeout_factor,
+            ),
+        )
+
+    parts = NodeParts(
+        engine=opened.engine,
+        progress=opened.sequenced,
+        device=FolderDevice(config.data_dir, config.disk_reserve_bytes),
+        persist_cluster=persist_cluster,
+        pin_level=pin_level,
+        make_transport=make_transport,
+        gossip_exchange=exchange,
+        clock=BootClock(),
+        rng=rng,
+        log=event_log(logger.info),
+        warn=event_log(logger.warning),
+        on_failure=fail,
+        on_request_error=request_error_log(event_log(logger.error)),
+        report_ready=health.set_ready,
+        run_in_thread=run_in_thread,
+        security=lambda: ConnectionSecurity(
+            certificate_expires_in_s=checks.tls.expires_in_s if checks.tls else None, is_insecure=config.is_exposed
+        ),
+    )
+    return RunningNode(settings, parts)
+
+
+def request_error_log(write: EventLog) -> ErrorHandler:
+    """Logs unexpected errors of requests with their tracebacks, at a limited rate for each kind."""
+    limit, clock = LogRateLimit(), BootClock()
+
+    def log(request: str, error: BaseException) -> None:
+        kind = type(error).__name__
+        figures = {"request": request, "error": f"{kind}: {error}", "exc_info": error}
+        limit.log(write, "request_error", f"{request} {kind}", clock.now(), **figures)
+
+    return log
+
+
+def node_settings(config: NodeConfig, identity: Identity) -> NodeSettings:
+    """The settings of the node.
+
+    A node without seeds on a loopback address creates a cluster of its own. A node whose folder belonged to a
+    decommissioned node never creates a cluster.
+    """
+    host, _ = parse_address(config.http_address)
+    loopback = is_loopback(host)
+    bootstrap_expect = config.bootstrap_expect or (1 if not config.seeds and loopback else 0)
+    return NodeSettings(
+        node=NodeDescriptor(
+            id=identity.node_id,
+            name=identity.name,
+            grpc_address=config.grpc_address,
+            http_address=config.http_address,
+            host=config.host or socket.gethostname(),
+            zone=config.zone,
+            weight=config.weight,
+        ),
+        generation=identity.generation,
+        cluster=config.cluster,
+        seeds=config.seeds,
+        bootstrap_expect=0 if identity.former else bootstrap_expect,
+        partitions=config.partitions,
+        replication_factor=config.replication_factor,
+        reads=config.reads,
+        engine=config.engine,
+        disk_reserve_bytes=config.disk_reserve_bytes,
+        snapshot_bytes_per_s_max=config.snapshot_bytes_per_s_max,
+        limits=config.limits,
+        gossip=(local() if loopback else lan()).with_timeout_factor(config.timeout_factor),
+        timeout_factor=config.timeout_factor,
+        scrub_bytes_per_s=config.scrub_bytes_per_s,
+        memory=config.memory,
+    )

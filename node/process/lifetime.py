@@ -1,0 +1,122 @@
+"""The life of a node process, from its start to its exit code, in the order in which things happen."""
+
+import asyncio
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, field
+
+from ...gossip.authentication import RequestSender
+from ...gossip.http import ClusterGuard, HttpGossipTransport
+from ..config import NodeConfig
+from ..datadir.disk_space import FolderDevice
+from ..datadir.folder import DataFolder
+from ..datadir.verification import write_damage_note
+from ..logs import event_log, get_logger
+from ..membership.identity_conflict import GenerationTooLow
+from ..peers.unauthenticated_callers import RefusedCallers
+from ..runtime.clock import BootClock
+from ..runtime.garbage_collector import freeze_existing_objects
+from ..server.grpc.standard_services import add_standard_services
+from ..server.http import ClusterChecks
+from ..server.listeners import bind
+from ..shutdown.shutdown import (
+    StopSignals,
+)
+from ..storage.checksums import Damaged
+from .environment import make_node
+from .servers import bind_grpc, make_grpc_server, start_servers
+from .startup import STARTUP_ERRORS, StartupError, open_cluster_secrets, open_storage, open_tls, prepare_process
+from .stopping import drain, install_signal_handlers, make_shutdown, wait_for_library_tasks
+from .upkeep import start_upkeep
+
+
+@dataclass(slots=True)
+class RunResult:
+    """Why a run of the node ends.
+
+    `failed_part` is set if a part has failed. `newer_generation` is set if other nodes know a later generation of this
+    node: it must restart with a generation above that one.
+    """
+
+    stop_requested: asyncio.Event = field(default_factory=asyncio.Event)
+    failed_part: str | None = None
+    newer_generation: int | None = None
+
+    def fail(self, part: str, error: BaseException) -> None:
+        """End the run, because a part can't continue."""
+        log = get_logger("node")
+        if isinstance(error, GenerationTooLow):
+            log.warning("restarting_with_newer_generation", reason=str(error))
+            self.newer_generation = error.generation
+        else:
+            log.error("node_failed", part=part, error=f"{type(error).__name__}: {error}", exc_info=error)
+            self.failed_part = part
+        self.stop_requested.set()
+
+
+async def run_node(config: NodeConfig) -> int:
+    """Run a node until it is stopped or has left its cluster, and return the exit code: 1 if a part has failed, else 0.
+
+    Raises StartupError.
+    """
+    prepare_process()
+    log = get_logger("node")
+    if config.is_exposed:
+        log.warning("node_insecure", reason="other machines can connect to this node, and nothing is encrypted")
+    signals = StopSignals()
+    install_signal_handlers(signals)
+    try:
+        result = await run_once(config, signals, above_generation=0)
+        while result.newer_generation is not None:
+            result = await run_once(config, signals, above_generation=result.newer_generation)
+    except STARTUP_ERRORS as error:
+        raise StartupError(str(error)) from error
+    except Damaged as error:
+        raise StartupError(
+            f"a record that describes the node itself in {config.data_dir} is damaged: {error}"
+        ) from error
+    await wait_for_library_tasks()
+    log.info("node_stopped")
+    return 1 if result.failed_part else 0
+
+
+async def run_once(config: NodeConfig, signals: StopSignals, above_generation: int) -> RunResult:
+    """Start a node with a generation greater than `above_generation`, run it until it should stop, and drain it.
+
+    Raises StartupError, Damaged and STARTUP_ERRORS.
+    """
+    result = RunResult()
+    async with AsyncExitStack() as stack:
+        tls = open_tls(config)
+        FolderDevice(config.data_dir, config.disk_reserve_bytes).release_ballast()
+        folder = DataFolder(config.data_dir)
+        stack.callback(folder.close)
+        folder.identity()  # refuses format 1 before its missing cluster secret is reported or created
+        server = make_grpc_server(config.limits, config.grpc_server, config.memory)
+        bind_grpc(server, config.grpc, tls)
+        listeners = [stack.enter_context(listener) for listener in bind(config.http, "HTTP")]
+        cluster_secrets = open_cluster_secrets(config)
+        opened = open_storage(folder, config, above_generation, tls, stack)
+        guard = ClusterGuard(config.cluster, opened.identity.cluster_id)
+        refused_callers = RefusedCallers(warn=event_log(get_logger("node").warning), clock=BootClock())
+        checks = ClusterChecks(guard, cluster_secrets, refused_callers, tls)
+        exchange = HttpGossipTransport(
+            guard=guard, sender=RequestSender(cluster_secrets), tls=tls.http_to_cluster() if tls else None
+        )
+        stack.push_async_callback(exchange.close)
+
+        def note_damage_and_fail(part: str, error: BaseException) -> None:
+            write_damage_note(folder, opened.engine)
+            result.fail(part, error)
+
+        health = await add_standard_services(server)
+        node = make_node(config, opened, checks, exchange, health, note_damage_and_fail)
+        await start_servers(node, opened.engine, checks, config, server, listeners, stack)
+        start_upkeep(node, opened, config, checks)
+        try:
+            await node.start()
+            freeze_existing_objects()
+            make_shutdown(node, folder, config, signals, result.stop_requested.set).start()
+            await result.stop_requested.wait()
+        finally:
+            await drain(node, server, config.drain_timeout_s)
+    return result

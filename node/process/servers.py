@@ -1,0 +1,166 @@
+"""The gRPC and HTTP servers of a node process: their options, their ports, and what they serve."""
+
+import socket
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+
+import grpc
+
+from ...api.addresses import parse_address
+from ...api.channels import keepalive
+from ...api.limits import Limits
+from ...gossip.cluster_secrets import ClusterSecrets
+from ..admin.scrub_reports import ScrubReports
+from ..config import GrpcImplementation, NodeConfig
+from ..logs import event_log, get_logger
+from ..memory_budget import MemoryBudget
+from ..node import RunningNode
+from ..peers.network_transport import NetworkTransport
+from ..runtime.clock import BootClock
+from ..server.access.access_control import AccessControl
+from ..server.calls import GrpcCalls
+from ..server.grpc.grpc_choice import aio_server, fastest_server
+from ..server.grpc.reception import Reception
+from ..server.http import ClusterChecks, application
+from ..server.http_connections import serving_http
+from ..server.listeners import bind
+from ..server.metrics import NodeCollector, registry
+from ..server.rest.api import RestApi
+from ..server.rest.browsers import BrowserPolicy
+from ..server.services import handlers
+from ..storage.engine import Engine
+from ..tls.node_tls import NodeTls
+from .startup import StartupError
+
+MESSAGE_BYTES_HARD_MAX_FACTOR = 4
+"""gRPC accepts messages up to this multiple of `message_bytes_max`, and the node refuses them with a clear error."""
+
+CONNECTION_AGE_MS_MAX = 30 * 60 * 1000
+"""After this time a client is asked to reconnect, so that it finds new nodes. Calls in progress are not interrupted."""
+
+HANDSHAKE_MS_MAX = 10_000
+"""gRPC closes a connection on which the handshakes of TLS and HTTP/2 take longer. Its default is 120 s."""
+
+PENDING_CALL_S_MAX = 3_600
+"""gRPC cancels a call that the event loop has not accepted after this time. The default, 30 s, is less than some
+deadlines."""
+
+
+def make_grpc_server(
+    limits: Limits, implementation: GrpcImplementation, memory: MemoryBudget | None = None
+) -> grpc.aio.Server:
+    """The gRPC server, with the limits that the library enforces."""
+    memory = memory or MemoryBudget()
+    options = (
+        ("grpc.so_reuseport", 0),
+        ("grpc.max_receive_message_length", limits.message_bytes_max * MESSAGE_BYTES_HARD_MAX_FACTOR),
+        ("grpc.max_send_message_length", -1),
+        ("grpc.max_metadata_size", limits.metadata_bytes_max),
+        ("grpc.max_concurrent_streams", limits.streams_per_connection_max),
+        # By default the window grows to 4 MiB and more, which any caller could fill for each of its calls.
+        ("grpc.http2.bdp_probe", 0),
+        ("grpc.http2.lookahead_bytes", memory.window_bytes),
+        # Calls that wait while the event loop is busy. The library cancels some of them at random above the first
+        # number, by default 1,000, and all above the second. server/calls.py refuses excess calls with an error.
+        ("grpc.server.max_pending_requests", limits.requests_waiting_max),
+        ("grpc.server.max_pending_requests_hard_limit", limits.requests_waiting_max),
+        ("grpc.server_max_unrequested_time_in_server", PENDING_CALL_S_MAX),
+        ("grpc.server_handshake_timeout_ms", HANDSHAKE_MS_MAX),
+        ("grpc.max_connection_age_ms", CONNECTION_AGE_MS_MAX),
+        *keepalive(10.0, 5.0),
+        ("grpc.keepalive_permit_without_calls", 1),
+        # By default the server ends a connection with too many pings between its own data, and with it all calls.
+        # gRPC's clients send such pings when they measure the bandwidth while an answer takes long.
+        ("grpc.http2.max_ping_strikes", 0),
+    )
+    make = fastest_server if implementation == "completion-queue" else aio_server
+    return make(options, Reception(limits, memory))
+
+
+def bind_grpc(server: grpc.aio.Server, address: str, tls: NodeTls | None) -> None:
+    """Raises AddressUnavailable or StartupError if the address can't be bound."""
+    for probe in bind(address, "gRPC"):  # gRPC reports no reason if binding fails; `bind` does
+        probe.close()
+    try:
+        if tls is None:
+            server.add_insecure_port(address)
+        else:
+            server.add_secure_port(address, tls.server_credentials())
+    except RuntimeError as error:
+        raise StartupError(f"gRPC can't listen on {address}: {error}") from error
+
+
+def access_control(node: RunningNode, config: NodeConfig, cluster_secrets: ClusterSecrets) -> AccessControl:
+    return AccessControl(
+        rules=lambda: node.access_rules,
+        are_rules_current=node.topology_contact.are_rules_current,
+        cluster=node.settings.cluster,
+        secrets=cluster_secrets,
+        audit=event_log(get_logger("audit").info),
+        needs_users=config.needs_users,
+        clock=BootClock(),
+    )
+
+
+async def start_servers(
+    node: RunningNode,
+    engine: Engine,
+    checks: ClusterChecks,
+    config: NodeConfig,
+    server: grpc.aio.Server,
+    listeners: Sequence[socket.socket],
+    stack: AsyncExitStack,
+) -> None:
+    """Start the gRPC server, and the HTTP server on `listeners`. `stack` stops the latter.
+
+    Until the node is ready they refuse requests, and say why.
+    """
+    clock, access = BootClock(), access_control(node, config, checks.secrets)
+    scrubs = ScrubReports(
+        node_name=node.settings.node.name, scrubber=node.scrubber, unhealthy=lambda: node.describe().unhealthy_replicas
+    )
+    calls = GrpcCalls(
+        check_ready=node.check_ready,
+        cluster_id=lambda: node.topology_store.cluster_id,
+        limits=node.settings.limits,
+        clock=clock,
+        supervisor=node.supervisor,
+        access=access,
+    )
+    services = handlers(
+        calls=calls,
+        gateway=node.gateway,
+        status_collector=node.cluster_status,
+        key_explainer=node.key_explainer,
+        admin_commands=node.admin_commands,
+        access_commands=node.access_commands,
+        scrub_reports=scrubs,
+    )
+    transport = node.transport
+    assert isinstance(transport, NetworkTransport)
+    server.add_generic_rpc_handlers((*services, transport.service()))
+    await server.start()
+    collector = NodeCollector(
+        node=node,
+        engine=engine,
+        calls=calls.counters,
+        rate_limited=access.rate_limits.refused,
+        admission=calls.admission,
+        refused_callers=checks.refused_callers,
+        clock=clock,
+    )
+    rest = RestApi(
+        calls=calls,
+        services=services,
+        cluster_id=lambda: node.topology_store.cluster_id,
+        limits=node.settings.limits,
+        browsers=BrowserPolicy(
+            origins=config.cors_origins,
+            host_names={name.lower() for name in (*config.http_host_names, parse_address(config.http_address)[0])},
+            is_open=lambda: checks.tls is None and not node.access_rules.users,
+        ),
+        needs_certificate=config.tls_client_auth,
+    )
+    others = application(node, transport.accept_raft, checks, access, registry(collector))
+    context = checks.tls.server_context if checks.tls else None
+    await stack.enter_async_context(serving_http(others, rest.handle, listeners, context, config.memory))

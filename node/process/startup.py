@@ -1,0 +1,169 @@
+"""What a process does before its node exists: it checks the interpreter, and opens TLS, secrets and storage."""
+
+import os
+import secrets
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from google.protobuf.internal import api_implementation
+
+from ...gossip.cluster_secrets import ClusterSecrets
+from ...ring.topology import FEATURE_LEVEL
+from ..config import NodeConfig
+from ..datadir.cluster_secret import (
+    SECRET_FILE,
+    ClusterSecretError,
+    create_cluster_secret,
+    read_cluster_secrets,
+    restrict_access,
+)
+from ..datadir.folder import DataFolder, Identity
+from ..datadir.folder_reuse import reuse_folder
+from ..datadir.verification import EngineOpener, write_damage_note
+from ..logs import get_logger
+from ..own_records.topology_store import FORMED_KEY, TOPOLOGY_KEY, stored_topology
+from ..runtime.descriptors import limit_descriptors
+from ..runtime.reclaiming import limit_arenas
+from ..server.listeners import AddressUnavailable
+from ..storage.cache import CachedEngine
+from ..storage.engine import Engine, EngineFailed
+from ..storage.folder_lock import FolderError
+from ..storage.opening import EngineUnavailable, open_engine
+from ..storage.sequenced import SequencedEngine
+from ..tls.credentials import TlsFiles
+from ..tls.errors import CertificateError
+from ..tls.node_tls import NodeTls
+
+STARTUP_ERRORS = (
+    AddressUnavailable,
+    CertificateError,
+    ClusterSecretError,
+    FolderError,
+    EngineUnavailable,
+    EngineFailed,
+)
+"""Their messages say enough for the operator."""
+
+
+class StartupError(Exception):
+    """The node can't start. The message says why, and what to do."""
+
+
+@dataclass(frozen=True, slots=True)
+class OpenedFolder:
+    """The data folder of the process, with the node's identity and engine. `sequenced` is below the row cache."""
+
+    folder: DataFolder
+    identity: Identity
+    engine: Engine
+    sequenced: SequencedEngine
+
+
+def prepare_process() -> None:
+    """Set what the whole process needs. Raises StartupError if this interpreter can't run a node."""
+    if not __debug__:
+        raise StartupError(
+            "Python runs with -O or PYTHONOPTIMIZE, which removes checks that protect the data: start it without"
+        )
+    if api_implementation.Type() != "upb":
+        raise StartupError(
+            "protobuf runs without its compiled part (upb), which all nodes need to encode commands alike. Unset "
+            "PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION. On musl (Alpine), which has no such wheel, use an image with "
+            "glibc, or compile it: pip install --force-reinstall --no-binary protobuf protobuf"
+        )
+    os.umask(0o077)  # for the files of the storage engine
+    limit_descriptors()
+    limit_arenas()
+
+
+def open_tls(config: NodeConfig) -> NodeTls | None:
+    """The TLS of the node; None if it is off. Raises CertificateError."""
+    if config.tls_cert_file is None or config.tls_key_file is None or config.tls_ca_file is None:
+        return None  # NodeConfig checks that none of them is set
+    files = TlsFiles(config.tls_cert_file, config.tls_key_file, config.tls_ca_file)
+    return NodeTls(files=files, cluster=config.cluster, client_auth=config.tls_client_auth)
+
+
+def secret_file(config: NodeConfig) -> Path:
+    """The file with the cluster secrets."""
+    return config.cluster_secret_file or config.data_dir / SECRET_FILE
+
+
+def open_cluster_secrets(config: NodeConfig) -> ClusterSecrets:
+    """The secrets of the cluster. A node that starts a cluster of its own creates one in its data folder.
+
+    Raises ClusterSecretError.
+    """
+    path = secret_file(config)
+    if config.cluster_secret_file is None and not path.exists():
+        if any(seed != config.http_address for seed in config.seeds):
+            raise ClusterSecretError(
+                "a node with seeds needs the cluster secret: set --cluster-secret-file to a file with the same content "
+                f"on all nodes. A node that was started without seeds has created one in its data folder, {SECRET_FILE}"
+            )
+        create_cluster_secret(path)
+    if config.cluster_secret_file is None:
+        restrict_access(path)
+    return ClusterSecrets(read_cluster_secrets(path))
+
+
+def open_storage(
+    folder: DataFolder, config: NodeConfig, above_generation: int, tls: NodeTls | None, stack: AsyncExitStack
+) -> OpenedFolder:
+    """Start a generation, and open the engine, or an empty one if it was lost or is damaged. `stack` closes it.
+
+    Raises CertificateError, and FolderError, also if there are no other nodes to copy lost data from.
+    """
+    stored = start_generation(folder, config, above_generation, tls)
+    sequenced = EngineOpener(
+        folder=folder,
+        identity=stored,
+        seeds=[seed for seed in config.seeds if seed != config.http_address],
+        open_engine=partial(open_engine, config.engine, memory=config.memory),
+        random_bits=secrets.randbits,
+        log=log_storage_warning,
+        needs_new_engine_id=above_generation > 0,
+    ).open()
+    identity = complete_adoption(folder, sequenced) or stored
+    engine = CachedEngine(sequenced, config.row_cache_bytes) if config.row_cache_bytes else sequenced
+    stack.callback(engine.close)
+    stack.callback(write_damage_note, folder, engine)
+    return OpenedFolder(folder, identity, engine, sequenced)
+
+
+def start_generation(
+    folder: DataFolder, config: NodeConfig, above_generation: int, tls: NodeTls | None = None
+) -> Identity:
+    """Increase the generation of the folder's node, at least to `above_generation` + 1, and store it.
+
+    If the node has left its cluster, the folder gets a new node instead. A new node without a name has that of its
+    certificate. Raises FolderError, and CertificateError if the certificate is for another node.
+    """
+    stored = folder.identity()
+    default = tls.name if tls else f"node-{secrets.token_hex(3)}"
+    name = config.name or (stored.name if stored else default)
+    if tls is not None:
+        tls.check_name(name)
+    if reuse_folder(folder, log_storage_warning, name=name, cluster=config.cluster, engine=config.engine) is not None:
+        return folder.start_generation()
+    folder.open_identity(name=name, cluster=config.cluster, engine=config.engine)
+    return folder.start_generation(above_generation)
+
+
+def complete_adoption(folder: DataFolder, engine: Engine) -> Identity | None:
+    """Store the cluster in the folder's identity, in case a crash happened after it was stored in the engine.
+
+    Returns the folder's identity, which also changes if the engine was lost too early. Raises FolderError if the
+    identity belongs to another cluster.
+    """
+    topology = stored_topology(engine, TOPOLOGY_KEY)
+    if topology is None:
+        return folder.identity()
+    folder.save_cluster(topology.cluster_id, formed=engine.get(FORMED_KEY) is not None)
+    return folder.pin_level(min(topology.feature_level, FEATURE_LEVEL))  # `ringhold recover` also stores topologies
+
+
+def log_storage_warning(event: str, /, **figures: object) -> None:
+    get_logger("storage").warning(event, **figures)

@@ -1,0 +1,104 @@
+"""How a node process ends: signals, the choice between a restart and leaving the cluster, and the drain."""
+
+import asyncio
+import signal
+from collections.abc import Callable
+from contextlib import suppress
+
+import grpc
+
+from ..config import NodeConfig
+from ..datadir.folder import DataFolder
+from ..logs import event_log, get_logger
+from ..node import RunningNode
+from ..runtime.clock import BootClock, Clock
+from ..runtime.signals import stop_signals
+from ..shutdown.kubernetes import KubernetesPolicy, ServiceAccount, StatefulSetApi
+from ..shutdown.policy import StopAction, parse_pod_name
+from ..shutdown.shutdown import (
+    FixedPolicy,
+    SelfRemoved,
+    Shutdown,
+    ShutdownEvent,
+    StopDecided,
+    StopPolicy,
+    StopSignals,
+)
+
+LIBRARY_TASKS_S_MAX = 0.5
+"""How long the process waits at its end for the tasks of libraries."""
+
+
+def install_signal_handlers(signals: StopSignals) -> None:
+    """SIGTERM stops or decommissions the node, depending on `on_sigterm`. The other signals always stop it."""
+    log, loop = get_logger("node"), asyncio.get_running_loop()
+
+    def receive(number: signal.Signals) -> None:
+        log.info("signal_received", signal=number.name)
+        (signals.terminate if number is signal.SIGTERM else signals.interrupt)()
+
+    for number in stop_signals():
+        loop.add_signal_handler(number, receive, number)
+
+
+def make_shutdown(
+    node: RunningNode, folder: DataFolder, config: NodeConfig, signals: StopSignals, stop: Callable[[], None]
+) -> Shutdown:
+    """The part that reacts to signals and to the removal of this node. It calls `stop` when the node should stop."""
+    logger, clock = get_logger("node").bind(node=node.settings.node.name), BootClock()
+
+    def handle(event: ShutdownEvent) -> None:
+        match event:
+            case SelfRemoved():
+                folder.mark_left()
+                reason = "the cluster has removed this node; its data directory gets a new node next"
+                logger.warning("node_removed", reason=reason)
+            case StopDecided(action):
+                logger.info("node_stopping", action=action.value)
+        stop()
+
+    return Shutdown(
+        signals=signals,
+        policy=stop_policy(config, clock),
+        decommission=node.decommission,
+        clock=clock,
+        supervisor=node.supervisor,
+        warn=event_log(logger.warning),
+        publish=handle,
+    )
+
+
+def stop_policy(config: NodeConfig, clock: Clock) -> StopPolicy:
+    """Decides whether SIGTERM means a restart or a decommission."""
+    if config.on_sigterm != "kubernetes":
+        return FixedPolicy(StopAction.DECOMMISSION if config.on_sigterm == "leave" else StopAction.RESTART)
+    name = parse_pod_name(config.name or "")
+    assert name is not None, "NodeConfig checks this"
+    assert config.kubernetes_api is not None, "NodeConfig checks this"
+    stateful_set, ordinal = name
+    account = ServiceAccount(config.kubernetes_account)
+    api = StatefulSetApi(
+        api=config.kubernetes_api, account=account, name=config.stateful_set or stateful_set, clock=clock
+    )
+    return KubernetesPolicy(ordinal, api)
+
+
+async def drain(node: RunningNode, server: grpc.aio.Server, drain_timeout_s: float) -> None:
+    """Report the node as not ready, complete the accepted requests, and stop, within about `drain_timeout_s`."""
+    node.begin_drain()
+    try:
+        async with asyncio.timeout(drain_timeout_s):
+            await asyncio.gather(server.stop(drain_timeout_s / 2), node.stop())
+    except TimeoutError:
+        get_logger("node").warning("drain_timed_out", timeout_s=drain_timeout_s)
+
+
+async def wait_for_library_tasks() -> None:
+    """Return when this is the only task, or after `LIBRARY_TASKS_S_MAX`.
+
+    grpc prints a traceback for each of its tasks that is cancelled by the end of the event loop.
+    """
+    with suppress(TimeoutError):
+        async with asyncio.timeout(LIBRARY_TASKS_S_MAX):
+            while len(asyncio.all_tasks()) > 1:  # noqa: ASYNC110 - the tasks belong to libraries and set no event
+                await asyncio.sleep(0.001)
