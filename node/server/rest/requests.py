@@ -11,10 +11,9 @@ from urllib.parse import unquote_to_bytes
 
 import msgspec
 
-from ....api.client import operations
 from ....api.durations import parse_ttl
 from ....api.errors import InvalidRequest, Reason
-from ....api.index_values import encode_index_range, encode_index_value
+from ....api.index_values import IndexValue, encode_index_range, encode_index_value
 from ....api.json_forms import TypeName, parse_index_value, parse_token
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
@@ -98,13 +97,13 @@ def bytes_of(value: str | Mapping[Any, str]) -> bytes:
         raise InvalidRequest(Reason.ARGUMENT_INVALID, f"a text is not base64: {error}") from error
 
 
-def typed_value(kind: str, text: str) -> operations.IndexValue:
+def typed_value(kind: str, text: str) -> IndexValue:
     if len(text) > TYPED_CHARACTERS_MAX or not text.isascii():
         raise InvalidRequest(Reason.ARGUMENT_INVALID, f"a {kind} has at most {TYPED_CHARACTERS_MAX} ASCII characters")
     return parse_index_value(TypeName(kind), text)
 
 
-def json_value(value: models.IndexValue) -> operations.IndexValue:
+def json_value(value: models.IndexValue) -> IndexValue:
     """The inverse of `index_value_json`."""
     if isinstance(value, str):
         return value
@@ -112,7 +111,7 @@ def json_value(value: models.IndexValue) -> operations.IndexValue:
     return bytes_of(value) if kind == "base64" else typed_value(kind, text)
 
 
-def parameter_value(text: str, kind: TypeName | None) -> operations.IndexValue:
+def parameter_value(text: str, kind: TypeName | None) -> IndexValue:
     """An index value in a query parameter. It is a text if it can be one, so that its range has only texts."""
     if kind is not None:
         return typed_value(kind, text)
@@ -182,7 +181,7 @@ def header_entries(parameters: SetParameters, limits: Limits) -> list[kv_pb2.Ind
     return index_entries(chain(texts, typed), limits)
 
 
-def index_entries(entries: Iterator[tuple[str, operations.IndexValue]], limits: Limits) -> list[kv_pb2.IndexEntry]:
+def index_entries(entries: Iterator[tuple[str, IndexValue]], limits: Limits) -> list[kv_pb2.IndexEntry]:
     """Stops after one entry too many, for which the gateway refuses the mutation."""
     some = islice(entries, limits.index_entries_max + 1)
     return [kv_pb2.IndexEntry(name=name, value=encode_index_value(value)) for name, value in some]
@@ -246,10 +245,10 @@ def key_selection(parameters: RangeParameters) -> Fields:
 
 
 def value_selection(
-    equals: operations.IndexValue | None,
+    equals: IndexValue | None,
     prefix: bytes | None,
-    start: operations.IndexValue | None,
-    end: operations.IndexValue | None,
+    start: IndexValue | None,
+    end: IndexValue | None,
 ) -> Fields:
     """The `match` of a query or a filter. Without arguments it selects the whole index."""
     choices = {
