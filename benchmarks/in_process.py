@@ -233,7 +233,7 @@ class NodeServer:
             KV,
             {
                 "Get": (kv_pb2.GetRequest, gateway.get),
-                "Set": (kv_pb2.SetRequest, gateway.set),
+                "Set": (kv_pb2.SetRequest, gateway.mutate),
                 "Transact": (kv_pb2.TransactRequest, gateway.transact),
                 "Batch": (kv_pb2.BatchRequest, gateway.batch),
                 "GetByIndex": (kv_pb2.GetByIndexRequest, gateway.get_by_index),

@@ -27,17 +27,9 @@ from .admin.node_description import ConnectionSecurity, describe_node
 from .admin.status import ClusterStatusCollector, DescriptionCollector
 from .datadir.disk_space import Device, DiskSpaceChanged, DiskSpaceMonitor
 from .datadir.folder import format_of_level
-from .gateway.gateway import Gateway
-from .gateway.leader.local_history import LocalHistory
-from .gateway.leader.local_query import LocalQueries
-from .gateway.leader.peer_service import PeerRequestReceived, PeerService
-from .gateway.queries.index_query import IndexQueries
-from .gateway.routing.leader_cache import LeaderCache
-from .gateway.routing.ordered_commands import OrderedCommands
-from .gateway.routing.retries import RetryConfig, RetryPolicy
-from .gateway.routing.router import Router
-from .gateway.watch.change_feed import ChangeFeed
-from .gateway.watch.streams import Watches
+from .gateway.gateway import Gateway, GatewayHost
+from .gateway.peer_service import PeerHandler, PeerService, at_once, in_task
+from .gateway.routing.retries import RetryConfig
 from .membership.bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE, Bootstrap
 from .membership.disk_reports import GossipedPositions, decode_report
 from .membership.feature_levels import PIN_ROUTE, FeatureLevels, PinLevel
@@ -51,7 +43,7 @@ from .own_records.reported_positions import ReportedPosition, ReportedPositions
 from .own_records.starts import ProcessIncarnation, load_starts, save_start
 from .own_records.topology_store import SaveCluster, TopologyReplaced, TopologyStore
 from .peers.dial_log import DialLog
-from .peers.exchange import Exchange, ExchangeConfig, request_failed
+from .peers.exchange import Exchange, ExchangeConfig
 from .peers.incarnations import NONCE_BITS, Incarnations, OldDiskReported, nonce_with_checksum
 from .peers.links import LinkChanged, Links
 from .peers.raft_exchange import RaftExchange, RaftExchangeConfig
@@ -89,15 +81,7 @@ without a leader wait within their deadlines."""
 LEADERSHIP_TRANSFER_S_MAX = 1.5
 """How long a stopping node tries to transfer its leaderships."""
 
-NodeEvent: TypeAlias = (
-    GossipEvent
-    | GroupsEvent
-    | TopologyReplaced
-    | DiskSpaceChanged
-    | OldDiskReported
-    | PeerRequestReceived
-    | LinkChanged
-)
+NodeEvent: TypeAlias = GossipEvent | GroupsEvent | TopologyReplaced | DiskSpaceChanged | OldDiskReported | LinkChanged
 """What a part of the node publishes because it concerns other parts. `RunningNode` handles all of them."""
 
 
@@ -172,6 +156,7 @@ class RunningNode:
         self._compose_gateway(parts)
         self._compose_administration(parts)
         self._compose_status(parts)
+        self._compose_peer_service()
 
     def _compose_membership(self, parts: NodeParts) -> None:
         """Which nodes there are: gossip, creating or joining a cluster, following its topology."""
@@ -289,73 +274,29 @@ class RunningNode:
 
     def _compose_gateway(self, parts: NodeParts) -> None:
         """Requests: those of clients, for any key, and those of other nodes, for the groups of this node."""
-        node_id, limits, clock, rng = self.settings.node.id, self.settings.limits, parts.clock, parts.rng
-        self.local_queries = LocalQueries(self.groups)
-        local_history = LocalHistory(
-            groups=self.groups,
-            local_queries=self.local_queries,
-            engine=parts.engine,
-            clock=clock,
-            feature_level=lambda: self.topology_store.topology.feature_level,
-        )
-        service = PeerService(
-            groups=self.groups,
-            local_queries=self.local_queries,
-            local_history=local_history,
-            limits=self.settings.limits,
-            supervisor=self.supervisor,
-            publish=self._handle_event,
-        )
         queues = ExchangeConfig(unsent_reply_bytes_max=self.settings.memory.unsent_reply_bytes)
         self.peering = PeerSessions(
             transport=self.transport,
-            requests=Exchange(server=service, links=self._links, supervisor=self.supervisor, config=queues),
+            requests=Exchange(links=self._links, supervisor=self.supervisor, config=queues),
             raft=self._raft_exchange,
             links=self._links,
         )
         retries = RetryConfig(attempt_s_max=RetryConfig().attempt_s_max * self.settings.timeout_factor)
-        retry_policy = RetryPolicy(config=retries, clock=clock, rng=rng)
-        self.leader_cache = LeaderCache()
-        self.router = Router(
-            node_id=node_id,
-            groups=self.groups,
-            exchange=self.peering.requests,
-            leader_cache=self.leader_cache,
-            retry_policy=retry_policy,
-            clock=clock,
-            rng=rng,
-        )
-        index_queries = IndexQueries(
-            node_id=node_id,
-            local_queries=self.local_queries,
-            router=self.router,
-            leader_cache=self.leader_cache,
-            retry_policy=retry_policy,
-            clock=clock,
-            limits=limits,
-        )
-        ordered_commands = OrderedCommands(
-            node_id=node_id, groups=self.groups, router=self.router, retry_policy=retry_policy
-        )
-        feed = ChangeFeed(
-            node_id=node_id,
-            router=self.router,
-            local_history=local_history,
-            retry_policy=retry_policy,
-            supervisor=self.supervisor,
-            clock=clock,
-            rng=rng,
-        )
-        watches = Watches(feed=feed, topology=lambda: self.topology_store.topology, limits=limits, clock=clock, rng=rng)
         self.gateway = Gateway(
-            router=self.router,
-            ordered_commands=ordered_commands,
-            index_queries=index_queries,
-            watches=watches,
-            topology=lambda: self.topology_store.topology,
-            limits=limits,
-            rng=rng,
+            GatewayHost(
+                node_id=self.settings.node.id,
+                groups=self.groups,
+                engine=parts.engine,
+                exchange=self.peering.requests,
+                topology=lambda: self.topology_store.topology,
+                limits=self.settings.limits,
+                retries=retries,
+                supervisor=self.supervisor,
+                clock=parts.clock,
+                rng=parts.rng,
+            )
         )
+        self.router, self.leader_cache = self.gateway.router, self.gateway.leader_cache
 
     def _compose_administration(self, parts: NodeParts) -> None:
         """Changes of the cluster: its nodes, and where replicas are."""
@@ -454,10 +395,33 @@ class RunningNode:
             bytes_per_s=self.settings.scrub_bytes_per_s,
         )
 
+    def _compose_peer_service(self) -> None:
+        """Who answers each kind of request of other nodes."""
+        leader, placements, changes = self.gateway.leader, self._placement_service, self._topology_changes
+        handlers: dict[str, PeerHandler] = {
+            "read": leader.read,
+            "propose": leader.propose,
+            "query": in_task(leader.query),
+            "history": in_task(leader.history),
+            "relay": in_task(self.router.relay),
+            "describe": at_once(lambda _: Reply(describe=self.describe())),
+            "epoch": at_once(lambda _: Reply(epoch=EpochReply(epoch=changes.committed_epoch()))),
+            "placement": at_once(lambda _: Reply(placement=placements.report())),
+            "membership": at_once(lambda sent: Reply(membership=placements.check_membership(sent.membership))),
+            "change_replicas": at_once(
+                lambda sent: Reply(change_replicas=placements.change_replicas(sent.change_replicas))
+            ),
+            "change_topology": in_task(self.admin_commands.serve_forwarded),
+            "change_access": in_task(self.access_commands.serve_forwarded),
+        }
+        self.peer_service = PeerService(handlers, self.supervisor)
+
     async def start(self) -> None:
         """Start all loops. `is_ready` becomes true when the node serves requests."""
         save_start(self._engine, self._starts, self._incarnation)
-        self.peering.start(groups=self.groups, snapshots=self.snapshot_source, riders=[self.topology_contact])
+        self.peering.start(
+            server=self.peer_service, groups=self.groups, snapshots=self.snapshot_source, riders=[self.topology_contact]
+        )
         await self.gossip.start()
         self.supervisor.spawn("startup", self._run())
 
@@ -638,21 +602,6 @@ class RunningNode:
                 self._apply_topology(topology)
             case DiskSpaceChanged(is_short):
                 self._handle_disk_space_change(is_short)
-            case PeerRequestReceived(request, respond) if request.HasField("describe"):
-                respond(Reply(describe=self.describe()))
-            case PeerRequestReceived(request, respond) if request.HasField("epoch"):
-                respond(Reply(epoch=EpochReply(epoch=self._topology_changes.committed_epoch())))
-            case PeerRequestReceived(request, respond) if request.HasField("change_topology"):
-                answering = self.admin_commands.serve_forwarded(request, respond)
-                self.supervisor.spawn_request("forwarded_change", answering, lambda: respond(request_failed()))
-            case PeerRequestReceived(request, respond) if request.HasField("change_access"):
-                answering = self.access_commands.serve_forwarded(request, respond)
-                self.supervisor.spawn_request("forwarded_access_change", answering, lambda: respond(request_failed()))
-            case PeerRequestReceived(request, respond) if request.HasField("relay"):
-                relaying = self.router.relay(request, respond)
-                self.supervisor.spawn_request("relayed_request", relaying, lambda: respond(request_failed()))
-            case PeerRequestReceived(request, respond):
-                respond(self._placement_service.answer(request))
             case TopologyWritten():
                 self._wake_rebalancing()
 

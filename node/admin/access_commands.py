@@ -21,9 +21,8 @@ from ...gossip.core.member import Member
 from ...ring import changes
 from ...ring.access import AccessOperation, Right, Role
 from ...ring.topology import ROLE_LIMITS_LEVEL, SYSTEM_GROUP, NodeState, Topology
-from ..gateway.routing.router import Router, to_failure
+from ..gateway.routing.router import Router
 from ..membership.topology_follower import wait_until_adopted
-from ..peers.exchange import Respond
 from ..rebalance.authors import check_author
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
 from ..replication.pending import NotLeader
@@ -99,17 +98,14 @@ class AccessCommands:
 
         return await self._router.call_leader(SYSTEM_GROUP, deadline, read, ask)
 
-    async def serve_forwarded(self, request: Request, respond: Respond) -> None:
-        """Commit a change that another node forwarded to the leader, and answer it."""
+    async def serve_forwarded(self, request: Request) -> Reply:
+        """Commit a change that another node forwarded to the leader. Raises what `_commit` raises."""
         try:
             change = auth_pb2.ChangeAccessRequest.FromString(request.change_access.change)
-            author = request.change_access.author if request.change_access.HasField("author") else None
-            epoch = await self._commit(operations_of(change), author)
-            respond(Reply(change_access=ChangeAccessReply(epoch=epoch)))
-        except DecodeError:
-            respond(Reply(failure=to_failure(RingholdError("UNKNOWN_REQUEST", "the change can't be decoded"))))
-        except (NotLeader, RingholdError) as error:
-            respond(Reply(failure=to_failure(error)))
+        except DecodeError as error:
+            raise RingholdError("UNKNOWN_REQUEST", "the change can't be decoded") from error
+        author = request.change_access.author if request.change_access.HasField("author") else None
+        return Reply(change_access=ChangeAccessReply(epoch=await self._commit(operations_of(change), author)))
 
     async def _commit(self, operations: Sequence[AccessOperation], author: Author | None) -> int:
         """Return the epoch that has the change. Raises NotLeader, AccessDenied, ChangeRefused and Unavailable."""

@@ -1,7 +1,11 @@
-"""Converts the mutations of clients to the operations of the log, and their results to responses and errors."""
+"""The table of mutations: how the request of each becomes an operation of the log, and its result a response.
 
-from collections.abc import Mapping
-from typing import TypeAlias
+Single calls, batches and transactions all use it, so a new mutation needs nothing else in the gateway.
+"""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, TypeAlias
 
 from ...api.errors import InvalidRequest, Reason, RingholdError, error_for
 from ...api.limits import MIB, TTL_MS_MAX, Limits
@@ -16,10 +20,6 @@ from ..statemachine.encoding import (
     OperationResult,
 )
 from ..statemachine.operations import (
-    DELETE,
-    INCREMENT,
-    INCREMENT_WITH_TTL,
-    TOUCH,
     Condition,
     ConditionKind,
     encode_delete,
@@ -27,11 +27,13 @@ from ..statemachine.operations import (
     encode_set,
     encode_set_keeping_ttl,
     encode_touch,
-    kind_of,
 )
 from ..statemachine.records import READ_BYTES_MAX
 
 MutationRequest: TypeAlias = kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest | kv_pb2.TouchRequest
+MutationResponse: TypeAlias = (
+    kv_pb2.SetResponse | kv_pb2.DeleteResponse | kv_pb2.IncrementResponse | kv_pb2.TouchResponse
+)
 
 REFUSALS: Mapping[int, tuple[str, str]] = {
     CONDITION_NOT_MET: (Reason.CONDITION_NOT_MET, "the condition is not met"),
@@ -42,29 +44,66 @@ REFUSALS: Mapping[int, tuple[str, str]] = {
 """The reason and the message of the error for each refusal."""
 
 
-def operation_of(request: MutationRequest, limits: Limits) -> bytes:
-    """The operation of a mutation, as the log stores it. Raises InvalidRequest."""
-    key = request.key
-    limits.check_key(key)
-    limits.check_request_id(request.request_id)
-    condition = optional_condition(request.condition) if request.HasField("condition") else None
-    if isinstance(request, kv_pb2.SetRequest):
-        value, indexes, ttl_ms = request.value, request.indexes, request.ttl_ms
-        limits.check_value(value)
-        if indexes:
-            limits.check_indexes((entry.name, entry.value) for entry in indexes)
-        entries = [(entry.name, entry.value) for entry in indexes] if indexes else ()
-        if request.keep_ttl:
-            require_wrapped(request, "keep_ttl")
-            return encode_set_keeping_ttl(key, value, entries, condition, checked_ttl(ttl_ms))
-        return encode_set(key, value, entries, condition, ttl_ms and checked_ttl(ttl_ms))
-    if isinstance(request, kv_pb2.DeleteRequest):
-        return encode_delete(key, condition)
-    if isinstance(request, kv_pb2.TouchRequest):
-        return encode_touch(key, checked_ttl(request.ttl_ms), condition)
+@dataclass(frozen=True, slots=True)
+class Mutation:
+    """One kind of mutation.
+
+    field: its name in `Operation` and `OperationResult` of kv.proto.
+    encode: checks the fields that are its own, and returns the operation. Raises InvalidRequest.
+    results: what its response takes from the `OperationResult` of the log, besides the version.
+    """
+
+    field: str
+    response: Callable[..., MutationResponse]
+    encode: Callable[[Any, Condition | None, Limits], bytes]
+    results: tuple[str, ...] = ()
+
+
+def set_operation(request: kv_pb2.SetRequest, condition: Condition | None, limits: Limits) -> bytes:
+    value, indexes, ttl_ms = request.value, request.indexes, request.ttl_ms
+    limits.check_value(value)
+    if indexes:
+        limits.check_indexes((entry.name, entry.value) for entry in indexes)
+    entries = [(entry.name, entry.value) for entry in indexes] if indexes else ()
+    if request.keep_ttl:
+        require_wrapped(request, "keep_ttl")
+        return encode_set_keeping_ttl(request.key, value, entries, condition, checked_ttl(ttl_ms))
+    return encode_set(request.key, value, entries, condition, ttl_ms and checked_ttl(ttl_ms))
+
+
+def delete_operation(request: kv_pb2.DeleteRequest, condition: Condition | None, _: Limits) -> bytes:
+    return encode_delete(request.key, condition)
+
+
+def increment_operation(request: kv_pb2.IncrementRequest, condition: Condition | None, _: Limits) -> bytes:
     if request.ttl_ms:
         require_wrapped(request, "ttl_ms")
-    return encode_increment(key, request.delta, condition, checked_ttl(request.ttl_ms))
+    return encode_increment(request.key, request.delta, condition, checked_ttl(request.ttl_ms))
+
+
+def touch_operation(request: kv_pb2.TouchRequest, condition: Condition | None, _: Limits) -> bytes:
+    return encode_touch(request.key, checked_ttl(request.ttl_ms), condition)
+
+
+MUTATIONS: Mapping[type[MutationRequest], Mutation] = {
+    kv_pb2.SetRequest: Mutation("set", kv_pb2.SetResponse, set_operation),
+    kv_pb2.DeleteRequest: Mutation("delete", kv_pb2.DeleteResponse, delete_operation, ("existed",)),
+    kv_pb2.IncrementRequest: Mutation("increment", kv_pb2.IncrementResponse, increment_operation, ("number",)),
+    kv_pb2.TouchRequest: Mutation("touch", kv_pb2.TouchResponse, touch_operation),
+}
+
+
+def operation_of(request: MutationRequest, limits: Limits) -> bytes:
+    """The operation of a mutation, as the log stores it. Raises InvalidRequest."""
+    limits.check_key(request.key)
+    limits.check_request_id(request.request_id)
+    condition = None
+    if request.HasField("condition"):
+        if not request.condition.HasField("wrapped"):
+            condition = condition_of(request.condition)
+        elif request.condition.wrapped.ByteSize():  # an empty one requires nothing: see `require_wrapped`
+            condition = condition_of(request.condition.wrapped)
+    return MUTATIONS[type(request)].encode(request, condition, limits)
 
 
 def require_wrapped(request: MutationRequest, field: str) -> None:
@@ -72,13 +111,6 @@ def require_wrapped(request: MutationRequest, field: str) -> None:
     if not request.condition.HasField("wrapped"):
         message = f"{field} needs `condition.wrapped`, which may be empty, so that earlier releases refuse the request"
         raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
-
-
-def optional_condition(condition: kv_pb2.Condition) -> Condition | None:
-    """The condition of a mutation, None for an empty `wrapped`. Raises InvalidRequest."""
-    if not condition.HasField("wrapped"):
-        return condition_of(condition)
-    return condition_of(condition.wrapped) if condition.wrapped.ByteSize() else None
 
 
 def previous_not_allowed() -> InvalidRequest:
@@ -118,29 +150,15 @@ def refusal_of(result: OperationResult, log_time_ms: int) -> RingholdError:
     return error_for(reason, f"{message}: {present}", details)
 
 
-def mutation_result(result: OperationResult, log_time_ms: int) -> kv_pb2.MutationResult:
-    """The result of a mutation, for Resolve."""
-    if result.refusal:
-        return kv_pb2.MutationResult(error=to_operation_error(refusal_of(result, log_time_ms)))
-    return kv_pb2.MutationResult(version=result.version, existed=result.existed, number=result.number)
-
-
 def fill_result(
-    target: kv_pb2.OperationResult, operation: bytes, result: OperationResult, header: kv_pb2.Header
+    target: kv_pb2.OperationResult, mutation: Mutation, result: OperationResult, header: kv_pb2.Header
 ) -> None:
     """Fill the result of one mutation of a batch or a transaction in place."""
     if result.refusal:
         target.error.CopyFrom(to_operation_error(refusal_of(result, header.log_time_ms)))
         return
-    kind = kind_of(operation)
-    response: kv_pb2.SetResponse | kv_pb2.DeleteResponse | kv_pb2.IncrementResponse | kv_pb2.TouchResponse
-    if kind == DELETE:
-        response = target.delete
-        response.existed = result.existed
-    elif kind in (INCREMENT, INCREMENT_WITH_TTL):
-        response = target.increment
-        response.number = result.number
-    else:
-        response = target.touch if kind == TOUCH else target.set
+    response: MutationResponse = getattr(target, mutation.field)
     response.version = result.version
     response.header.CopyFrom(header)
+    for name in mutation.results:
+        setattr(response, name, getattr(result, name))

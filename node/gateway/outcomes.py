@@ -1,13 +1,9 @@
 """Decodes the outcomes of commands, and turns each verdict but APPLIED into its error."""
 
-from ...api.errors import Overloaded, Reason, RingholdError, error_for
+from ...api.errors import Overloaded, Reason, error_for
 from ..replication.pending import Applied
 from ..statemachine.encoding import Outcome, Verdict, decode_outcome
-
-
-def unreadable(what: str, error: ValueError) -> RingholdError:
-    """The error for an answer of another node, whose version or data differs from what this node knows."""
-    return error_for(Reason.UNKNOWN, f"{what} can't be read: {error}")
+from .records import unreadable
 
 
 def read_outcome(applied: Applied) -> Outcome:

@@ -1,15 +1,25 @@
-"""Checks the request of a transaction and converts it to operations of the log. The model is etcd's Txn."""
+"""Checks a transaction, converts it to operations of the log, and builds its response, like etcd's Txn."""
 
 from collections.abc import Sequence
 
 from ...api.commands import MUTATIONS_PER_COMMAND_MAX
-from ...api.errors import InvalidRequest, Reason, format_key
+from ...api.errors import InvalidRequest, Reason, error_for, format_key
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
+from ...api.status import to_operation_error
 from ...ring.hashing import partition_of
+from ..statemachine.encoding import Outcome
 from ..statemachine.operations import CHECK, CHECK_VALUE, READ, encode_operation
-from .mutations import MutationRequest, condition_of, operation_of, previous_not_allowed
-from .queries.index_query import is_stale
+from .mutations import (
+    MUTATIONS,
+    MutationRequest,
+    condition_of,
+    fill_result,
+    operation_of,
+    previous_not_allowed,
+    refusal_of,
+)
+from .records import get_response, is_stale, not_found, unreadable
 
 
 def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list[bytes], list[bytes], list[bytes]]:
@@ -70,3 +80,26 @@ def only_partition(keys: Sequence[bytes], partitions: int) -> int:
                 {"partitions": f"{first},{other}"},
             )
     return first
+
+
+def transact_response(
+    request: kv_pb2.TransactRequest, outcome: Outcome, header: kv_pb2.Header
+) -> kv_pb2.TransactResponse:
+    """Build the response for the branch that was executed. Raises the error of a rejected operation, if any."""
+    results = outcome.results
+    branch, executed = ("then", request.then) if outcome.succeeded else ("otherwise", request.otherwise)
+    if results and results[-1].refusal:
+        error, position = refusal_of(results[-1], header.log_time_ms), len(results) - 1
+        message = f"the transaction has changed nothing, because of {branch}[{position}]: {error.message}"
+        raise error_for(error.reason, message, {**error.details, "branch": branch, "operation": str(position)})
+    if outcome.succeeded is None or len(results) != len(executed):
+        raise unreadable("the outcome of the transaction", ValueError("it has the results of other operations"))
+    response = kv_pb2.TransactResponse(succeeded=outcome.succeeded, header=header)
+    for operation, result in zip(executed, results, strict=True):
+        if (kind := operation.WhichOneof("kind") or "") != "get":
+            fill_result(response.results.add(), MUTATIONS[type(getattr(operation, kind))], result, header)
+        elif result.row is None:
+            response.results.add(error=to_operation_error(not_found(header)))
+        else:
+            response.results.add(get=get_response(result.row, header))
+    return response

@@ -108,12 +108,11 @@ class RequestQueue(SendQueue[Frame]):
 
 
 class Exchange:
-    """Sends requests to peers, and passes theirs to `server`."""
+    """Sends requests to peers, and passes theirs to the server that `start` names."""
 
-    def __init__(
-        self, *, server: RequestServer, links: Links, supervisor: Supervisor, config: ExchangeConfig | None = None
-    ) -> None:
-        self._server = server
+    _server: RequestServer
+
+    def __init__(self, *, links: Links, supervisor: Supervisor, config: ExchangeConfig | None = None) -> None:
         self._links = links
         self._supervisor = supervisor
         self._config = config or ExchangeConfig()
@@ -121,6 +120,10 @@ class Exchange:
         self.queues = SendQueues[RequestQueue](
             name="frames", supervisor=supervisor, on_session_ended=lambda queue: self.session_ended(queue.session)
         )
+
+    def start(self, server: RequestServer) -> None:
+        """Call this before the first session. The server is built later than this, because it sends requests too."""
+        self._server = server
 
     def is_connected(self, peer_id: str) -> bool:
         return self.queues.get_open(peer_id) is not None

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from .exchange import Exchange
+from .exchange import Exchange, RequestServer
 from .links import Links
 from .raft_exchange import HeartbeatRider, RaftExchange, RaftReceiver
 from .transport import PeerAddress, PeerHandlers, SnapshotServer, Transport
@@ -22,8 +22,16 @@ class PeerSessions:
         self.raft = raft
         self._links = links
 
-    def start(self, *, groups: RaftReceiver, snapshots: SnapshotServer, riders: Sequence[HeartbeatRider] = ()) -> None:
-        """Pass the Raft messages of peers to `groups`, and their requests for snapshots to `snapshots`."""
+    def start(
+        self,
+        *,
+        server: RequestServer,
+        groups: RaftReceiver,
+        snapshots: SnapshotServer,
+        riders: Sequence[HeartbeatRider] = (),
+    ) -> None:
+        """Pass the requests of peers to `server`, their Raft messages to `groups`, and fetches to `snapshots`."""
+        self.requests.start(server)
         self.raft.start(groups, riders)
         self.transport.start(PeerHandlers(self.requests, self.raft, snapshots))
 

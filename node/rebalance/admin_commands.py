@@ -24,9 +24,7 @@ from ...ring import changes
 from ...ring.access import Right
 from ...ring.plans import TopologyPlan, plan_change, with_added_nodes
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, partition_of_group
-from ..gateway.routing.router import Router, to_failure
-from ..peers.exchange import Respond
-from ..replication.pending import NotLeader
+from ..gateway.routing.router import Router
 from .authors import check_author
 from .cluster_upgrade import ClusterUpgrade
 from .majorities import check_majorities
@@ -86,22 +84,17 @@ class AdminCommands:
             SYSTEM_GROUP, deadline, partial(self._execute_at_leader, request, author), forward
         )
 
-    async def serve_forwarded(self, request: Request, respond: Respond) -> None:
-        """Execute a request that another node forwarded to the leader, and answer it."""
-        try:
-            respond(Reply(change_topology=await self.execute_forwarded(request.change_topology)))
-        except (NotLeader, RingholdError) as error:
-            respond(Reply(failure=to_failure(error)))
-
-    async def execute_forwarded(self, forwarded: ChangeTopologyRequest) -> ChangeTopologyReply:
-        """As `serve_forwarded`, but raises NotLeader, and what `execute` raises."""
+    async def serve_forwarded(self, sent: Request) -> Reply:
+        """Execute a request that another node forwarded to the leader. Raises NotLeader, and what `execute` raises."""
+        forwarded = sent.change_topology
         try:
             request = cluster_pb2.ChangeRequest.FromString(forwarded.change)
         except DecodeError as error:
             raise RingholdError("UNKNOWN_REQUEST", "the change request can't be decoded") from error
         check_change(request)
         author = forwarded.author if forwarded.HasField("author") else None
-        return ChangeTopologyReply(answer=(await self._execute_at_leader(request, author)).SerializeToString())
+        response = await self._execute_at_leader(request, author)
+        return Reply(change_topology=ChangeTopologyReply(answer=response.SerializeToString()))
 
     async def _execute_at_leader(
         self, request: cluster_pb2.ChangeRequest, author: Author | None

@@ -6,7 +6,6 @@ rebalancer ignores a report that is based on another epoch. See docs/protocols/m
 
 from collections.abc import Iterable
 
-from ...api.errors import RingholdError
 from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     ChangeReplicasReply,
     ChangeReplicasRequest,
@@ -15,8 +14,6 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     MembershipReply,
     MembershipRequest,
     PlacementReply,
-    Reply,
-    Request,
 )
 from ..own_records.topology_store import TopologyStore
 from ..replication.groups import Groups
@@ -32,17 +29,6 @@ class PlacementService:
         self._groups = groups
         self._store = topology_store
         self._installs = installs
-
-    def answer(self, request: Request) -> Reply:
-        """Answer a request of another node. Raises RingholdError if its kind is unknown."""
-        match request.WhichOneof("body"):
-            case "placement":
-                return Reply(placement=self.report())
-            case "change_replicas":
-                return Reply(change_replicas=self.change_replicas(request.change_replicas))
-            case "membership":
-                return Reply(membership=self.check_membership(request.membership))
-        raise RingholdError("UNKNOWN_REQUEST", "this node does not know this kind of request")
 
     def report(self) -> PlacementReply:
         """The groups that this node leads, and which of them are at their targets."""

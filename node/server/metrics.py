@@ -95,7 +95,7 @@ class NodeCollector(Collector):
                 refused.add_metric([name, cause], count)
         commands = self._node.groups.admission
         refused.add_metric(["commands", "leader"], commands.refused)
-        refused.add_metric(["queries", "leader"], self._node.local_queries.refused)
+        refused.add_metric(["queries", "leader"], self._node.gateway.local_queries.refused)
         yield from (waiting, limit, waited, refused)
         yield gauge("ringhold_admission_bytes", "Size of the requests that run or wait.", self._admission.bytes.used)
         yield counter("ringhold_commands_dropped", "Commands whose callers left before the append.", commands.dropped)

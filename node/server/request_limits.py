@@ -13,7 +13,7 @@ from ...api.errors import InvalidRequest, Reason
 from ...api.limits import MIB, Limits, too_large
 from ...api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ...ring.access import ACCESS_BYTES_MAX
-from ..gateway.gateway import check_batch
+from ..gateway.batches import check_batch
 from ..gateway.queries.index_query import filters_of
 from ..gateway.transactions import check_transaction_size
 from .grpc.field_count import fields_max, has_more_fields

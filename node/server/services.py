@@ -45,10 +45,10 @@ def handlers(
             KV,
             {
                 "Get": (kv_pb2.GetRequest, gateway.get),
-                "Set": (kv_pb2.SetRequest, gateway.set),
-                "Delete": (kv_pb2.DeleteRequest, gateway.delete),
-                "Increment": (kv_pb2.IncrementRequest, gateway.increment),
-                "Touch": (kv_pb2.TouchRequest, gateway.touch),
+                "Set": (kv_pb2.SetRequest, gateway.mutate),
+                "Delete": (kv_pb2.DeleteRequest, gateway.mutate),
+                "Increment": (kv_pb2.IncrementRequest, gateway.mutate),
+                "Touch": (kv_pb2.TouchRequest, gateway.mutate),
                 "Transact": (kv_pb2.TransactRequest, gateway.transact),
                 "GetByIndex": (kv_pb2.GetByIndexRequest, gateway.get_by_index),
                 "Scan": (kv_pb2.ScanRequest, gateway.scan),
@@ -115,7 +115,7 @@ class LegacyService:
     ) -> legacy_pb2.SetResponse:
         entry = kv_pb2.IndexEntry(name=request.index, value=request.index_value)
         indexes = [entry] if request.index or request.index_value else []
-        await self._gateway.set(
+        await self._gateway.mutate(
             kv_pb2.SetRequest(key=request.key, value=request.value, indexes=indexes), deadline, user
         )
         return legacy_pb2.SetResponse()
@@ -123,7 +123,7 @@ class LegacyService:
     async def delete(
         self, request: legacy_pb2.DeleteRequest, deadline: float, user: Permissions | None = None
     ) -> legacy_pb2.DeleteResponse:
-        await self._gateway.delete(kv_pb2.DeleteRequest(key=request.key), deadline, user)
+        await self._gateway.mutate(kv_pb2.DeleteRequest(key=request.key), deadline, user)
         return legacy_pb2.DeleteResponse()
 
     async def get_by_index(

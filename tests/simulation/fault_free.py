@@ -78,7 +78,7 @@ class FaultFreeCluster:
         clock = self.machine("n1").clock
         for number in range(count):
             request = kv_pb2.SetRequest(key=b"key:%d" % number, value=b"value:%d" % number)
-            await self.run_on("n1", lambda node, r=request: node.gateway.set(r, clock.now() + 5))  # type: ignore[misc]
+            await self.run_on("n1", lambda node, r=request: node.gateway.mutate(r, clock.now() + 5))  # type: ignore[misc]
 
     async def check_records(self, count: int, through: str) -> None:
         clock = self.machine(through).clock

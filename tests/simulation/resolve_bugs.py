@@ -30,7 +30,7 @@ def resolve_answers_without_logging() -> Iterator[None]:
 
         return append
 
-    with patched(seams.ROUTER_PROPOSE_LOCALLY, make), patched(seams.PEER_SERVICE_PROPOSE_LOCALLY, make):
+    with patched(seams.ROUTER_PROPOSE_LOCALLY, make), patched(seams.LEADER_SERVICE_PROPOSE_LOCALLY, make):
         yield
 
 

@@ -184,11 +184,11 @@ class ClientService:
         gateway, overview = node.gateway, node.cluster_status
         self._methods: dict[str, tuple[type[Message], Callable[[Any, float], Awaitable[Message]]]] = {
             "Get": (kv_pb2.GetRequest, gateway.get),
-            "Set": (kv_pb2.SetRequest, gateway.set),
-            "Delete": (kv_pb2.DeleteRequest, gateway.delete),
+            "Set": (kv_pb2.SetRequest, gateway.mutate),
+            "Delete": (kv_pb2.DeleteRequest, gateway.mutate),
             "GetByIndex": (kv_pb2.GetByIndexRequest, gateway.get_by_index),
-            "Increment": (kv_pb2.IncrementRequest, gateway.increment),
-            "Touch": (kv_pb2.TouchRequest, gateway.touch),
+            "Increment": (kv_pb2.IncrementRequest, gateway.mutate),
+            "Touch": (kv_pb2.TouchRequest, gateway.mutate),
             "Transact": (kv_pb2.TransactRequest, gateway.transact),
             "Scan": (kv_pb2.ScanRequest, gateway.scan),
             "DeleteRange": (kv_pb2.DeleteRangeRequest, gateway.delete_range),

@@ -14,7 +14,7 @@ from typing import Any
 from ringhold.api.client._core import watch_stream
 from ringhold.node.datadir import verification
 from ringhold.node.gateway.delete_range import RangeDeletes
-from ringhold.node.gateway.leader import peer_service
+from ringhold.node.gateway.leader import service
 from ringhold.node.gateway.leader.local_query import LocalQueries
 from ringhold.node.gateway.queries import index_query, page_token
 from ringhold.node.gateway.queries.index_query import IndexQueries
@@ -146,7 +146,7 @@ MEMORY_ENGINE_WRITE = method(MemoryEngine.write)
 MERGE_UP_TO_FIRST_CUT = used_by(merge, merge._up_to_first_cut)
 NODE_ADMISSION_COMMIT_DIFFERENCES = method(NodeAdmission._commit_differences)
 PAGE_TOKEN_QUERY_CHECKSUM = used_by(page_token, page_token.query_checksum)
-PEER_SERVICE_PROPOSE_LOCALLY = used_by(peer_service, propose_locally)
+LEADER_SERVICE_PROPOSE_LOCALLY = used_by(service, propose_locally)
 PLACEMENT_SERVICE_CHANGE_REPLICAS = method(PlacementService.change_replicas)
 QUERIES_MEETS = used_by(queries, queries._meets)
 RAFT_STORAGE_LOAD_HARD_STATE = used_by(raft_storage, raft_storage.load_hard_state)

@@ -20,7 +20,7 @@ async def serve_everything(cluster: FaultFreeCluster, through: str) -> None:
     for number in range(RECORDS):
         key = b"key:%d" % number
         change = kv_pb2.SetRequest(key=key, value=through.encode(), indexes=[kv_pb2.IndexEntry(name="i", value=b"v")])
-        await cluster.run_on(through, lambda node, r=change: node.gateway.set(r, clock.now() + REQUEST_S_MAX))  # type: ignore[misc]
+        await cluster.run_on(through, lambda node, r=change: node.gateway.mutate(r, clock.now() + REQUEST_S_MAX))  # type: ignore[misc]
         read = kv_pb2.GetRequest(key=key)
         found = await cluster.run_on(through, lambda node, r=read: node.gateway.get(r, clock.now() + REQUEST_S_MAX))  # type: ignore[misc]
         assert isinstance(found, kv_pb2.GetResponse)

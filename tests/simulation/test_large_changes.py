@@ -26,14 +26,14 @@ async def watch_deletion(cluster: FaultFreeCluster, prefix: bytes) -> list[bytes
     async def work(node) -> list[bytes]:
         deadline = cluster.machine("n2").clock.now() + 30
         for key in KEYS:
-            await node.gateway.set(kv_pb2.SetRequest(key=key, value=bytes(4 * KIB)), deadline)
+            await node.gateway.mutate(kv_pb2.SetRequest(key=key, value=bytes(4 * KIB)), deadline)
         stream, keys = node.gateway.watches.open("caller"), []
         stream.add(kv_pb2.WatchRequest(prefix=prefix))
         try:
             await stream.next_response()
             deletes = [kv_pb2.Operation(delete={"key": key}) for key in KEYS]
             await node.gateway.batch(kv_pb2.BatchRequest(operations=deletes), deadline)
-            await node.gateway.set(kv_pb2.SetRequest(key=LAST), deadline)
+            await node.gateway.mutate(kv_pb2.SetRequest(key=LAST), deadline)
             while LAST not in keys:
                 keys += [change.key for change in (await stream.next_response()).changes]
         finally:

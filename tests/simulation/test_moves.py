@@ -10,7 +10,7 @@ from simulation.machines import PARTITIONS
 from support.virtual_time import pass_time
 
 from ringhold.api.errors import RingholdError
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import ChangeTopologyRequest
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import ChangeTopologyRequest, Request
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.node.node import RunningNode
@@ -127,7 +127,9 @@ def test_an_invalid_change_from_a_peer_is_refused() -> None:
 
     async def scenario(cluster: FaultFreeCluster) -> None:
         async def ask(node: RunningNode) -> object:
-            return await node.admin_commands.execute_forwarded(ChangeTopologyRequest(change=b"\xff"))
+            return await node.admin_commands.serve_forwarded(
+                Request(change_topology=ChangeTopologyRequest(change=b"\xff"))
+            )
 
         before = cluster.topology
         for machine in cluster.machines:

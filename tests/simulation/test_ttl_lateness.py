@@ -59,7 +59,7 @@ def test_a_ttl_ends_although_leaders_change(fault: Callable[[FaultFreeCluster], 
         now, request = asyncio.get_running_loop().time, SetRequest(key=KEYS[0], ttl_ms=TTL_S * 1000)
         await cluster.simulator.wait_until_healthy()
         began_at, terms, served_s = now(), set(), 0.0
-        await cluster.run_on("n1", lambda node: node.gateway.set(request, cluster.machine("n1").clock.now() + 5))
+        await cluster.run_on("n1", lambda node: node.gateway.mutate(request, cluster.machine("n1").clock.now() + 5))
         faults = asyncio.ensure_future(repeat_fault(cluster))
         while (leader := leader_of(cluster)) is None or leader.engine.get(row_key(GROUP, KEYS[0])):
             if leader is not None:

@@ -118,9 +118,9 @@ class MixedReleases:
         number = self._rng.randrange(16)
         fields = {"key": b"absent %d" % number, "ttl_ms": 1000, "condition": {"wrapped": {"present": True}}}
         if number % 2:
-            mutation = node.gateway.set(SetRequest(keep_ttl=True, **fields), machine.clock.now() + 2)
+            mutation = node.gateway.mutate(SetRequest(keep_ttl=True, **fields), machine.clock.now() + 2)
         else:
-            mutation = node.gateway.increment(IncrementRequest(**fields), machine.clock.now() + 2)
+            mutation = node.gateway.mutate(IncrementRequest(**fields), machine.clock.now() + 2)
         call = process.run(asyncio.ensure_future, mutation)
         if not await holds_within(4, lambda: process.has_exited or call.done()) or not call.done():
             return None
@@ -184,13 +184,13 @@ def calls_of_users(rng: random.Random) -> Iterator[None]:
             if has_id and self._topology().feature_level > OLD_LEVEL and rng.random() < RIVAL_CHANCE:
                 same = ResolveRequest(key=request.key, request_id=request.request_id, anchor=request.anchor)
                 with suppress(RingholdError):
-                    await resolve(self, same, min(deadline, self._router._clock.now() + RIVAL_TIMEOUT_S), RIVAL)
+                    await resolve(self, same, min(deadline, self.router._clock.now() + RIVAL_TIMEOUT_S), RIVAL)
             return await original(self, request, deadline, USER if rng.random() < USER_CHANCE else None)
 
         return call
 
     with ExitStack() as stack:
-        for name in ("set", "delete", "increment", "touch", "transact", "batch", "delete_range", "resolve"):
+        for name in ("mutate", "transact", "batch", "delete_range", "resolve"):
             stack.enter_context(patched(method(getattr(Gateway, name)), make))
         yield
 

@@ -13,22 +13,16 @@ from support.raft_network import NodeTransport, RaftNetwork
 from support.ring_nodes import node_record
 from support.virtual_time import eventually
 
-from ringhold.api.errors import RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.gateway import Gateway
-from ringhold.node.gateway.leader.local_history import LocalHistory
+from ringhold.node.gateway.gateway import Gateway, GatewayHost
 from ringhold.node.gateway.leader.local_query import LocalQueries
-from ringhold.node.gateway.leader.peer_service import PeerRequestReceived, PeerService
-from ringhold.node.gateway.queries.index_query import IndexQueries
+from ringhold.node.gateway.peer_service import PeerService, at_once, in_task
 from ringhold.node.gateway.routing.leader_cache import LeaderCache
-from ringhold.node.gateway.routing.ordered_commands import OrderedCommands
-from ringhold.node.gateway.routing.retries import RetryConfig, RetryPolicy
+from ringhold.node.gateway.routing.retries import RetryConfig
 from ringhold.node.gateway.routing.router import Router
-from ringhold.node.gateway.watch.change_feed import ChangeFeed
-from ringhold.node.gateway.watch.streams import Watches
-from ringhold.node.peers.exchange import Exchange, RequestLost, RequestNotSent, request_failed
+from ringhold.node.peers.exchange import Exchange, RequestLost, RequestNotSent
 from ringhold.node.replication.events import GroupsEvent, LeaderChanged
 from ringhold.node.replication.groups import Groups, NodeProcess
 from ringhold.node.runtime.clock import LoopClock
@@ -146,87 +140,46 @@ class SmallCluster:
             self.network.connect(node_id)
 
     def _node(self, node_id: str, limits: Limits, attempts: RetryConfig) -> SmallNode:
-        gate, rng, leader_cache = Gate(), Random(node_id), LeaderCache()
+        gate, rng = Gate(), Random(node_id)
         engine = founded_engine(self.topology, node_id, gate)
-        leader_cache.update_topology(self.topology)
-        groups = self._groups(node_id, engine, rng, leader_cache)
-        exchange = cast("Exchange", FaultyExchange(node_id, self))
-        retry_policy = RetryPolicy(config=attempts, clock=self.clock, rng=rng)
-        router = Router(
-            node_id=node_id,
-            groups=groups,
-            exchange=exchange,
-            leader_cache=leader_cache,
-            retry_policy=retry_policy,
-            clock=self.clock,
-            rng=rng,
-        )
-        local_queries = LocalQueries(groups)
-        index_queries = IndexQueries(
-            node_id=node_id,
-            local_queries=local_queries,
-            router=router,
-            leader_cache=leader_cache,
-            retry_policy=retry_policy,
-            clock=self.clock,
-            limits=limits,
-        )
-        history = LocalHistory(
-            groups=groups,
-            local_queries=local_queries,
-            engine=engine,
-            clock=self.clock,
-            feature_level=lambda: self.topology.feature_level,
-        )
-        feed = ChangeFeed(
-            node_id=node_id,
-            router=router,
-            local_history=history,
-            retry_policy=retry_policy,
-            supervisor=self.supervisor,
-            clock=self.clock,
-            rng=rng,
-        )
-        watches = Watches(feed=feed, topology=lambda: self.topology, limits=limits, clock=self.clock, rng=rng)
+        groups = self._groups(node_id, engine, rng, lambda: gateway.leader_cache)
         gateway = Gateway(
-            router=router,
-            ordered_commands=OrderedCommands(node_id=node_id, groups=groups, router=router, retry_policy=retry_policy),
-            index_queries=index_queries,
-            watches=watches,
-            topology=lambda: self.topology,
-            limits=limits,
-            rng=rng,
+            GatewayHost(
+                node_id=node_id,
+                groups=groups,
+                engine=engine,
+                exchange=cast("Exchange", FaultyExchange(node_id, self)),
+                topology=lambda: self.topology,
+                limits=limits,
+                retries=attempts,
+                supervisor=self.supervisor,
+                clock=self.clock,
+                rng=rng,
+            )
         )
-        service = PeerService(
-            local_history=history,
-            groups=groups,
-            local_queries=local_queries,
-            limits=limits,
-            supervisor=self.supervisor,
-            publish=partial(self._handle_peer_request, node_id),
-        )
+        gateway.leader_cache.update_topology(self.topology)
+        handlers = {
+            "read": gateway.leader.read,
+            "propose": gateway.leader.propose,
+            "query": in_task(gateway.leader.query),
+            "history": in_task(gateway.leader.history),
+            "relay": in_task(gateway.router.relay),
+            "describe": at_once(lambda _: Reply(describe=self.nodes[node_id].describe())),
+        }
+        service = PeerService(handlers, self.supervisor)
         for group in hosted_groups(engine):
             if group != SYSTEM_GROUP:
                 groups.open(group, is_new=True)
         for loop in (groups.run_write_loop(), groups.run_ticks(), groups.run_heartbeats()):
             self.supervisor.spawn(f"groups of {node_id}", loop)
-        return SmallNode(engine, gate, groups, leader_cache, router, local_queries, gateway, service)
+        return SmallNode(
+            engine, gate, groups, gateway.leader_cache, gateway.router, gateway.local_queries, gateway, service
+        )
 
-    def _handle_peer_request(self, node_id: str, event: PeerRequestReceived) -> None:
-        node = self.nodes[node_id]
-        match event.request.WhichOneof("body"):
-            case "describe":
-                event.respond(Reply(describe=node.describe()))
-            case "relay":
-                relaying = node.router.relay(event.request, event.respond)
-                self.supervisor.spawn_request("relayed", relaying, lambda: event.respond(request_failed()))
-            case _:
-                raise RingholdError("UNKNOWN_REQUEST", "these nodes answer no other requests")
-
-    def _groups(self, node_id: str, engine: MemoryEngine, rng: Random, leader_cache: LeaderCache) -> Groups:
+    def _groups(self, node_id: str, engine: MemoryEngine, rng: Random, cache: Callable[[], LeaderCache]) -> Groups:
         def publish(event: GroupsEvent) -> None:
             if isinstance(event, LeaderChanged):
-                leader_cache.update_from_replica(event.group, event.leader, event.term, self.clock.now())
+                cache().update_from_replica(event.group, event.leader, event.term, self.clock.now())
 
         groups = Groups(
             process=NodeProcess(node_id, 1),

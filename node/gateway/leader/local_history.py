@@ -7,7 +7,7 @@ from contextlib import suppress
 from ....api.errors import Overloaded, Unavailable
 from ....api.limits import KIB
 from ....api.proto.ringhold.internal.v1.peer_pb2 import HistoryReply, HistoryRequest
-from ....ring.topology import SYSTEM_GROUP
+from ....ring.topology import SYSTEM_GROUP, Topology
 from ...replication.groups import Groups
 from ...replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
 from ...runtime.clock import Clock
@@ -47,9 +47,9 @@ class LocalHistory:
         local_queries: LocalQueries,
         engine: Engine,
         clock: Clock,
-        feature_level: Callable[[], int],
+        topology: Callable[[], Topology],
     ) -> None:
-        self._feature_level = feature_level
+        self._topology = topology
         self._groups = groups
         self._local_queries = local_queries
         self._engine = engine
@@ -90,7 +90,7 @@ class LocalHistory:
         )
 
     def _keeping_kind(self) -> int:
-        is_enabled = self._feature_level() >= OPCODES[KEEP_ELASTIC_HISTORY].level
+        is_enabled = self._topology().feature_level >= OPCODES[KEEP_ELASTIC_HISTORY].level
         return KEEP_ELASTIC_HISTORY if is_enabled else KEEP_HISTORY
 
     async def _keep_history(self, group: int) -> None:

@@ -26,13 +26,14 @@ from ...peers.exchange import RequestLost, RequestNotSent
 from ...replication.pending import NotLeader
 from ...runtime.clock import Clock
 from ...runtime.event_loop import next_slice
-from ...statemachine.encoding import StoredRecord, decode_row
+from ...statemachine.encoding import decode_row
 from ...statemachine.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
 from ...statemachine.queries import FILTERS_MAX, GroupCount, IndexCount, QuerySpec
 from ...storage import keyspace
 from ...storage.keyspace import Bounds
 from ..gathering import Gathering, GatheringRoom
 from ..leader.local_query import MATCHES_PER_SLICE, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms
+from ..records import fill_record, is_stale
 from ..routing.leader_cache import LeaderCache
 from ..routing.lost_groups import LostReplicas, no_healthy_replica
 from ..routing.retries import RetryPolicy
@@ -56,7 +57,6 @@ LIMITS_CACHED_MAX = 1024
 
 NO_LEADERS: Sequence[str] = ()
 NO_ROW = b""
-CONSISTENCIES = frozenset(kv_pb2.Consistency.values())
 
 PageRequest: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest
 PageResponse: TypeAlias = kv_pb2.GetByIndexResponse | kv_pb2.ScanResponse
@@ -394,14 +394,6 @@ def query_request(groups: Sequence[int], spec: QuerySpec) -> QueryRequest:
     )
 
 
-def is_stale(consistency: kv_pb2.Consistency) -> bool:
-    """Whether a read may miss the latest writes. Raises InvalidRequest for an unknown consistency level."""
-    if consistency not in CONSISTENCIES:
-        message = f"unknown consistency {consistency}: reads are linearizable (1) or stale (2)"
-        raise InvalidRequest(Reason.CONSISTENCY_INVALID, message, {"consistency": str(consistency)})
-    return consistency == kv_pb2.CONSISTENCY_STALE
-
-
 def query_spec(request: QueryRequest) -> QuerySpec:
     return QuerySpec(
         index=request.index,
@@ -464,19 +456,6 @@ async def fill_matches(response: kv_pb2.GetByIndexResponse, page: Page, *, with_
         match = add(key=key, index_value=value)
         if with_records:
             fill_record(match.record, key, decode_row(row))
-
-
-def fill_record(record: kv_pb2.Record, key: bytes, row: StoredRecord) -> None:
-    record.key = key
-    record.value = row.value
-    record.version = row.version
-    record.create_version = row.create_version
-    if row.expiry_ms:
-        record.ttl_ms = row.expiry_ms
-    for name, value in row.indexes:
-        entry = record.indexes.add()  # faster than with keywords
-        entry.name = name
-        entry.value = value
 
 
 def merge_answers(answers: Sequence[NodeMatches], spec: QuerySpec, groups: Sequence[int]) -> Page:

@@ -16,12 +16,12 @@ from ...statemachine.encoding import decode_row
 from ...statemachine.merge import Page
 from ...statemachine.queries import QuerySpec
 from ...storage.keyspace import Bounds, bounds_after, keys_between, keys_with_prefix
+from ..records import fill_record
 from . import page_token
 from .index_query import (
     IndexQueries,
     PageRequest,
     describe_coverage,
-    fill_record,
     groups_of,
     incomplete_error,
     merge_answers,

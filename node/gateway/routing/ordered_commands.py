@@ -15,19 +15,17 @@ from typing import TypeAlias, TypeGuard
 from ....api.commands import MUTATIONS_PER_COMMAND_MAX
 from ....api.errors import InDoubt, Reason, RingholdError, in_doubt
 from ....api.proto.ringhold.internal.v1.peer_pb2 import ProposeRequest, Reply, Request
-from ...peers.exchange import RequestLost, RequestNotSent
+from ...peers.exchange import RequestLost
 from ...replication.groups import Groups
-from ...replication.pending import AnchorOutOfRange, Applied, NotLeader
+from ...replication.pending import Applied
 from ...statemachine.encoding import Verdict
 from ...statemachine.operations import Command, changed_keys
+from .failures import NOT_APPENDED, PEER_ERRORS
 from .retries import RetryPolicy
 from .router import Router, applied_in, propose_locally
 
 ORDERED_COMMANDS_MAX = MUTATIONS_PER_COMMAND_MAX
 """Commands in one request. If each has one mutation, they fill one log entry."""
-
-REFUSALS = (NotLeader, RequestNotSent, AnchorOutOfRange, RingholdError)
-"""Errors after which a command is not in the log, and never will be."""
 
 Outcome: TypeAlias = Applied | BaseException
 """What an attempt of a command returned or raised."""
@@ -61,7 +59,7 @@ class OrderedCommands:
                     if not is_final(outcome):
                         break
                     outcomes.append(outcome)
-                if not all(isinstance(outcome, REFUSALS) for outcome in attempted[len(outcomes) - start :]):
+                if not all(isinstance(outcome, NOT_APPENDED) for outcome in attempted[len(outcomes) - start :]):
                     proposed = start + len(some)
             if len(outcomes) == start:
                 is_repeated = start < proposed
@@ -93,7 +91,7 @@ class OrderedCommands:
         request.commands.extend(command.encode() for command in commands)
         try:
             reply = await self._router.request(leader, group, Request(propose=request), timeout_s)
-        except (RequestLost, *REFUSALS) as error:
+        except PEER_ERRORS as error:
             return [error] * len(commands)
         return [outcome_in(reply, position, group) for position in range(len(commands))]
 
@@ -103,7 +101,7 @@ class OrderedCommands:
         for command in commands:
             try:
                 pending.append(propose_locally(self._groups, group, command, command.encode()))
-            except REFUSALS as error:
+            except NOT_APPENDED as error:
                 refused = [error] * (len(commands) - len(pending))
                 break
         try:
@@ -117,7 +115,7 @@ def outcome_in(reply: Reply, position: int, group: int) -> Outcome:
     """The outcome of a command in the reply of another node."""
     try:
         return applied_in(reply, position, group)
-    except (RequestLost, *REFUSALS) as error:
+    except PEER_ERRORS as error:
         return error
 
 

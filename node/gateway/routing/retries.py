@@ -6,10 +6,11 @@ from dataclasses import dataclass
 from ....api.backoff import longest_pause_s
 from ....api.errors import InDoubt, InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, in_doubt
 from ....ring.topology import SYSTEM_GROUP, partition_of_group
-from ...peers.exchange import RequestLost, RequestNotSent
+from ...peers.exchange import RequestLost
 from ...replication.pending import AnchorOutOfRange, NotLeader
 from ...runtime.clock import Clock
 from ...statemachine.operations import Command, changed_keys
+from .failures import UNANSWERED
 from .leader_cache import IsReachable, LeaderCache
 from .lost_groups import LostReplicas, group_name, no_healthy_replica
 
@@ -143,7 +144,7 @@ class Attempts:
             self._leader_cache.record_relay(error.leader_hint, self.target, self._is_reachable)
             if self._leader_cache.follow_redirect(self._group, error.leader_hint, error.term, self._clock.now()):
                 return
-        if isinstance(error, NotLeader | RequestNotSent | RequestLost | Unavailable):
+        if isinstance(error, (*UNANSWERED, Unavailable)):
             self._leader_cache.mark_unreachable(self._group, self.target, self._is_reachable)
 
     def _final_error(self, error: Exception) -> RingholdError:

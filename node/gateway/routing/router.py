@@ -13,9 +13,9 @@ from typing import Any, TypeAlias, TypeVar
 
 import msgspec
 
-from ....api.errors import DataLoss, RingholdError, Unavailable, error_for, number_in
-from ....api.proto.ringhold.internal.v1.peer_pb2 import Failure, ReadRequest, RelayRequest, Reply, Request
-from ...peers.exchange import Exchange, RequestLost, RequestNotSent, Respond
+from ....api.errors import DataLoss, RingholdError, Unavailable
+from ....api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, RelayRequest, Reply, Request
+from ...peers.exchange import Exchange, RequestLost, RequestNotSent
 from ...replication.groups import ANCHOR_AHEAD_MS_MAX, Groups
 from ...replication.pending import AnchorOutOfRange, Applied, LeadershipLost, NotLeader, ReadAnswer
 from ...runtime.clock import Clock
@@ -23,6 +23,7 @@ from ...statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
 from ...statemachine.encoding import Verdict
 from ...statemachine.operations import Command, ParsedCommand
 from ..outcomes import check_room
+from .failures import NOT_APPENDED, PEER_ERRORS, UNANSWERED, from_failure
 from .leader_cache import IsReachable, LeaderCache
 from .lost_groups import no_healthy_replica
 from .retries import Attempts, RetryPolicy, isolated_error
@@ -32,11 +33,6 @@ COMMANDS_PER_REQUEST_MAX = 64
 
 
 Answer = TypeVar("Answer")
-
-AttemptError: TypeAlias = NotLeader | RequestNotSent | RequestLost | AnchorOutOfRange | RingholdError
-"""Why an attempt has no outcome."""
-
-ATTEMPT_ERRORS = (NotLeader, RequestNotSent, RequestLost, AnchorOutOfRange, RingholdError)
 
 
 class LocalAttempt(msgspec.Struct, frozen=True):
@@ -53,7 +49,7 @@ class RemoteAttempt(msgspec.Struct, frozen=True):
     position: int
 
 
-Attempt: TypeAlias = LocalAttempt | RemoteAttempt | AttemptError
+Attempt: TypeAlias = LocalAttempt | RemoteAttempt | Exception
 """A running attempt, or the error that prevented it from starting."""
 
 
@@ -114,7 +110,7 @@ class Router:
             try:
                 leader = self._pick_target(group, attempts)
                 return await self._read_once(leader, group, keys, bytes_max, attempts.timeout_s())
-            except (NotLeader, RequestNotSent, RequestLost, Unavailable) as error:
+            except (*UNANSWERED, Unavailable) as error:
                 await attempts.handle_failure(error, is_hopeless=self.is_hopeless(group))
 
     async def call_leader(
@@ -133,7 +129,7 @@ class Router:
             leader = self._pick_target(group, attempts)
             try:
                 return await (local() if leader == self._node_id else remote(leader, attempts.remaining_s))
-            except (NotLeader, RequestNotSent, RequestLost, Unavailable) as error:
+            except (*UNANSWERED, Unavailable) as error:
                 await attempts.handle_failure(error, is_hopeless=self.is_hopeless(group))
 
     async def read_stale(self, group: int, keys: Sequence[bytes], deadline: float, bytes_max: int = 0) -> ReadAnswer:
@@ -148,7 +144,7 @@ class Router:
             for replica in self._nearest(group):
                 try:
                     return await self._read_stale_once(replica, group, keys, bytes_max, attempts.timeout_s())
-                except (NotLeader, RequestNotSent, RequestLost, DataLoss, Unavailable) as error:
+                except (*UNANSWERED, DataLoss, Unavailable) as error:
                     failures[replica] = error
             if all(reports_lost_replica(failures.get(replica)) for replica in self._leader_cache.replicas(group)):
                 losses = (failure for failure in failures.values() if isinstance(failure, DataLoss))
@@ -216,7 +212,7 @@ class Router:
         self._start_attempts(proposal.target, (proposal,), self._retry_policy.timeout_s(deadline))
         try:
             return await self._outcome(proposal)
-        except ATTEMPT_ERRORS as failure:
+        except PEER_ERRORS as failure:
             return await self._retry(proposal, failure)
 
     async def propose_many(
@@ -249,7 +245,7 @@ class Router:
             command.anchor_ms = self._anchor(group, leader)
         return Proposal(group, command, deadline, has_gateway_anchor, leader)
 
-    async def _retry(self, proposal: Proposal, failure: AttemptError) -> Applied:
+    async def _retry(self, proposal: Proposal, failure: Exception) -> Applied:
         """Retry a command whose first attempt had no outcome. Raises the same errors as `propose`."""
         attempts = self._attempts(proposal.group, proposal.deadline, proposal.command)
         while True:
@@ -259,10 +255,10 @@ class Router:
             self._start_attempts(proposal.target, (proposal,), attempts.timeout_s())
             try:
                 return await self._outcome(proposal)
-            except ATTEMPT_ERRORS as error:
+            except PEER_ERRORS as error:
                 failure = error
 
-    async def _prepare_retry(self, proposal: Proposal, attempts: Attempts, failure: AttemptError) -> None:
+    async def _prepare_retry(self, proposal: Proposal, attempts: Attempts, failure: Exception) -> None:
         """Return when the next attempt may start. Raises the final error if there must be none."""
         match failure:
             case AnchorOutOfRange(log_time_ms=log_time_ms):
@@ -276,7 +272,7 @@ class Router:
             case _:  # a retry may succeed, or provide the outcome of an earlier attempt
                 await attempts.handle_failure(failure, is_hopeless=self.is_hopeless(proposal.group))
 
-    async def _retry_or_error(self, proposal: Proposal, failure: AttemptError) -> Applied | RingholdError:
+    async def _retry_or_error(self, proposal: Proposal, failure: Exception) -> Applied | RingholdError:
         try:
             return await self._retry(proposal, failure)
         except RingholdError as error:
@@ -323,21 +319,12 @@ class Router:
         self, leader: str, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float
     ) -> ReadAnswer:
         if leader == self._node_id:
-            await self._confirm(group, timeout_s)
-            return self._groups.read_confirmed(group, keys, bytes_max)
+            return await read_confirmed(self._groups, group, keys, bytes_max, timeout_s)
         request = Request(read=ReadRequest(group=group, keys=keys, bytes_max=bytes_max))
         reply = await self.request(leader, group, request, timeout_s)
         answer, rows = reply.read, rows_in(reply, keys, bytes_max)
         self._leader_cache.record_reply(group, leader, answer.term, answer.log_time_ms, self._clock.now())
         return ReadAnswer(rows, answer.term, answer.log_time_ms)
-
-    async def _confirm(self, group: int, timeout_s: float) -> None:
-        """Wait until a majority confirms that this node is the leader. Raises NotLeader, RequestLost."""
-        try:
-            async with asyncio.timeout(timeout_s):
-                await self._groups.confirm_leadership(group)
-        except TimeoutError as error:
-            raise RequestLost("no majority has confirmed this leader in time") from error
 
     def _nearest(self, group: int) -> list[str]:
         """The nodes that may have a replica: this node first, then the others, shuffled, reachable ones first."""
@@ -373,7 +360,7 @@ class Router:
             command = proposal.command
             try:
                 outcome = propose_locally(self._groups, proposal.group, command, command.encode())
-            except (NotLeader, AnchorOutOfRange, RingholdError) as error:
+            except NOT_APPENDED as error:
                 proposal.attempt = error
             else:
                 pending.append(outcome)
@@ -397,7 +384,7 @@ class Router:
             proposal.attempt = RemoteAttempt(reply, position)
 
     async def _outcome(self, proposal: Proposal) -> Applied:
-        """Wait for the outcome of the current attempt. Raises an AttemptError."""
+        """Wait for the outcome of the current attempt. Raises one of the PEER_ERRORS."""
         attempt = proposal.attempt
         if isinstance(attempt, Exception):
             raise attempt
@@ -417,10 +404,10 @@ class Router:
         check_room(applied)
         return applied
 
-    async def _outcome_or_error(self, proposal: Proposal) -> Applied | AttemptError:
+    async def _outcome_or_error(self, proposal: Proposal) -> Applied | Exception:
         try:
             return await self._outcome(proposal)
-        except ATTEMPT_ERRORS as failure:
+        except PEER_ERRORS as failure:
             return failure
 
     async def request(self, node_id: str, group: int, request: Request, timeout_s: float) -> Reply:
@@ -438,20 +425,16 @@ class Router:
                 return self._exchange.request(relay, relayed, timeout_s)
         return self._exchange.request(node_id, request, timeout_s)
 
-    async def relay(self, request: Request, respond: Respond) -> None:
+    async def relay(self, request: Request) -> Reply:
         """Pass a request of another node on to the node that it names, and the reply back.
 
         This node sends it directly or not at all, so it takes one more hop and never goes in circles. The sender learns
         whether the request may have arrived, as if it had sent it itself. So commands still take effect once (P3).
         """
         target, relayed = request.relay.node_id, request.relay.request
-        try:
-            if relayed.HasField("relay") or not self._is_connected(target):
-                raise RequestNotSent(f"no connection to node {target}")
-            reply = await self._exchange.request(target, relayed, request.timeout_ms / 1000)
-        except (RequestNotSent, RequestLost) as error:
-            reply = Reply(failure=to_failure(error))
-        respond(reply)
+        if relayed.HasField("relay") or not self._is_connected(target):
+            raise RequestNotSent(f"no connection to node {target}")
+        return await self._exchange.request(target, relayed, request.timeout_ms / 1000)
 
 
 async def wait_until_ended(proposals: Sequence[Proposal]) -> None:
@@ -483,6 +466,18 @@ def call_when_done(futures: Iterator[asyncio.Future[Any]], then: Callable[[], ob
 def reports_lost_replica(failure: Exception | None) -> bool:
     """Whether the error of a replica says that it is lost."""
     return isinstance(failure, DataLoss) or (isinstance(failure, NotLeader) and failure.is_replica_lost)
+
+
+async def read_confirmed(
+    groups: Groups, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float
+) -> ReadAnswer:
+    """Read without a lease, once a majority has confirmed that this node leads. Raises NotLeader, RequestLost."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            await groups.confirm_leadership(group)
+    except TimeoutError as error:
+        raise RequestLost("no majority has confirmed this leader in time") from error
+    return groups.read_confirmed(group, keys, bytes_max)
 
 
 def propose_locally(
@@ -544,36 +539,3 @@ def time_out(pending: Iterable[asyncio.Future[Applied]]) -> None:
     for outcome in pending:
         if not outcome.done():
             outcome.set_exception(RequestLost("no commit in time"))
-
-
-def from_failure(failure: Failure, group: int) -> Exception:
-    """Return the exception that a failure of another node stands for."""
-    details = dict(failure.metadata)
-    if failure.reason == "NOT_LEADER":
-        leader, term = details.get("leader") or None, number_in(details, "term") or 0
-        return NotLeader(group, leader, term, is_replica_lost="lost" in details)
-    if failure.reason == "ANCHOR_OUT_OF_RANGE" and (log_time_ms := number_in(details, "log_time_ms")) is not None:
-        return AnchorOutOfRange(log_time_ms)
-    if failure.reason == "LOST":
-        return RequestLost(failure.message)
-    if failure.reason == "NOT_SENT":
-        return RequestNotSent(failure.message)
-    return error_for(failure.reason, failure.message, details)
-
-
-def to_failure(error: Exception) -> Failure:
-    """Encode an exception for the node that sent the request. The inverse of `from_failure`."""
-    match error:
-        case NotLeader(leader_hint=leader, term=term, is_replica_lost=is_lost):
-            metadata = {"leader": leader or "", "term": str(term), **({"lost": "true"} if is_lost else {})}
-            return Failure(reason="NOT_LEADER", message=str(error), metadata=metadata)
-        case AnchorOutOfRange(log_time_ms=log_time_ms):
-            metadata = {"log_time_ms": str(log_time_ms)}
-            return Failure(reason="ANCHOR_OUT_OF_RANGE", message=str(error), metadata=metadata)
-        case RequestNotSent():
-            return Failure(reason="NOT_SENT", message=str(error))
-        case RequestLost() | LeadershipLost():
-            return Failure(reason="LOST", message=str(error))
-        case RingholdError():
-            return Failure(reason=error.reason, message=error.message, metadata=error.details)
-    raise error

@@ -17,8 +17,9 @@ from ...runtime.event_loop import next_slice
 from ...runtime.supervisor import Supervisor
 from ...statemachine.history import StoredChange, decode_change
 from ..leader.local_history import WAIT_S, LocalHistory
+from ..routing.failures import PEER_ERRORS
 from ..routing.retries import RetryPolicy
-from ..routing.router import ATTEMPT_ERRORS, Router
+from ..routing.router import Router
 from .selections import Watcher, WatcherIndex
 
 ROUND_INTERVAL_S = 0.05
@@ -175,7 +176,7 @@ class ChangeFeed:
                 reply = (
                     await self._router.request(node, request.groups[0], Request(history=request), timeout_s)
                 ).history
-        except ATTEMPT_ERRORS:
+        except PEER_ERRORS:
             reply = HistoryReply()
         try:
             answers = {

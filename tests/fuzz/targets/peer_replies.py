@@ -43,7 +43,7 @@ async def check(data: bytes) -> None:  # noqa: C901 - one case for each method
                     case 0:
                         await gateway.get(kv_pb2.GetRequest(key=key), deadline)
                     case 1:
-                        await gateway.set(kv_pb2.SetRequest(key=key, value=b"v"), deadline)
+                        await gateway.mutate(kv_pb2.SetRequest(key=key, value=b"v"), deadline)
                     case 2:
                         await gateway.batch(kv_pb2.BatchRequest(operations=changes), deadline)
                     case 3:
@@ -59,7 +59,7 @@ async def check(data: bytes) -> None:  # noqa: C901 - one case for each method
                         reads = [kv_pb2.Operation(get=kv_pb2.GetRequest(key=key))]
                         await gateway.transact(kv_pb2.TransactRequest(then=changes, otherwise=reads), deadline)
                     case 9:
-                        await gateway.set(kv_pb2.SetRequest(key=key, return_previous=True), deadline)
+                        await gateway.mutate(kv_pb2.SetRequest(key=key, return_previous=True), deadline)
                     case 10:
                         await gateway.list_indexes(kv_pb2.ListIndexesRequest(), deadline)
                     case _:

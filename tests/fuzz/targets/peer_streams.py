@@ -107,7 +107,8 @@ async def check(data: bytes) -> None:
         links.set_peers([PEER])
         raft = RaftExchange(heartbeat_transport=transport, links=links, supervisor=supervisor)
         raft.start(node.groups)
-        requests = Exchange(server=node.service, links=links, supervisor=supervisor)
+        requests = Exchange(links=links, supervisor=supervisor)
+        requests.start(node.service)
         transport.start(PeerHandlers(requests, raft, SwitchableSnapshots()))
         transport.set_peers({PEER: PeerAddress("127.0.0.1:1", "127.0.0.1:1", PEER)})
         match choices.byte() % 3:

@@ -53,7 +53,7 @@ async def check(data: bytes) -> None:
         stream = gateway.watches.open("caller")
         stream.add(watch)
         selection, start = decode_watch_token((await stream.next_response()).token)
-        await gateway.set(kv_pb2.SetRequest(key=key), cluster.deadline)
+        await gateway.mutate(kv_pb2.SetRequest(key=key), cluster.deadline)
         for _ in range(choices.byte() % 8):
             deadline = cluster.clock.now() + 0.2
             with suppress(RingholdError, TimeoutError):

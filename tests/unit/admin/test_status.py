@@ -177,7 +177,7 @@ async def test_explain_shows_where_a_key_is_stored() -> None:
         assert (absent.exists, absent.leader, absent.hash) == (False, "name-b", key_hash(key))
         entry = kv_pb2.IndexEntry(name="i", value=b"x")
         record = kv_pb2.SetRequest(key=key, value=b"four", indexes=[entry])
-        await cluster.nodes["c"].gateway.set(record, cluster.deadline)
+        await cluster.nodes["c"].gateway.mutate(record, cluster.deadline)
         there = await explainer.explain(key, cluster.deadline)
         assert (there.exists, there.version, there.value_bytes) == (True, 1, 4)
         assert there.partition == partition_of(key, PARTITIONS)

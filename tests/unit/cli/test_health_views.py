@@ -78,7 +78,7 @@ async def test_status_names_what_is_to_be_rebuilt_and_why() -> None:
         key = cluster.key_at("a")
         partition = partition_of(key, PARTITIONS)
         request = kv_pb2.SetRequest(key=key, value=b"v")
-        await cluster.nodes["a"].gateway.set(request, cluster.deadline)
+        await cluster.nodes["a"].gateway.mutate(request, cluster.deadline)
         flip_bit_of_record(cluster.nodes["a"].engine, group_of_partition(partition), key)
         await cluster.nodes["a"].gateway.get(kv_pb2.GetRequest(key=key), cluster.deadline)
         shown = await status(cluster)

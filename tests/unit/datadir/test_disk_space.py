@@ -134,7 +134,7 @@ async def cluster(count: int = 3, sizes: Sequence[int] = ()) -> AsyncIterator[Cl
 
 
 async def put(node: RunningNode, key: bytes, value: bytes = b"v") -> int:
-    response = await node.gateway.set(kv_pb2.SetRequest(key=key, value=value), node._clock.now() + DEADLINE_S)
+    response = await node.gateway.mutate(kv_pb2.SetRequest(key=key, value=value), node._clock.now() + DEADLINE_S)
     return response.version
 
 
@@ -143,7 +143,7 @@ async def value_of(node: RunningNode, key: bytes) -> bytes:
 
 
 async def remove(node: RunningNode, key: bytes) -> bool:
-    return (await node.gateway.delete(kv_pb2.DeleteRequest(key=key), node._clock.now() + DEADLINE_S)).existed
+    return (await node.gateway.mutate(kv_pb2.DeleteRequest(key=key), node._clock.now() + DEADLINE_S)).existed
 
 
 def metrics_of(machine: Machine) -> str:

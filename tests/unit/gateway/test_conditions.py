@@ -7,7 +7,7 @@ from support.virtual_time import virtual_time
 from ringhold.api.errors import ConditionNotMet, Conflict, InvalidRequest, RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.leader.peer_service import parse_proposed
+from ringhold.node.gateway.leader.service import parse_proposed
 from ringhold.node.statemachine.operations import Command, Condition, ConditionKind, encode_set
 
 ABSENT = kv_pb2.Condition(absent=True)
@@ -26,23 +26,23 @@ async def test_conditions_and_increments_on_any_node(owner: str) -> None:
     """Whether the gateway leads the partition or forwards the command."""
     async with small_cluster() as cluster:
         gateway, key, deadline = cluster.nodes["a"].gateway, cluster.key_at(owner), cluster.deadline
-        assert (await gateway.set(set_of(key, b"1", ABSENT), deadline)).version == 1
+        assert (await gateway.mutate(set_of(key, b"1", ABSENT), deadline)).version == 1
         with pytest.raises(ConditionNotMet, match="the condition is not met: the key has version 1") as caught:
-            await gateway.set(set_of(key, b"2", ABSENT), deadline)
+            await gateway.mutate(set_of(key, b"2", ABSENT), deadline)
         assert caught.value.current_version == 1
         assert int(caught.value.details["log_time_ms"]) > 0
         present = kv_pb2.Condition(version=1)
-        number = await gateway.increment(kv_pb2.IncrementRequest(key=key, delta=-3, condition=present), deadline)
+        number = await gateway.mutate(kv_pb2.IncrementRequest(key=key, delta=-3, condition=present), deadline)
         assert (number.number, number.version, number.header.topology_epoch) == (-2, 2, 1)
         with pytest.raises(ConditionNotMet):
-            await gateway.delete(kv_pb2.DeleteRequest(key=key, condition=present), deadline)
+            await gateway.mutate(kv_pb2.DeleteRequest(key=key, condition=present), deadline)
         assert (await gateway.get(kv_pb2.GetRequest(key=key), deadline)).value == b"-2"
-        removed = await gateway.delete(
+        removed = await gateway.mutate(
             kv_pb2.DeleteRequest(key=key, condition=kv_pb2.Condition(present=True)), deadline
         )
         assert (removed.version, removed.existed) == (3, True)
         with pytest.raises(ConditionNotMet, match="there is no record under this key") as caught:
-            await gateway.set(set_of(key, b"", present), deadline)
+            await gateway.mutate(set_of(key, b"", present), deadline)
         assert caught.value.current_version == 0
 
 
@@ -52,9 +52,9 @@ async def test_an_increment_of_text_is_refused() -> None:
     async with small_cluster() as cluster:
         gateway, key = cluster.nodes["a"].gateway, cluster.key_at("b")
         for value, reason in ((b"x", "NOT_A_NUMBER"), (b"%d" % (2**63 - 1), "NUMBER_OUT_OF_RANGE")):
-            await gateway.set(set_of(key, value), cluster.deadline)
+            await gateway.mutate(set_of(key, value), cluster.deadline)
             with pytest.raises(Conflict) as caught:
-                await gateway.increment(kv_pb2.IncrementRequest(key=key, delta=1), cluster.deadline)
+                await gateway.mutate(kv_pb2.IncrementRequest(key=key, delta=1), cluster.deadline)
             assert caught.value.reason == reason
             assert (await gateway.get(kv_pb2.GetRequest(key=key), cluster.deadline)).value == value
 
@@ -69,7 +69,7 @@ async def test_a_condition_that_requires_nothing_is_invalid(condition: kv_pb2.Co
     async with small_cluster() as cluster:
         gateway, key = cluster.nodes["a"].gateway, cluster.key_at("a")
         with pytest.raises(InvalidRequest) as caught:
-            await gateway.set(set_of(key, b"v", condition), cluster.deadline)
+            await gateway.mutate(set_of(key, b"v", condition), cluster.deadline)
         assert caught.value.reason == "CONDITION_INVALID"
         operations = [kv_pb2.Operation(set=set_of(key, b"v", each)) for each in (condition, None)]
         results = (await gateway.batch(kv_pb2.BatchRequest(operations=operations), cluster.deadline)).results
@@ -82,7 +82,7 @@ async def test_each_operation_of_a_batch_has_its_own_refusal() -> None:
     async with small_cluster() as cluster:
         partition = cluster.partitions_of("b")[0]
         one, other = (cluster.key_in(partition, number) for number in range(2))
-        await cluster.nodes["a"].gateway.set(set_of(other, b"text"), cluster.deadline)
+        await cluster.nodes["a"].gateway.mutate(set_of(other, b"text"), cluster.deadline)
         operations = [
             kv_pb2.Operation(set=set_of(one, b"1", ABSENT)),
             kv_pb2.Operation(set=set_of(one, b"2", ABSENT)),
@@ -119,17 +119,17 @@ async def test_a_retry_through_another_gateway_returns_the_first_outcome() -> No
     async with small_cluster() as cluster:
         gateways = [cluster.nodes[name].gateway for name in "ab"]
         met, refused, counted = (cluster.key_in(partition) for partition in cluster.partitions_of("b")[:3])
-        first = await gateways[0].set(set_of(refused, b"v"), cluster.deadline)
+        first = await gateways[0].mutate(set_of(refused, b"v"), cluster.deadline)
         anchor = first.header.log_time_ms
         count = kv_pb2.IncrementRequest(key=counted, delta=7, request_id=b"id", anchor=anchor, condition=ABSENT)
         for gateway in gateways:
-            assert (await gateway.set(set_of(met, b"v", ABSENT, anchor), cluster.deadline)).version == 1
-            assert (await gateway.increment(count, cluster.deadline)).number == 7
+            assert (await gateway.mutate(set_of(met, b"v", ABSENT, anchor), cluster.deadline)).version == 1
+            assert (await gateway.mutate(count, cluster.deadline)).number == 7
             with pytest.raises(ConditionNotMet) as caught:
-                await gateway.set(set_of(refused, b"w", ABSENT, anchor), cluster.deadline)
+                await gateway.mutate(set_of(refused, b"w", ABSENT, anchor), cluster.deadline)
             assert caught.value.current_version == 1
             for key in (met, refused, counted):
-                await gateway.delete(kv_pb2.DeleteRequest(key=key), cluster.deadline)
+                await gateway.mutate(kv_pb2.DeleteRequest(key=key), cluster.deadline)
         assert await results_of(cluster, met, anchor) == [kv_pb2.MutationResult(version=1)]
         assert await results_of(cluster, counted, anchor) == [kv_pb2.MutationResult(version=1, number=7)]
         (result,) = await results_of(cluster, refused, anchor)

@@ -12,8 +12,8 @@ from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.errors import DataLoss, Incomplete, InDoubt, Unavailable
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.gateway.routing.failures import from_failure, to_failure
 from ringhold.node.gateway.routing.lost_groups import LOST_REPORT_S_MAX
-from ringhold.node.gateway.routing.router import from_failure, to_failure
 from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
 from ringhold.node.replication.pending import NotLeader
 from ringhold.node.storage import keyspace
@@ -33,7 +33,7 @@ def group_of(key: bytes) -> int:
 async def put(cluster: SmallCluster, key: bytes, value: bytes = b"v", through: str = "a") -> None:
     entry = kv_pb2.IndexEntry(name="i", value=b"x")
     request = kv_pb2.SetRequest(key=key, value=value, indexes=[entry])
-    await cluster.nodes[through].gateway.set(request, cluster.deadline)
+    await cluster.nodes[through].gateway.mutate(request, cluster.deadline)
 
 
 async def put_everywhere(cluster: SmallCluster, key: bytes) -> None:

@@ -77,14 +77,14 @@ async def test_mutations_return_the_previous_record() -> None:
     async with small_cluster() as cluster:
         gateway, key, deadline = cluster.nodes["a"].gateway, cluster.key_at("b"), cluster.deadline
         request = SetRequest(key=key, value=b"1", return_previous=True, condition={"absent": True})
-        assert not (await gateway.set(request, deadline)).HasField("previous")
+        assert not (await gateway.mutate(request, deadline)).HasField("previous")
         with pytest.raises(ConditionNotMet):
-            await gateway.set(request, deadline)
+            await gateway.mutate(request, deadline)
         increment = kv_pb2.IncrementRequest(key=key, delta=1, return_previous=True, request_id=b"id", anchor=1)
         for _ in range(2):
-            added = await gateway.increment(increment, deadline)
+            added = await gateway.mutate(increment, deadline)
             assert (added.previous.value, added.number) == (b"1", 2)
-        deleted = await gateway.delete(kv_pb2.DeleteRequest(key=key, return_previous=True), deadline)
+        deleted = await gateway.mutate(kv_pb2.DeleteRequest(key=key, return_previous=True), deadline)
         assert (deleted.previous.value, deleted.previous.version, deleted.version) == (b"2", 2, 3)
         batch = await gateway.batch(kv_pb2.BatchRequest(operations=[{"set": request}]), deadline)
         assert batch.results[0].error.reason == "ARGUMENT_INVALID"

@@ -20,7 +20,7 @@ async def test_an_operation_above_the_level_changes_nothing(kind, request_type, 
     fields = {"key": b"k", "condition": {"wrapped": {}}, **option}
     async with small_cluster("a") as cluster:
         gateway, deadline = cluster.nodes["a"].gateway, cluster.clock.now() + 10
-        mutate = getattr(gateway, kind)
+        mutate = gateway.mutate
         raised, cluster.topology = cluster.topology, replace(cluster.topology, feature_level=1)
         for call, request in (
             (mutate, request_type(**fields)),

@@ -53,14 +53,14 @@ async def test_set_get_and_delete_on_any_node(owner: str) -> None:
     async with small_cluster() as cluster:
         gateway, key = cluster.nodes["a"].gateway, cluster.key_at(owner)
         entry = kv_pb2.IndexEntry(name="i", value=b"x")
-        written = await gateway.set(kv_pb2.SetRequest(key=key, value=b"v", indexes=[entry]), cluster.deadline)
+        written = await gateway.mutate(kv_pb2.SetRequest(key=key, value=b"v", indexes=[entry]), cluster.deadline)
         assert (written.version, written.header.partition) == (1, partition_of(key, cluster.topology.partitions))
         assert written.header.topology_epoch == 1
         assert written.header.log_time_ms > 0
         read = await gateway.get(kv_pb2.GetRequest(key=key), cluster.deadline)
         assert (read.value, read.version, list(read.indexes)) == (b"v", 1, [entry])
         for existed in (True, False):
-            removed = await gateway.delete(kv_pb2.DeleteRequest(key=key), cluster.deadline)
+            removed = await gateway.mutate(kv_pb2.DeleteRequest(key=key), cluster.deadline)
             assert removed.existed is existed
         with pytest.raises(KeyNotFound) as caught:
             await gateway.get(kv_pb2.GetRequest(key=key), cluster.deadline)
@@ -245,7 +245,7 @@ async def test_set_over_a_limit_is_rejected(request_: kv_pb2.SetRequest, reason:
     """P9: it is rejected with its reason before anything is proposed."""
     async with small_cluster() as cluster:
         with pytest.raises(InvalidRequest) as caught:
-            await cluster.nodes["a"].gateway.set(request_, cluster.deadline)
+            await cluster.nodes["a"].gateway.mutate(request_, cluster.deadline)
         assert caught.value.reason == reason
         assert cluster.requests == []
         assert all(
@@ -278,7 +278,7 @@ async def test_mutation_can_be_retried_with_the_fields_of_in_doubt() -> None:
         gateway, key = cluster.nodes["a"].gateway, cluster.key_at("b")
         cluster.request_faults = lambda source, target, request: "reply lost"
         with pytest.raises(InDoubt) as caught:
-            await gateway.set(kv_pb2.SetRequest(key=key, value=b"v"), cluster.clock.now() + 2)
+            await gateway.mutate(kv_pb2.SetRequest(key=key, value=b"v"), cluster.clock.now() + 2)
         cluster.request_faults = lambda *_: None
         again = kv_pb2.SetRequest(key=key, value=b"v", request_id=caught.value.request_id, anchor=caught.value.anchor)
-        assert (await gateway.set(again, cluster.deadline)).version == 1
+        assert (await gateway.mutate(again, cluster.deadline)).version == 1

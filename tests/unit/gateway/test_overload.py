@@ -16,7 +16,7 @@ from ringhold.node.gateway.leader import local_query
 
 
 async def write(cluster: SmallCluster, gateway: str, key: bytes, timeout_s: float = 10, size: int = 1) -> None:
-    await cluster.nodes[gateway].gateway.set(kv_pb2.SetRequest(key=key, value=bytes(size)), now() + timeout_s)
+    await cluster.nodes[gateway].gateway.mutate(kv_pb2.SetRequest(key=key, value=bytes(size)), now() + timeout_s)
 
 
 @pytest.mark.parametrize("gateway", ["a", "b"])

@@ -8,7 +8,7 @@ from ringhold.api.client._core.wire import query_request, set_request
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway import gateway
+from ringhold.node.gateway import batches
 from ringhold.node.statemachine import queries
 from ringhold.node.storage.memory import MemoryEngine, MemoryView
 from ringhold.ring.topology import group_of_partition
@@ -55,7 +55,7 @@ async def test_a_batch_stops_reading_when_its_response_is_full(rows_read, leader
         results = await get_all(cluster, keys * 100, consistency)
         assert [each.get.value for each in results if each.HasField("get")] == [VALUE] * 3
         assert {each.error.reason for each in results} == {"", "ANSWER_TOO_LARGE"}
-        assert len(rows_read) <= 3 * gateway.READ_OVERCOMMIT + 2 * len(keys)
+        assert len(rows_read) <= 3 * batches.READ_OVERCOMMIT + 2 * len(keys)
 
 
 @virtual_time
@@ -71,7 +71,7 @@ async def test_a_partition_can_use_the_room_that_others_leave():
 @virtual_time
 async def test_partitions_without_a_leader_do_not_hold_up_later_waves(monkeypatch):
     """The reads of the others succeed."""
-    monkeypatch.setattr(gateway, "READS_PER_WAVE", 1)
+    monkeypatch.setattr(batches, "READS_PER_WAVE", 1)
     async with small_cluster() as cluster:
         cluster.hang("b", REQUEST_LOST)
         results = await get_all(cluster, [cluster.key_at("b"), cluster.key_at("c")])

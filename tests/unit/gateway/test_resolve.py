@@ -29,7 +29,7 @@ async def resolve(cluster: SmallCluster, key: bytes, anchor: int, request_id: by
 
 async def change(cluster: SmallCluster, key: bytes, anchor: int, value: bytes = b"v") -> kv_pb2.SetResponse:
     request = kv_pb2.SetRequest(key=key, value=value, request_id=ID, anchor=anchor)
-    return await cluster.nodes["a"].gateway.set(request, cluster.deadline)
+    return await cluster.nodes["a"].gateway.mutate(request, cluster.deadline)
 
 
 def log_time_ms(cluster: SmallCluster, owner: str, key: bytes) -> int:
@@ -203,7 +203,7 @@ async def test_in_doubt_error_has_all_fields_for_resolve() -> None:
         key = cluster.key_at("b")
         cluster.request_faults = lambda *_: REPLY_LOST
         with pytest.raises(InDoubt) as caught:
-            await cluster.nodes["a"].gateway.delete(kv_pb2.DeleteRequest(key=key), cluster.clock.now() + 2)
+            await cluster.nodes["a"].gateway.mutate(kv_pb2.DeleteRequest(key=key), cluster.clock.now() + 2)
         cluster.request_faults = lambda *_: None
         error = caught.value
         assert error.key == key

@@ -1,6 +1,7 @@
 """The router: which operations it retries, and which errors it returns (P3)."""
 
 import asyncio
+from functools import partial
 from typing import NoReturn
 
 import pytest
@@ -11,8 +12,9 @@ from support.virtual_time import eventually, pass_time, run_ready_tasks, virtual
 from ringhold.api.errors import Incomplete, InDoubt, InvalidRequest, Overloaded, RingholdError, Unavailable
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Failure, ReadRequest, RelayRequest, Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.gateway.routing.failures import from_failure, to_failure
 from ringhold.node.gateway.routing.retries import RetryConfig
-from ringhold.node.gateway.routing.router import applied_in, from_failure, to_failure
+from ringhold.node.gateway.routing.router import applied_in
 from ringhold.node.peers.exchange import RequestLost, RequestNotSent
 from ringhold.node.replication.pending import AnchorOutOfRange, NotLeader
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
@@ -235,7 +237,8 @@ async def test_a_request_takes_one_more_hop_if_a_link_is_down() -> None:
         relay = Request(relay=RelayRequest(node_id="b", request=read))
         for refused in (RelayRequest(node_id="b", request=relay), RelayRequest(node_id="unknown", request=read)):
             replies: list[Reply] = []
-            await cluster.nodes["c"].router.relay(Request(relay=refused, timeout_ms=1_000), replies.append)
+            cluster.nodes["c"].service.serve(Request(relay=refused, timeout_ms=1_000), replies.append)
+            await eventually(partial(len, replies))
             assert [reply.failure.reason for reply in replies] == ["NOT_SENT"]
 
 

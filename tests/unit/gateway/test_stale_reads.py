@@ -136,7 +136,7 @@ async def test_reads_are_linearizable_by_default(consistency: kv_pb2.Consistency
     async with small_cluster() as cluster:
         key = cluster.key_at("b")
         hold(cluster.nodes["a"], b"old", 5)
-        await cluster.nodes["a"].gateway.set(kv_pb2.SetRequest(key=key, value=b"new"), cluster.deadline)
+        await cluster.nodes["a"].gateway.mutate(kv_pb2.SetRequest(key=key, value=b"new"), cluster.deadline)
         answer = await get(cluster, key, consistency)
         assert (answer.value, age_of(answer.header)) == (b"new", (False, None))
         assert answer.header.log_time_ms > 0
@@ -164,7 +164,7 @@ async def test_each_get_of_a_batch_has_its_own_consistency() -> None:
     """This holds even for two reads of the same key."""
     async with small_cluster() as cluster:
         key = cluster.key_at("b")
-        await cluster.nodes["a"].gateway.set(kv_pb2.SetRequest(key=key, value=b"new"), cluster.deadline)
+        await cluster.nodes["a"].gateway.mutate(kv_pb2.SetRequest(key=key, value=b"new"), cluster.deadline)
         hold(cluster.nodes["a"], b"old", 5)
         gets = [kv_pb2.Operation(get=kv_pb2.GetRequest(key=key, consistency=level)) for level in (STALE, 0)]  # type: ignore[arg-type]
         answer = await cluster.nodes["a"].gateway.batch(kv_pb2.BatchRequest(operations=gets), cluster.deadline)
@@ -197,7 +197,7 @@ async def fill(cluster: SmallCluster) -> list[bytes]:
     entry = kv_pb2.IndexEntry(name="i", value=b"x")
     for key in keys:
         record = kv_pb2.SetRequest(key=key, value=b"v", indexes=[entry])
-        await cluster.nodes["a"].gateway.set(record, cluster.deadline)
+        await cluster.nodes["a"].gateway.mutate(record, cluster.deadline)
     await eventually(cluster.is_in_sync)
     cluster.requests.clear()
     return keys

@@ -10,7 +10,7 @@ from support.virtual_time import eventually, pass_time, virtual_time
 from ringhold.api.errors import ConditionNotMet, InvalidRequest, KeyNotFound
 from ringhold.api.limits import TTL_MS_MAX, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.leader.peer_service import parse_proposed
+from ringhold.node.gateway.leader.service import parse_proposed
 from ringhold.node.replication import expiry
 from ringhold.node.replication.groups import Groups
 from ringhold.node.statemachine import queries
@@ -57,22 +57,22 @@ async def test_what_mutations_do_to_a_ttl() -> None:
     async with small_cluster() as cluster:
         gateway, key, deadline = cluster.nodes["a"].gateway, cluster.key_at("b"), cluster.deadline
         with pytest.raises(KeyNotFound):
-            await gateway.touch(kv_pb2.TouchRequest(key=key, ttl_ms=1), deadline)
+            await gateway.mutate(kv_pb2.TouchRequest(key=key, ttl_ms=1), deadline)
         await cluster.store(set_of(key, 1_000))
-        assert (await gateway.increment(kv_pb2.IncrementRequest(key=key, delta=1), deadline)).number == 2
+        assert (await gateway.mutate(kv_pb2.IncrementRequest(key=key, delta=1), deadline)).number == 2
         assert 900 < await ttl_ms_of(cluster, key) <= 1_000
         with pytest.raises(ConditionNotMet):
-            await gateway.touch(kv_pb2.TouchRequest(key=key, condition=kv_pb2.Condition(version=1)), deadline)
+            await gateway.mutate(kv_pb2.TouchRequest(key=key, condition=kv_pb2.Condition(version=1)), deadline)
         for ttl_ms in (0, 5_000):
-            assert (await gateway.touch(kv_pb2.TouchRequest(key=key, ttl_ms=ttl_ms), deadline)).version == 2
+            assert (await gateway.mutate(kv_pb2.TouchRequest(key=key, ttl_ms=ttl_ms), deadline)).version == 2
             await pass_time(2)
             assert await ttl_ms_of(cluster, key) == pytest.approx(max(0, ttl_ms - 2_000), rel=0.02)
         await cluster.store(set_of(key, 0))
         assert (await ttl_ms_of(cluster, key), stored(cluster, Kind.EXPIRY)) == (0, 0)
         with pytest.raises(InvalidRequest, match="at most 100 years"):
-            await gateway.set(set_of(key, TTL_MS_MAX + 1), deadline)
+            await gateway.mutate(set_of(key, TTL_MS_MAX + 1), deadline)
         with pytest.raises(InvalidRequest, match="at most 100 years"):
-            await gateway.touch(kv_pb2.TouchRequest(key=key, ttl_ms=2**64 - 1), deadline)
+            await gateway.mutate(kv_pb2.TouchRequest(key=key, ttl_ms=2**64 - 1), deadline)
 
 
 def keeping_ttl(kind: str, key: bytes, ttl_ms: int, condition: object = None) -> Any:
@@ -89,7 +89,7 @@ async def test_a_ttl_only_for_a_new_record(kind: str) -> None:
     """A record that exists keeps its expiry, or that it has none. One that has expired counts as new."""
     async with small_cluster(replication_factor=3) as cluster:
         gateway, key = cluster.nodes["a"].gateway, cluster.key_at("b")
-        mutate = getattr(gateway, kind)
+        mutate = gateway.mutate
         await mutate(keeping_ttl(kind, key, 2_000), cluster.deadline)
         await pass_time(1)
         for ttl_ms in (60_000, 1):
@@ -112,7 +112,7 @@ async def test_a_ttl_only_for_a_new_record(kind: str) -> None:
 async def test_a_ttl_for_a_new_record_is_checked(kind: str) -> None:
     """Also a request that an earlier release would execute without the option is refused."""
     async with small_cluster("a") as cluster:
-        mutate, unwrapped = getattr(cluster.nodes["a"].gateway, kind), keeping_ttl(kind, b"k", 1)
+        mutate, unwrapped = cluster.nodes["a"].gateway.mutate, keeping_ttl(kind, b"k", 1)
         unwrapped.condition.absent = True
         for request, message in (
             (unwrapped, "needs `condition.wrapped`"),
@@ -153,9 +153,9 @@ async def test_expired_records_are_invisible_before_they_are_removed(
         assert [each.key for each in (await gateway.scan(scan, deadline)).records] == [b"{t}x", b"{t}y"]
         scan.count_only = True
         assert (await gateway.scan(scan, deadline)).count == 2
-        assert not (await gateway.delete(kv_pb2.DeleteRequest(key=b"{t}001"), deadline)).existed
+        assert not (await gateway.mutate(kv_pb2.DeleteRequest(key=b"{t}001"), deadline)).existed
         again = kv_pb2.IncrementRequest(key=b"{t}002", delta=5, condition=kv_pb2.Condition(absent=True))
-        version = (await gateway.increment(again, deadline)).version
+        version = (await gateway.mutate(again, deadline)).version
         found = await gateway.get(kv_pb2.GetRequest(key=b"{t}002"), deadline)
         assert (found.value, found.create_version, found.ttl_ms, list(found.indexes)) == (b"5", version, 0, [])
         assert not any(check_group(node.engine, group) for node in cluster.nodes.values() for group in GROUPS)

@@ -14,7 +14,7 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold.api.client._core.wire import set_request
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.leader import peer_service
+from ringhold.node.gateway.leader import service
 from ringhold.node.gateway.queries import page_token, visible_matches
 from ringhold.node.server.access.rights import keep_allowed
 from ringhold.node.storage.keyspace import make_pair, split_pair
@@ -58,9 +58,9 @@ def matches_in(pages: list) -> list[kv_pb2.Match]:
 async def test_hidden_entries_change_no_page(is_mixed: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """Not its matches, not its token, and not whether there is one. There are more of them than a node examines."""
     if is_mixed:
-        query_spec = peer_service.query_spec
+        query_spec = service.query_spec
         as_old_node = lambda request: replace(query_spec(request), key_prefixes=(), examined_max=10_000)  # noqa: E731
-        monkeypatch.setattr(peer_service, "query_spec", as_old_node)
+        monkeypatch.setattr(service, "query_spec", as_old_node)
     queries = [each for each in QUERIES if each.with_records or not is_mixed]
     async with small_cluster(limits=LIMITS) as cluster:
         await cluster.store(*OWN)

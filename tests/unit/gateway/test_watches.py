@@ -87,14 +87,14 @@ async def test_each_kind_of_change(owner: str) -> None:
         gateway, key, deadline = cluster.nodes["a"].gateway, cluster.key_at(owner), cluster.deadline
         await cluster.store(SetRequest(key=key, value=b"1"))
         watcher = await watch(cluster, key=key, with_previous=True)
-        await gateway.increment(kv_pb2.IncrementRequest(key=key, delta=1), deadline)
+        await gateway.mutate(kv_pb2.IncrementRequest(key=key, delta=1), deadline)
         refused = [{"set": SetRequest(key=key)}, {"set": SetRequest(key=key, condition={"absent": True})}]
         with pytest.raises(ConditionNotMet):
             await gateway.transact(kv_pb2.TransactRequest(then=refused), deadline)
         for _ in range(2):
-            await gateway.delete(kv_pb2.DeleteRequest(key=key), deadline)
+            await gateway.mutate(kv_pb2.DeleteRequest(key=key), deadline)
         await cluster.store(SetRequest(key=key, value=b"3", ttl_ms=5_000))
-        await gateway.touch(kv_pb2.TouchRequest(key=key, ttl_ms=100), deadline)
+        await gateway.mutate(kv_pb2.TouchRequest(key=key, ttl_ms=100), deadline)
         changes = await watcher.read()
         assert [(each.kind, each.version, each.previous.value, each.record.value) for each in changes] == [
             (CHANGE_KIND_SET, 2, b"1", b"2"),
@@ -250,7 +250,7 @@ async def test_a_damaged_change_can_be_evicted(monkeypatch: pytest.MonkeyPatch) 
         await cluster.store(write)
         flip_bit(engine, history_key(1, 1))
         for version in (2, 3, 4):
-            assert (await cluster.nodes["a"].gateway.set(write, cluster.deadline)).version == version
+            assert (await cluster.nodes["a"].gateway.mutate(write, cluster.deadline)).version == version
         assert check_group(engine, 1) == []
 
 

@@ -95,7 +95,7 @@ def tasks_left() -> set[asyncio.Task[Any]]:
 
 
 async def put(node: RunningNode, key: bytes) -> int:
-    response = await node.gateway.set(kv_pb2.SetRequest(key=key), asyncio.get_running_loop().time() + 5)
+    response = await node.gateway.mutate(kv_pb2.SetRequest(key=key), asyncio.get_running_loop().time() + 5)
     return response.version
 
 

@@ -1,0 +1,175 @@
+"""Serves the requests of other nodes: reads, commands, queries, scans and changes for the groups of this node."""
+
+import asyncio
+from collections.abc import Coroutine, Sequence
+from typing import Any
+
+from ....api.errors import RingholdError
+from ....api.limits import MIB, Limits
+from ....api.proto.ringhold.internal.v1.peer_pb2 import (
+    IndexCount,
+    QueryReply,
+    QueryRequest,
+    ReadReply,
+    Reply,
+    Request,
+)
+from ....ring.topology import SYSTEM_GROUP
+from ...peers.exchange import RequestLost, Respond
+from ...replication.groups import Groups
+from ...replication.pending import Applied, ReadAnswer
+from ...statemachine.contract import UnknownCommand
+from ...statemachine.encoding import NO_INDEXES, decode_indexes, value_of
+from ...statemachine.operations import SET, ParsedCommand, parse_command, record_content
+from ...statemachine.queries import FILTERS_MAX
+from ..peer_service import in_task
+from ..queries.index_query import query_spec
+from ..routing.failures import NOT_APPENDED, PEER_ERRORS, to_failure
+from ..routing.router import call_when_done, propose_locally, read_confirmed, time_out
+from .local_history import LocalHistory
+from .local_query import LocalQueries
+
+MATCHES_MAX = 100_000
+BYTES_MAX = 64 * MIB
+"""The limits of a query of another node, which may have larger pages than this one."""
+
+NOT_APPLIED = Applied(b"", 0, 0)
+"""Takes the position of the outcome of a failed command in a reply."""
+
+
+class LeaderService:
+    """Answers reads immediately, commands when they are applied, and queries when all rows are read.
+
+    Its public methods are for the table of `PeerService`.
+    """
+
+    def __init__(self, *, groups: Groups, queries: LocalQueries, history: LocalHistory, limits: Limits) -> None:
+        self._groups = groups
+        self._queries = queries
+        self._history = history
+        self._limits = limits
+
+    def read(self, request: Request, respond: Respond) -> Coroutine[Any, Any, None] | None:
+        group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
+        if request.read.stale:
+            respond(read_reply(self._groups.read_stale(group, keys, bytes_max), keys))
+        elif self._groups.is_leader(group) and not self._groups.has_read_lease(group):
+            return in_task(self._read_confirmed)(request, respond)
+        else:
+            respond(read_reply(self._groups.read(group, keys, bytes_max), keys))
+        return None
+
+    async def _read_confirmed(self, request: Request) -> Reply:
+        group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
+        return read_reply(await read_confirmed(self._groups, group, keys, bytes_max, request.timeout_ms / 1000), keys)
+
+    def propose(self, sent: Request, respond: Respond) -> None:
+        """Answer when all commands have an outcome, or the sender no longer waits: then queued ones are dropped."""
+        request, loop = sent.propose, asyncio.get_running_loop()
+        groups, commands = request.groups, request.commands
+        if len(groups) != len(commands):
+            raise RingholdError("UNKNOWN_REQUEST", "each command needs a group")
+        pending: list[asyncio.Future[Applied]] = []
+        for group, encoded in zip(groups, commands, strict=True):
+            if request.in_order and pending and pending[-1].done():
+                outcome = pending[-1]  # it was rejected, and no later command may overtake it
+            else:
+                try:
+                    command = parse_proposed(group, encoded, self._limits)
+                    outcome = propose_locally(self._groups, group, command, encoded)
+                except NOT_APPENDED as error:  # the other commands of the request don't depend on this one
+                    outcome = loop.create_future()
+                    outcome.set_exception(error)
+            pending.append(outcome)
+        timer = loop.call_later(sent.timeout_ms / 1000 or self._limits.deadline_max_s, time_out, pending)
+
+        def answer() -> None:
+            timer.cancel()
+            respond(propose_reply(pending))
+
+        call_when_done(iter(pending), answer)
+
+    async def history(self, request: Request) -> Reply:
+        return Reply(history=await self._history.read(request.history))
+
+    async def query(self, sent: Request) -> Reply:
+        request = sent.query
+        check_query(request)
+        query = self._queries.query_stale if request.stale else self._queries.query
+        try:
+            async with asyncio.timeout(sent.timeout_ms / 1000 or self._limits.deadline_max_s):
+                answer, refused, behind_ms, lost, counts = await query(request.groups, query_spec(request))
+        except TimeoutError as error:
+            raise RequestLost("the query did not end in time") from error
+        reply = QueryReply(
+            pairs=[pair for pair, _ in answer.matches],
+            rows=[row for _, row in answer.matches] if request.with_records else (),
+            has_more=answer.has_more,
+            refused_groups=refused,
+            leader_hints=[self._groups.leader_hint(group)[0] or "" for group in refused],
+            behind_ms=behind_ms,
+            lost_groups=lost,
+            examined=answer.examined,
+            read_until=answer.read_until,
+        )
+        for group, pairs, last, indexes in counts:
+            sizes = [IndexCount(name=name, entries=entries, bytes=size) for name, entries, size in indexes]
+            reply.counts.add(group=group, pairs=pairs, last=last, indexes=sizes)
+        return Reply(query=reply)
+
+
+def check_query(request: QueryRequest) -> None:
+    """Raises RingholdError for a query that no gateway sends."""
+    if not 0 < request.limit <= MATCHES_MAX or not 0 < request.bytes_max <= BYTES_MAX:
+        raise RingholdError("UNKNOWN_REQUEST", "the query has an invalid limit")
+    if len(request.where) > FILTERS_MAX or (request.all_indexes and (request.index or not request.count_only)):
+        raise RingholdError("UNKNOWN_REQUEST", "the query has invalid conditions")
+    if request.key_prefixes and (request.count_only or not request.index):
+        raise RingholdError("UNKNOWN_REQUEST", "only the matches of an index query are selected by prefixes of keys")
+
+
+def read_reply(answer: ReadAnswer, keys: Sequence[bytes]) -> Reply:
+    rows = [row or b"" for row in answer.rows]
+    term, log_time_ms, has_more = answer.term, answer.log_time_ms, len(rows) < len(keys)
+    read = ReadReply(rows=rows, term=term, log_time_ms=log_time_ms, behind_ms=answer.behind_ms, has_more=has_more)
+    return Reply(read=read)
+
+
+def propose_reply(pending: "Sequence[asyncio.Future[Applied]]") -> Reply:
+    """Build the reply to commands that all have an outcome or an error."""
+    reply = Reply()
+    answer = reply.propose
+    outcomes, terms, log_times_ms = answer.outcomes, answer.terms, answer.log_times_ms
+    for position, outcome in enumerate(pending):
+        try:
+            applied = outcome.result()
+        except PEER_ERRORS as error:
+            answer.failures[position].CopyFrom(to_failure(error))
+            applied = NOT_APPLIED
+        outcomes.append(applied.outcome)
+        terms.append(applied.term)
+        log_times_ms.append(applied.log_time_ms)
+    return reply
+
+
+def parse_proposed(group: int, encoded: bytes, limits: Limits) -> ParsedCommand:
+    """Parse the command of another node. Raises RingholdError if it must not be appended.
+
+    A command that can't be parsed would stop every replica of the group. The limits hold whatever the sender checks.
+    """
+    if group == SYSTEM_GROUP:
+        raise RingholdError("UNKNOWN_REQUEST", "the system group accepts no commands from other nodes")
+    try:
+        command = parse_command(encoded)
+    except UnknownCommand as error:
+        raise RingholdError("UNKNOWN_REQUEST", f"this node can't run the command: {error}") from error
+    if not command.anchor_ms:
+        raise RingholdError("UNKNOWN_REQUEST", "this node can't run a command without an anchor")
+    for kind, key, operand in command.operations:
+        limits.check_key(key)
+        content = operand if kind == SET else record_content(kind, operand)
+        if content:
+            limits.check_value(value_of(content))
+            if not content.startswith(NO_INDEXES):
+                limits.check_indexes(decode_indexes(content))
+    return command
