@@ -193,6 +193,11 @@ class NodeConfig(BaseModel):
     """Accept only clients with a certificate of the CA.
 
     Health checks need none."""
+    require_users: Annotated[bool, Help(SECURITY)] = False
+    """Serve no other machine until this node knows a user.
+
+    Then a node that is cut off while the first user is created can't go on serving without a token. With TLS this is
+    the rule anyway, unless `tls_client_auth` or `insecure` is set."""
     insecure: Annotated[bool, Help(SECURITY)] = False
     """Serve other machines without TLS, or without users.
 
@@ -325,7 +330,7 @@ class NodeConfig(BaseModel):
     @property
     def needs_users(self) -> bool:
         """Whether other machines are refused until there is a user. TLS alone admits every client."""
-        return self.tls_cert_file is not None and not self.tls_client_auth and not self.insecure
+        return self.require_users or (self.tls_cert_file is not None and not self.tls_client_auth and not self.insecure)
 
     @property
     def is_exposed(self) -> bool:

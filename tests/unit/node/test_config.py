@@ -111,6 +111,7 @@ def test_every_setting_has_a_variable(tmp_path: Path, monkeypatch: pytest.Monkey
         "seeds": "s:1",
         "snapshot_bytes_per_s_max": "0",
         "insecure": "true",
+        "require_users": "true",
         "tls_client_auth": "true",
         "weight": "3",
     }
@@ -385,6 +386,7 @@ def test_tls_alone_does_not_admit_other_machines(tmp_path: Path) -> None:
     assert NodeConfig.model_validate(tls).needs_users
     for setting in ("tls_client_auth", "insecure"):
         assert not NodeConfig.model_validate({**tls, setting: True}).needs_users
+        assert NodeConfig.model_validate({**tls, setting: True, "require_users": True}).needs_users
 
 
 def test_the_variables_of_clients_do_not_keep_a_node_from_starting() -> None:
