@@ -8,12 +8,13 @@ import argparse
 import asyncio
 import re
 import signal
+import socket
 import sys
 import tempfile
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -25,9 +26,11 @@ from ringhold.api.channels import open_async_channel
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.status import from_rpc_error
+from ringhold.node.runtime.descriptors import limit_descriptors
 
 from .errors import BenchmarkFailed
 from .servers import Cluster, Server, samples_of
+from .unfinished import HTTP2_BEGINNING, leave_unfinished
 
 RESULTS = Path(__file__).with_name("results")
 CALLERS = 512
@@ -99,6 +102,8 @@ class Loads:
             "Sets of 1 MB through all nodes": partial(self.call, SETS, nodes=3),
             "512 watchers of Sets of 1 MB": self.watch,
             "all of these at once": self.mix,
+            "128 streams with an unfinished request of 15 MB": self.leave_unfinished,
+            "15,000 idle connections": self.connect,
             "Sets while a node is stopped, then its snapshots": self.stop_a_node,
             "a batch of 1,000 Touches of 1 MB": self.touch,
         }
@@ -163,6 +168,28 @@ class Loads:
         callers = CALLERS // (len(REQUESTS) + 1)
         async with self._watching(callers):
             await asyncio.gather(*(self.call(request, callers) for request in REQUESTS.values()))
+
+    async def leave_unfinished(self) -> None:
+        async def repeat() -> None:
+            while True:
+                sent = await leave_unfinished(self._cluster.addresses[0])
+                self.results["MB of ended streams"] += sent // 1_000_000
+                await asyncio.sleep(PAUSE_S)
+
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._seconds), asyncio.TaskGroup() as tasks:
+                for _ in range(128):
+                    tasks.create_task(repeat())
+
+    async def connect(self) -> None:
+        """Each connection begins HTTP/2 and then stays silent. Meanwhile the node gets its heaviest load."""
+        limit_descriptors()
+        host, _, port = self._cluster.addresses[0].rpartition(":")
+        with ExitStack() as stack:
+            for _ in range(15_000):
+                connection = stack.enter_context(socket.create_connection((host, int(port))))
+                connection.sendall(HTTP2_BEGINNING)
+            await self.mix()
 
     async def stop_a_node(self) -> None:
         process = self._cluster.servers[2].process

@@ -81,6 +81,14 @@ class MemoryBudget:
         """A stream with one watch needs about 50 KiB."""
         return self.total_bytes // (48 * 1024)
 
+    @property
+    def connections(self) -> int:
+        """Connections that are kept when half of the budget is used. An idle one needs 20 KiB without TLS."""
+        return self.total_bytes // (256 * 1024)
+
+    def is_half_used(self) -> bool:
+        return (resident_bytes() or 0) > self.total_bytes // 2
+
 
 def default_budget_bytes(root: Path = Path("/")) -> int:
     """The budget of a node without the setting. `root` is that of the file system."""

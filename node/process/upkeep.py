@@ -25,6 +25,6 @@ def start_upkeep(node: RunningNode, opened: OpenedFolder, config: NodeConfig, ch
         host, _ = parse_address(config.grpc_address)
         spawn("certificate files", checks.tls.follow_files(host, clock=clock, log=log, warn=warn))
     ports = [parse_address(address)[1] for address in (config.grpc, config.http)]
-    spawn("descriptors", DescriptorGuard(ports=ports, clock=clock, warn=warn).run())
+    spawn("descriptors", DescriptorGuard(ports=ports, memory=node.settings.memory, clock=clock, warn=warn).run())
     spawn("memory", reclaim_memory(node.settings.memory.total_bytes, clock))
     spawn("engine maintenance", maintain_engine(opened.engine, clock, lambda: opened.sequenced.position.sequence))

@@ -1,8 +1,8 @@
 """Keeps file descriptors for the node itself, however many connections others open to it.
 
 The storage engine needs descriptors. Without them it fails, and the node stops. The gRPC library accepts connections
-until the process has no descriptor left, and has no option to limit them. So the process does not use the last eighth
-of its descriptors for connections, and closes some when there are too many.
+until the process has no descriptor left, and its option to limit them would refuse other nodes, too. So the process
+does not use the last eighth of its descriptors for connections, and closes some when there are too many.
 """
 
 import asyncio
@@ -14,6 +14,7 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 
 from ...api.system import descriptors_max
+from ..memory_budget import MemoryBudget
 from .clock import Clock
 from .events import EventLog
 
@@ -62,10 +63,11 @@ def used_descriptors(limit: int) -> int:
 
 
 class DescriptorGuard:
-    """Closes connections to the ports of this node when too many descriptors are in use."""
+    """Closes connections to the ports of this node when too many descriptors are in use, or too much memory."""
 
-    def __init__(self, *, ports: Collection[int], clock: Clock, warn: EventLog) -> None:
+    def __init__(self, *, ports: Collection[int], memory: MemoryBudget, clock: Clock, warn: EventLog) -> None:
         self._ports = ports
+        self._memory = memory
         self._clock = clock
         self._warn = warn
         self._next_log_at = 0.0
@@ -76,14 +78,16 @@ class DescriptorGuard:
         while True:
             soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
             used = used_descriptors(soft)
-            if soft > 0 and used > USED_RATIO_MAX * soft:
+            in_budget = min(soft, int(self._memory.connections / USED_RATIO_WANTED))
+            limit = in_budget if used > USED_RATIO_MAX * in_budget and self._memory.is_half_used() else soft
+            if soft > 0 and used > USED_RATIO_MAX * limit:
                 ensure_descriptors()
-                excess = used - int(USED_RATIO_WANTED * soft)
+                excess = used - int(USED_RATIO_WANTED * limit)
                 self._closed += await asyncio.to_thread(close_connections, self._ports, excess)
-                self._report(used, soft)
+                self._report(used, limit)
             elif soft == hard:
                 limit_descriptors()
-            await self._clock.sleep(check_interval_s(used, soft))
+            await self._clock.sleep(check_interval_s(used, in_budget))
 
     def _report(self, used: int, limit: int) -> None:
         now = self._clock.now()

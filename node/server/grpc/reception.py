@@ -16,10 +16,11 @@ import grpc
 from ....api.errors import Overloaded, RingholdError
 from ....api.limits import Limits
 from ....api.status import to_grpc_status
-from ...memory_budget import MemoryBudget
+from ...memory_budget import MemoryBudget, resident_bytes
 from ...peers.peer_methods import SERVICE as PEER_SERVICE
 from ...peers.unauthenticated_callers import host_of
 from .arrivals import Arrivals
+from .open_reads import OpenReads
 
 CLIENT_YOUNG_S = 0.05
 STRANGER_YOUNG_S = 0.5
@@ -60,7 +61,7 @@ class Entrance:
     """The way in for the requests of a method."""
 
     callers: CallerCheck
-    arrivals: Arrivals
+    arrivals: Arrivals | OpenReads
 
 
 async def refuse_stranger(context: Any, error: Exception) -> NoReturn:
@@ -80,16 +81,15 @@ class Reception(grpc.aio.ServerInterceptor):
         strangers = min(STRANGERS_ARRIVING_MAX, max(ARRIVING_MIN, count // 4))
         self.clients = Arrivals(count_max=count, young_s=CLIENT_YOUNG_S, slow_s_max=limits.deadline_max_s)
         self.strangers = Arrivals(count_max=strangers, young_s=STRANGER_YOUNG_S, slow_s_max=limits.deadline_max_s)
+        self.streams = OpenReads(spared_max=ARRIVING_MIN, budget_bytes=memory.total_bytes, measure=resident_bytes)
 
     def entrance_of(self, found: MethodHandler) -> Entrance:
         if isinstance(found, ClientMethod):
-            return Entrance(found.callers, self.clients)
+            return Entrance(found.callers, self.streams if found.request_streaming else self.clients)
         return Entrance(STRANGERS, self.strangers)
 
     def guard(self, path: str, found: MethodHandler) -> MethodHandler:
         """A method that receives its requests through its entrance. It takes a stream, for which gRPC does not wait."""
-        if isinstance(found, ClientMethod) and found.request_streaming:
-            return found
         entrance, deserialize = self.entrance_of(found), found.request_deserializer
         handler: Any = found.unary_unary or found.unary_stream or found.stream_unary or found.stream_stream
         context_type = PeerContext if path.startswith(f"/{PEER_SERVICE}/") else GuardedContext

@@ -8,6 +8,9 @@ from contextlib import ExitStack
 
 import pytest
 
+from ringhold.api.limits import MIB
+from ringhold.node import memory_budget
+from ringhold.node.memory_budget import MemoryBudget
 from ringhold.node.runtime import descriptors
 from ringhold.node.runtime.descriptors import LOG_INTERVAL_S, DescriptorGuard, close_connections, used_descriptors
 
@@ -75,10 +78,29 @@ def test_too_many_connections_are_reported_once_a_minute(monkeypatch: pytest.Mon
     def warn(event: str, /, **figures: object) -> None:
         events.append((event, figures["connections_closed"]))
 
-    guard = DescriptorGuard(ports=[1], clock=SteppedClock(LOG_INTERVAL_S / 4, 2 * LOG_INTERVAL_S), warn=warn)
+    clock = SteppedClock(LOG_INTERVAL_S / 4, 2 * LOG_INTERVAL_S)
+    guard = DescriptorGuard(ports=[1], memory=MemoryBudget(2**40), clock=clock, warn=warn)
     with pytest.raises(asyncio.CancelledError):
         asyncio.run(guard.run())
     assert events == [("too_many_connections", 1), ("too_many_connections", 4)]
+
+
+@pytest.mark.parametrize(
+    ("used", "resident_mib", "closed"), [(5_000, 256, []), (3_000, 500, []), (5_000, 257, [5_000 - 2_048])]
+)
+def test_connections_are_closed_for_memory_only_if_it_is_short_and_they_are_many(
+    monkeypatch, used, resident_mib, closed
+):
+    """As many stay as a budget of 512 MiB has room for."""
+    counts = []
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (100_000, 200_000))
+    monkeypatch.setattr(memory_budget, "resident_bytes", lambda: resident_mib * MIB)
+    monkeypatch.setattr(descriptors, "used_descriptors", lambda limit: used)
+    monkeypatch.setattr(descriptors, "close_connections", lambda ports, count: counts.append(count) or count)
+    clock, memory = SteppedClock(1, 1), MemoryBudget(512 * MIB)
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(DescriptorGuard(ports=[1], memory=memory, clock=clock, warn=lambda *_, **__: None).run())
+    assert counts[:1] == closed
 
 
 def test_descriptors_are_counted_up_to_the_limit() -> None:

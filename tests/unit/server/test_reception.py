@@ -108,6 +108,33 @@ async def test_streams_of_nodes_have_no_limit_after_their_hello(implementation):
             call.cancel()
 
 
+async def end_of(call):
+    try:
+        while await call.read() is not grpc.aio.EOF:
+            pass
+    except grpc.aio.AioRpcError as error:
+        return from_rpc_error(error).reason
+    return "OK"
+
+
+@SERVERS
+async def test_streams_of_watches_end_when_memory_is_short(monkeypatch, implementation):
+    """Any of them may hold an unfinished request. A few are spared, and go on."""
+    resident_bytes = 0
+    monkeypatch.setattr(reception, "resident_bytes", lambda: resident_bytes)
+    async with channel_to_node(implementation) as channel:
+        calls = [channel.stream_stream("/ringhold.v1.KV/Watch")(metadata=TOKEN) for _ in range(12)]
+        for call in calls:
+            await call.initial_metadata()
+        assert not any(call.done() for call in calls)
+        resident_bytes = 128 * MIB
+        ends = asyncio.as_completed([end_of(call) for call in calls])
+        assert [await next(ends) for _ in range(8)] == ["OVERLOADED"] * 8
+        for call in calls:
+            await call.done_writing()
+        assert [await end for end in ends] == ["OK"] * 4
+
+
 async def read_body(request):
     return web.Response(text=f"{len(await request.content.read())} bytes\n")
 
