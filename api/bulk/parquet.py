@@ -12,12 +12,13 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from ..client import Record
+from ..json_forms import index_value_json
 from ..limits import MIB
 from .headers import check_required, column_names, warn_of_repeated_names
 from .layout import TEXT, FileLayout
 from .parquet_cells import int96_cells
 from .parquet_sizes import rows_per_read
-from .record_fields import ENCODER, exported_record, index_value_field
+from .record_fields import ENCODER, exported_record
 from .rows import BadRow, ImportWarnings, NewRecord, Row, RowError
 
 INDEX_ENTRY = pa.struct([("name", pa.string()), ("type", pa.string()), ("value", pa.string())])
@@ -44,7 +45,7 @@ def arrow_batch(records: Sequence[Record]) -> bytes:
 
 
 def index_entry(name: str, value: bytes) -> tuple[str, str, str]:
-    field = index_value_field(value)
+    field = index_value_json(value)
     return (name, TEXT, field) if isinstance(field, str) else (name, *field.popitem())
 
 

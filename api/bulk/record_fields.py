@@ -1,12 +1,12 @@
 """The fields of an exported record in JSON Lines and CSV, in both directions. Every record is read back exactly.
 
-Bytes and index values with a type have the same JSON forms as in `--output json`. See docs/guide/import-and-export.md.
+The JSON is that of api/json_forms.py. See docs/guide/import-and-export.md.
 """
 
 import csv
 import io
 import re
-from base64 import b64decode, b64encode
+from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -15,11 +15,9 @@ import msgspec
 from ..cli.escaping import UNSAFE, escaped_json
 from ..client import Record
 from ..errors import InvalidRequest
-from ..index_values import TYPED_START, encode_index_value
-from ..json_forms import TypeName, json_bytes, parse_index_value, typed_text
-from ..limits import TTL_MS_MAX
+from ..json_forms import indexes_json, parse_record, record_json
 from .layout import EXPORT_FIELDS
-from .rows import BadRow, NewRecord, Row, RowError, scalar_bytes
+from .rows import BadRow, NewRecord, Row
 from .text_lines import BYTE_ORDER_MARK
 
 KNOWN_FIELDS = frozenset({*EXPORT_FIELDS, "indexes", "ttl_s", "version", "create_version", "stale", "behind_ms"})
@@ -48,30 +46,12 @@ def json_lines(records: Sequence[Record]) -> bytes:
     >>> json_lines([Record(b"k", b"\\xff", 1, 1, {"n": [b"a", b"\\xf8\\x01"]}, ttl_s=1.5)])
     b'{"key":"k","value":{"base64":"/w=="},"indexes":{"n":["a",{"bool":"true"}]},"ttl_s":1.5}\\n'
     """
-    lines = []
-    for record in records:
-        fields: dict[str, object] = {"key": json_bytes(record.key), "value": json_bytes(record.value)}
-        if record.indexes:
-            fields["indexes"] = indexes_field(record.indexes)
-        if record.ttl_s:
-            fields["ttl_s"] = record.ttl_s
-        lines.append(fields)
-    return ENCODER.encode_lines(lines)
+    return ENCODER.encode_lines([record_json(each.key, each.value, each.indexes, each.ttl_s, None) for each in records])
 
 
 def json_lines_for_terminal(records: Sequence[Record]) -> bytes:
     """The same JSON, with more characters escaped."""
     return "\n".join(map(escaped_json, json_lines(records).decode().split("\n"))).encode()
-
-
-def indexes_field(indexes: Mapping[str, Sequence[bytes]]) -> dict[str, list[str | dict[str, str]]]:
-    return {name: list(map(index_value_field, values)) for name, values in indexes.items()}
-
-
-def index_value_field(value: bytes) -> str | dict[str, str]:
-    """A text, or an object with one field, whose name is a type or `base64`."""
-    typed = None if value < TYPED_START else typed_text(value)
-    return json_bytes(value) if typed is None else dict((typed,))
 
 
 def csv_lines(records: Sequence[Record], delimiter: str = ",") -> bytes:
@@ -89,7 +69,7 @@ def csv_lines(records: Sequence[Record], delimiter: str = ",") -> bytes:
         if value is None:
             value = base64_cell(record.value)
             encoded.append("value")
-        indexes = ENCODER.encode(indexes_field(record.indexes)).decode() if record.indexes else ""
+        indexes = ENCODER.encode(indexes_json(record.indexes)).decode() if record.indexes else ""
         if not indexes.isprintable():
             indexes = escaped_json(indexes)
         if INNER_FORMULA.search(indexes):
@@ -125,10 +105,9 @@ def exported_record(line: int, fields: Mapping[str, Any]) -> NewRecord | BadRow:
         missing = [f"the field {name!r} is missing" for name in EXPORT_FIELDS if name not in fields]
         return BadRow(line, f"{[*missing, *unknown][0]}; {NOT_AN_EXPORT}", tuple(fields))
     try:
-        key, value = field_bytes("key", fields["key"]), field_bytes("value", fields["value"])
-        return NewRecord(line, key, value, parse_indexes(fields.get("indexes")), parse_ttl(fields.get("ttl_s")))
-    except RowError as error:
-        return BadRow(line, str(error))
+        return NewRecord(line, *parse_record(fields))
+    except InvalidRequest as error:
+        return BadRow(line, error.message)
 
 
 def exported_csv_record(row: Row) -> NewRecord | BadRow:
@@ -145,52 +124,3 @@ def exported_csv_record(row: Row) -> NewRecord | BadRow:
             wanted = "a number like 1200.5" if name == "ttl_s" else "valid JSON"
             return BadRow(row.line, f"the cell {name!r} is not {wanted}: {fields[name]!r}")
     return exported_record(row.line, fields)
-
-
-def field_bytes(name: str, content: object) -> bytes:
-    match content:
-        case str():
-            return scalar_bytes(name, content)
-        case bytes():
-            return content
-        case {"base64": str(text), **others} if not others:
-            try:
-                return b64decode(text, validate=True)
-            except ValueError:
-                raise RowError(f"{name!r} is not valid Base64") from None
-    raise RowError(f'{name!r} is neither text nor {{"base64": "…"}}')
-
-
-def parse_indexes(content: object) -> dict[str, list[bytes]]:
-    if content is None:
-        return {}
-    if not isinstance(content, dict):
-        raise RowError('\'indexes\' is not an object like {"city": ["Paris"]}')
-    return {
-        name: [index_value_bytes(name, each) for each in (values if isinstance(values, list) else [values])]
-        for name, values in content.items()
-    }
-
-
-def index_value_bytes(index: str, content: object) -> bytes:
-    """The inverse of `index_value_field`. Raises RowError."""
-    if isinstance(content, str):
-        return scalar_bytes(index, content)
-    if isinstance(content, dict) and len(content) == 1:
-        ((kind, text),) = content.items()
-        if kind == BASE64:
-            return field_bytes(index, content)
-        if kind in tuple(TypeName) and isinstance(text, str):
-            try:
-                return encode_index_value(parse_index_value(TypeName(kind), text))
-            except InvalidRequest as error:
-                raise RowError(f"index {index!r}: {error.message}") from error
-    raise RowError(f'a value of index {index!r} is neither text nor an object like {{"number": "5"}}')
-
-
-def parse_ttl(content: object) -> float | None:
-    if content is None:
-        return None
-    if isinstance(content, bool) or not isinstance(content, int | float) or not 0 < content <= TTL_MS_MAX / 1000:
-        raise RowError("'ttl_s' is not a number of seconds, above 0 and at most 100 years")
-    return content

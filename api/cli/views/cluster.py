@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict, replace
 from typing import TYPE_CHECKING
 
+from ...json_forms import indexes_json
 from .. import deprecated
 from ..index_values import index_value_text
 from ..output import (
@@ -22,7 +23,6 @@ from ..output import (
 )
 from .health import factor_text, problem_lines
 from .moves import group_name, move_parts
-from .records import indexes_json
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

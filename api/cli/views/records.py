@@ -6,7 +6,7 @@ from datetime import timedelta
 from itertools import chain
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
-from ...json_forms import index_value_json
+from ...json_forms import index_value_json, record_json
 from .. import deprecated
 from ..index_values import index_value_text
 from ..output import (
@@ -85,7 +85,7 @@ def previous_view(mutation: OutputView, previous: "Record | None") -> OutputView
     before = "none" if previous is None else f"{printable(previous.value)} (version {previous.version})"
     return OutputView(
         table=lambda: stacked(mutation.table(), styled(f"previous: {before}")),
-        json=lambda: {**mutation.json(), "previous": previous and record_json(previous)},
+        json=lambda: {**mutation.json(), "previous": previous and record_fields(previous)},
         plain=lambda: b"" if previous is None else raw_value(previous.value),
     )
 
@@ -95,7 +95,7 @@ def operation_read_view(key: bytes, record: "Record | None") -> OutputView:
     found = "does not exist" if record is None else f"is {printable(record.value)} (version {record.version})"
     return OutputView(
         table=lambda: styled(f"{printable(key)} {found}"),
-        json=lambda: {"key": key, "record": record and record_json(record)},
+        json=lambda: {"key": key, "record": record and record_fields(record)},
         plain=lambda: tab_separated([[key]]) if record is None else record_plain(record),
     )
 
@@ -143,7 +143,7 @@ def mutation_json(change: "MutationResult") -> Json:
 def record_view(record: "Record") -> OutputView:
     return OutputView(
         table=lambda: record_table(record),
-        json=lambda: {**record_json(record), **age_json(record)},
+        json=lambda: {**record_fields(record), **age_json(record)},
         plain=lambda: raw_value(record.value),
     )
 
@@ -152,19 +152,8 @@ def record_plain(record: "Record") -> bytes:
     return tab_separated([[record.key, record.value]])
 
 
-def record_json(record: "Record") -> Json:
-    return {
-        "key": record.key,
-        "value": record.value,
-        "version": record.version,
-        "create_version": record.create_version,
-        "indexes": indexes_json(record.indexes),
-        **({} if record.ttl_s is None else {"ttl_s": record.ttl_s}),
-    }
-
-
-def indexes_json(indexes: Mapping[str, Sequence[bytes]]) -> Json:
-    return {name: [index_value_json(value) for value in values] for name, values in indexes.items()}
+def record_fields(record: "Record") -> Json:
+    return record_json(record.key, record.value, record.indexes, record.ttl_s, (record.version, record.create_version))
 
 
 def age_json(found: "Record | Match[Record | None] | Results[Record | bytes]") -> Json:
@@ -211,7 +200,7 @@ def matches_view() -> "ListView[Match[Record | None]]":
 
 def match_json(match: "Match[Record | None]") -> Json:
     found = {"key": match.key, "index_value": index_value_json(match.index_value), **age_json(match)}
-    return found if match.record is None else {**found, "record": record_json(match.record)}
+    return found if match.record is None else {**found, "record": record_fields(match.record)}
 
 
 def match_plain(match: "Match[Record | None]") -> bytes:
@@ -236,7 +225,7 @@ def scan_view(results: "Results[Record | bytes]") -> "ListView[Record | bytes]":
         lambda found: (
             {"key": found, **age_json(results)}
             if isinstance(found, bytes)
-            else {**record_json(found), **age_json(found)}
+            else {**record_fields(found), **age_json(found)}
         ),
         lambda found: tab_separated([[found]]) if isinstance(found, bytes) else record_plain(found),
         scan_table,
@@ -288,7 +277,7 @@ def change_json(change: "Change") -> Json:
         "key": change.key,
         "partition": change.partition,
         "version": change.version,
-        **{name: record_json(record) for name, record in records.items() if record is not None},
+        **{name: record_fields(record) for name, record in records.items() if record is not None},
     }
 
 

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Literal, TypeAlias, TypeVar
 from urllib.parse import quote
 
+from ....api import json_forms
 from ....api.json_forms import index_value_json, json_bytes, typed_text
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....api.status import from_operation_error
@@ -49,18 +50,11 @@ def record_json(record: kv_pb2.Record) -> models.RecordJson:
 
 
 def keyed_record_json(key: bytes, record: kv_pb2.Record | kv_pb2.GetResponse) -> models.RecordJson:
-    indexes: dict[str, list[models.Written]] = {}
+    indexes: dict[str, list[bytes]] = {}
     for entry in record.indexes:
-        indexes.setdefault(entry.name, []).append(written_index_value(entry.value))
-    answer = models.RecordJson(
-        key=json_bytes(key),
-        value=json_bytes(record.value),
-        version=record.version,
-        create_version=record.create_version,
-        indexes=indexes,
-    )
-    if record.ttl_ms:
-        answer.ttl_s = record.ttl_ms / 1000
+        indexes.setdefault(entry.name, []).append(entry.value)
+    versions = record.version, record.create_version
+    answer = models.RecordJson(**json_forms.record_json(key, record.value, indexes, record.ttl_ms / 1000, versions))
     if isinstance(record, kv_pb2.GetResponse):
         describe_age(answer, record.header)
     return answer
@@ -68,11 +62,6 @@ def keyed_record_json(key: bytes, record: kv_pb2.Record | kv_pb2.GetResponse) ->
 
 def key_json(record: kv_pb2.Record) -> models.RecordJson:
     return models.RecordJson(key=json_bytes(record.key))
-
-
-def written_index_value(value: bytes) -> models.Written:
-    found = index_value_json(value)
-    return json_bytes(found) if isinstance(found, bytes) else found
 
 
 def describe_age(answer: models.ReadModel, source: kv_pb2.Header | PageResponse) -> None:
@@ -141,7 +130,7 @@ def resolution_json(key: bytes, response: kv_pb2.ResolveResponse) -> models.Reso
 
 
 def match_json(match: kv_pb2.Match) -> models.MatchJson:
-    answer = models.MatchJson(key=json_bytes(match.key), index_value=written_index_value(match.index_value))
+    answer = models.MatchJson(key=json_bytes(match.key), index_value=index_value_json(match.index_value))
     if match.HasField("record"):
         answer.record = record_json(match.record)
     return answer

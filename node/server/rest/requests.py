@@ -1,8 +1,7 @@
 """Translates parameters and bodies to the requests of ringhold.v1.KV. All functions raise InvalidRequest."""
 
-import base64
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from datetime import timedelta
 from itertools import chain, islice
 from math import ceil
@@ -14,7 +13,7 @@ import msgspec
 from ....api.durations import parse_ttl
 from ....api.errors import InvalidRequest, Reason
 from ....api.index_values import IndexValue, encode_index_range, encode_index_value
-from ....api.json_forms import TypeName, parse_index_value, parse_token
+from ....api.json_forms import TypeName, parse_bytes, parse_index_value, parse_token
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from . import models
@@ -87,16 +86,6 @@ def consistency_of(*, stale: bool) -> kv_pb2.Consistency:
     return kv_pb2.CONSISTENCY_STALE if stale else kv_pb2.CONSISTENCY_UNSPECIFIED
 
 
-def bytes_of(value: str | Mapping[Any, str]) -> bytes:
-    """The inverse of `json_bytes`."""
-    if isinstance(value, str):
-        return value.encode()
-    try:
-        return base64.b64decode(value["base64"], validate=True)
-    except ValueError as error:
-        raise InvalidRequest(Reason.ARGUMENT_INVALID, f"a text is not base64: {error}") from error
-
-
 def typed_value(kind: str, text: str) -> IndexValue:
     if len(text) > TYPED_CHARACTERS_MAX or not text.isascii():
         raise InvalidRequest(Reason.ARGUMENT_INVALID, f"a {kind} has at most {TYPED_CHARACTERS_MAX} ASCII characters")
@@ -108,7 +97,7 @@ def json_value(value: models.IndexValue) -> IndexValue:
     if isinstance(value, str):
         return value
     ((kind, text),) = value.items()
-    return bytes_of(value) if kind == "base64" else typed_value(kind, text)
+    return parse_bytes(value) if kind == "base64" else typed_value(kind, text)
 
 
 def parameter_value(text: str, kind: TypeName | None) -> IndexValue:
@@ -189,7 +178,7 @@ def index_entries(entries: Iterator[tuple[str, IndexValue]], limits: Limits) -> 
 
 def operation_of(operation: models.AnyOperation, limits: Limits) -> kv_pb2.Operation:
     """An operation of a batch or a transaction."""
-    key = bytes_of(operation.key)
+    key = parse_bytes(operation.key)
     if isinstance(operation, models.GetJson):
         return kv_pb2.Operation(get=kv_pb2.GetRequest(key=key, consistency=consistency_of(stale=operation.stale)))
     choices = {
@@ -211,12 +200,12 @@ def operation_of(operation: models.AnyOperation, limits: Limits) -> kv_pb2.Opera
         for name, values in operation.indexes.items()
         for value in (values if isinstance(values, list) else (values,))
     )
-    fields |= {"value": bytes_of(operation.value), "indexes": index_entries(entries, limits)}
+    fields |= {"value": parse_bytes(operation.value), "indexes": index_entries(entries, limits)}
     return kv_pb2.Operation(set=with_keep_ttl(fields, operation.keep_ttl))
 
 
 def comparison_of(comparison: models.ComparisonJson) -> kv_pb2.Comparison:
-    key, exists = bytes_of(comparison.key), comparison.exists
+    key, exists = parse_bytes(comparison.key), comparison.exists
     choices = {
         "absent": exists is False or None,
         "present": exists or None,
@@ -227,7 +216,7 @@ def comparison_of(comparison: models.ComparisonJson) -> kv_pb2.Comparison:
     if not condition:
         raise InvalidRequest(Reason.CONDITION_INVALID, "a comparison needs one of exists, version and value")
     if comparison.value is not None:
-        return kv_pb2.Comparison(key=key, value=bytes_of(comparison.value))
+        return kv_pb2.Comparison(key=key, value=parse_bytes(comparison.value))
     return kv_pb2.Comparison(key=key, condition=condition)
 
 
@@ -261,7 +250,7 @@ def value_selection(
 
 def filter_of(where: models.FilterJson) -> kv_pb2.IndexFilter:
     equals, start, end = (None if each is None else json_value(each) for each in (where.eq, where.start, where.end))
-    prefix = None if where.prefix is None else bytes_of(where.prefix)
+    prefix = None if where.prefix is None else parse_bytes(where.prefix)
     return kv_pb2.IndexFilter(index=where.index, **value_selection(equals, prefix, start, end))
 
 
