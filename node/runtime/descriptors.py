@@ -10,8 +10,9 @@ import os
 import resource
 import socket
 import sys
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 from ...api.system import descriptors_max
 from ..memory_budget import MemoryBudget
@@ -62,6 +63,11 @@ def used_descriptors(limit: int) -> int:
     return lowest_free
 
 
+def counted_descriptors() -> int:
+    """The exact number, which is the size of the folder from Linux 6.2 on. Only for systems with /proc."""
+    return Path("/proc/self/fd").stat().st_size or len(open_descriptors())
+
+
 class DescriptorGuard:
     """Closes connections to the ports of this node when too many descriptors are in use, or too much memory."""
 
@@ -79,7 +85,9 @@ class DescriptorGuard:
             soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
             used = used_descriptors(soft)
             in_budget = min(soft, int(self._memory.connections / USED_RATIO_WANTED))
-            limit = in_budget if used > USED_RATIO_MAX * in_budget and self._memory.is_half_used() else soft
+            limit = soft
+            if self._memory.is_half_used():  # then the connections above a free number count, too
+                used, limit = max(used, counted_descriptors()), in_budget
             if soft > 0 and used > USED_RATIO_MAX * limit:
                 ensure_descriptors()
                 excess = used - int(USED_RATIO_WANTED * limit)
@@ -135,7 +143,7 @@ def close_connections(ports: Collection[int], count: int) -> int:
     return closed
 
 
-def open_descriptors() -> Iterable[int]:
+def open_descriptors() -> Collection[int]:
     """All descriptors in use. Listing them needs a free one; if there is none, all below the limit are in use."""
     try:
         return [int(name) for name in os.listdir("/proc/self/fd")]

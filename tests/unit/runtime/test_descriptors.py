@@ -95,12 +95,22 @@ def test_connections_are_closed_for_memory_only_if_it_is_short_and_they_are_many
     counts = []
     monkeypatch.setattr(resource, "getrlimit", lambda _: (100_000, 200_000))
     monkeypatch.setattr(memory_budget, "resident_bytes", lambda: resident_mib * MIB)
-    monkeypatch.setattr(descriptors, "used_descriptors", lambda limit: used)
+    monkeypatch.setattr(descriptors, "counted_descriptors", lambda: used)
     monkeypatch.setattr(descriptors, "close_connections", lambda ports, count: counts.append(count) or count)
     clock, memory = SteppedClock(1, 1), MemoryBudget(512 * MIB)
     with pytest.raises(asyncio.CancelledError):
         asyncio.run(DescriptorGuard(ports=[1], memory=memory, clock=clock, warn=lambda *_, **__: None).run())
     assert counts[:1] == closed
+
+
+@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="needs /proc")
+def test_descriptors_above_a_free_number_are_counted():
+    """Otherwise one closed connection would hide all later ones."""
+    with socket.socket() as first, ExitStack() as opened:
+        for _ in range(200):
+            opened.enter_context(socket.socket())
+        first.close()
+        assert descriptors.counted_descriptors() >= 200
 
 
 def test_descriptors_are_counted_up_to_the_limit() -> None:
