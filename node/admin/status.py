@@ -1,18 +1,17 @@
 """Answers the Cluster service's requests for the topology and the status."""
 
-import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from ...api.errors import Reason, RingholdError, Unavailable
-from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, DescribeRequest, Request, UnhealthyReplica
+from ...api.errors import Reason, Unavailable
+from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, DescribeRequest, Reply, Request, UnhealthyReplica
 from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, group_of_partition, partition_of_group
 from ..gateway.routing.leader_cache import LeaderCache
 from ..gateway.routing.router import Router
+from ..gateway.routing.scatter import ask_nodes
 from ..own_records.topology_store import TopologyStore
-from ..peers.exchange import RequestLost, RequestNotSent
 from ..rebalance.moves import describe_moves, voters_of_moving_groups
 from ..rebalance.rebalancer import CollectedPlacements, PlacementCollector
 from ..runtime.clock import Clock
@@ -59,25 +58,13 @@ class DescriptionCollector:
     async def collect(self, topology: Topology, wait_s: float, deadline: float) -> dict[str, DescribeReply]:
         """The description of each node that answers in time, by node id. Also updates the leader cache from them."""
         timeout_s = max(0.001, min(wait_s * self._timeout_factor, deadline - self._clock.now()))
-        described = await asyncio.gather(*(self._describe_node(node, timeout_s) for node in topology.nodes))
-        answers = {
-            node.id: answer for node, answer in zip(topology.nodes, described, strict=True) if answer is not None
-        }
+        nodes, request = [node.id for node in topology.nodes], Request(describe=DescribeRequest())
+        replies = await ask_nodes(self._router, nodes, request, lambda: Reply(describe=self._describe()), timeout_s)
+        answers = {node_id: reply.describe for node_id, reply in replies.items()}
         for node_id, answer in answers.items():
             for led in answer.led_groups:
                 self._leader_cache.record_reply(led.group, node_id, led.term, led.log_time_ms, self._clock.now())
         return answers
-
-    async def _describe_node(self, node: NodeRecord, timeout_s: float) -> DescribeReply | None:
-        if node.id == self._node_id:
-            return self._describe()
-        if not self._router.is_reachable(node.id):
-            return None
-        try:
-            reply = await self._router.request(node.id, 0, Request(describe=DescribeRequest()), timeout_s)
-        except (RequestLost, RequestNotSent, RingholdError):
-            return None
-        return reply.describe
 
 
 class ClusterStatusCollector:

@@ -9,14 +9,14 @@ from typing import TypeAlias
 import msgspec
 
 from ...api.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
-from ...api.errors import DataLoss, InDoubt, InvalidRequest, Reason, RingholdError
+from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_operation_error
 from ...ring.access import Permissions
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
-from ..replication.pending import Applied
+from ..replication.pending import Applied, RecordLost
 from ..runtime.event_loop import next_slice
 from ..statemachine.levels import check_enabled, owner_at
 from ..statemachine.operations import Command, key_of
@@ -24,7 +24,7 @@ from .gathering import Gathering, GatheringRoom
 from .mutations import MUTATIONS, Mutation, MutationRequest, fill_result, operation_of, previous_not_allowed
 from .outcomes import applied_outcome
 from .records import get_response, header_of, is_stale, stale_header_of
-from .routing.ordered_commands import OrderedCommands
+from .routing.ordered_commands import run_in_order
 from .routing.router import Router
 
 OPERATIONS_PER_SLICE = 128
@@ -154,17 +154,8 @@ class BatchInProgress:
 class Batches:
     """Runs the batches of one gateway, which share the room for the records that they have read."""
 
-    def __init__(
-        self,
-        *,
-        router: Router,
-        ordered_commands: OrderedCommands,
-        topology: Callable[[], Topology],
-        limits: Limits,
-        rng: random.Random,
-    ) -> None:
+    def __init__(self, *, router: Router, topology: Callable[[], Topology], limits: Limits, rng: random.Random) -> None:
         self._router = router
-        self._ordered_commands = ordered_commands
         self._topology = topology
         self._limits = limits
         self._rng = rng
@@ -262,7 +253,7 @@ class Batches:
             answer = await read(group_of_partition(partition), [key for _, key in items], deadline, bytes_max)
             rows = batch.reserve(answer.rows)
         except RingholdError as error:
-            if len(items) > 1 and isinstance(error, DataLoss) and "records" in error.details:
+            if len(items) > 1 and isinstance(error, RecordLost):
                 middle = len(items) // 2  # a lost record must not fail the reads of the others
                 unread = await self._read_within(bytes_max, partition, stale, items[:middle], batch, deadline)
                 return unread + await self._read_within(bytes_max, partition, stale, items[middle:], batch, deadline)
@@ -286,7 +277,7 @@ class Batches:
     async def _run_in_order(self, commands: Sequence[BatchCommand], batch: BatchInProgress, deadline: float) -> None:
         """Run the commands of one partition, some of which change the same keys."""
         topology, group = self._topology(), group_of_partition(commands[0].partition)
-        outcomes = await self._ordered_commands.run(group, [each.command() for each in commands], deadline)
+        outcomes = await run_in_order(self._router, group, [each.command() for each in commands], deadline)
         for command, outcome in zip(commands, outcomes, strict=True):
             batch.fill(command, outcome, topology)
 

@@ -35,12 +35,11 @@ from .leader.service import LeaderService
 from .mutations import MUTATIONS, MutationRequest, MutationResponse, operation_of, refusal_of
 from .outcomes import applied_outcome, check_answered, read_outcome
 from .queries.counts import Counts
-from .queries.index_query import IndexQueries
+from .queries.coverage import Coverage
+from .queries.index_query import index_page
 from .queries.scan import scan_page
 from .records import fill_record, get_response, header_of, is_stale, stale_header_of, unreadable
-from .routing.leader_cache import LeaderCache
-from .routing.ordered_commands import OrderedCommands
-from .routing.retries import RetryConfig, RetryPolicy
+from .routing.retries import RetryConfig
 from .routing.router import Router
 from .transactions import only_partition, operations_of, transact_response
 from .watch.change_feed import ChangeFeed
@@ -77,46 +76,22 @@ class Gateway:
     """
 
     def __init__(self, host: GatewayHost) -> None:
-        node_id, groups, limits, clock, rng = host.node_id, host.groups, host.limits, host.clock, host.rng
+        groups, limits, clock, rng = host.groups, host.limits, host.clock, host.rng
         self._topology, self._limits, self._rng = host.topology, limits, rng
         self.local_queries = LocalQueries(groups)
         history = LocalHistory(
             groups=groups, local_queries=self.local_queries, engine=host.engine, clock=clock, topology=host.topology
         )
         self.leader = LeaderService(groups=groups, queries=self.local_queries, history=history, limits=limits)
-        self.leader_cache = LeaderCache()
-        retry_policy = RetryPolicy(config=host.retries, clock=clock, rng=rng)
         self.router = router = Router(
-            node_id=node_id,
-            groups=groups,
-            exchange=host.exchange,
-            leader_cache=self.leader_cache,
-            retry_policy=retry_policy,
-            clock=clock,
-            rng=rng,
+            node_id=host.node_id, groups=groups, exchange=host.exchange, retries=host.retries, clock=clock, rng=rng
         )
-        ordered = OrderedCommands(node_id=node_id, groups=groups, router=router, retry_policy=retry_policy)
-        self._batches = Batches(router=router, ordered_commands=ordered, topology=host.topology, limits=limits, rng=rng)
+        self.leader_cache = router.leader_cache
+        self._batches = Batches(router=router, topology=host.topology, limits=limits, rng=rng)
         self._range_deletes = RangeDeletes(router=router, limits=limits, rng=rng)
-        self._index_queries = IndexQueries(
-            node_id=node_id,
-            local_queries=self.local_queries,
-            router=router,
-            leader_cache=self.leader_cache,
-            retry_policy=retry_policy,
-            clock=clock,
-            limits=limits,
-        )
-        self._counts = Counts(self._index_queries, limits)
-        feed = ChangeFeed(
-            node_id=node_id,
-            router=router,
-            local_history=history,
-            retry_policy=retry_policy,
-            supervisor=host.supervisor,
-            clock=clock,
-            rng=rng,
-        )
+        self._coverage = Coverage(router=router, local_queries=self.local_queries, limits=limits)
+        self._counts = Counts(self._coverage)
+        feed = ChangeFeed(router=router, local_history=history, supervisor=host.supervisor, rng=rng)
         self.watches = Watches(feed=feed, topology=host.topology, limits=limits, clock=clock, rng=rng)
 
     async def get(self, request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
@@ -202,13 +177,13 @@ class Gateway:
         """Return one page of matches, or their number. Raises Incomplete, DataLoss, InvalidRequest."""
         if request.count_only:
             return await self._counts.matches(request, self._topology(), deadline)
-        return await self._index_queries.get_page(request, self._topology(), deadline, user)
+        return await index_page(self._coverage, request, self._topology(), deadline, user)
 
     async def scan(self, request: kv_pb2.ScanRequest, deadline: float) -> kv_pb2.ScanResponse:
         """Return one page of records, or their number. Raises Incomplete, DataLoss, InvalidRequest."""
         if request.count_only:
             return await self._counts.records(request, self._topology(), deadline)
-        return await scan_page(request, self._index_queries, self._limits, self._topology(), deadline)
+        return await scan_page(self._coverage, request, self._topology(), deadline)
 
     async def list_indexes(self, request: kv_pb2.ListIndexesRequest, deadline: float) -> kv_pb2.ListIndexesResponse:
         """Count one page of index entries. Raises Incomplete, DataLoss, InvalidRequest."""

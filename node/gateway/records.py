@@ -1,8 +1,10 @@
-"""Turns stored rows into the records and headers of responses, for every kind of read."""
+"""Turns stored rows into the records and headers of responses, and their absence into errors."""
 
-from ...api.errors import InvalidRequest, KeyNotFound, Reason, RingholdError, error_for
+from collections.abc import Sequence
+
+from ...api.errors import Incomplete, InvalidRequest, KeyNotFound, Reason, RingholdError, error_for
 from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.topology import Topology
+from ...ring.topology import Topology, partition_of_group
 from ..statemachine.encoding import StoredRecord, decode_row
 
 CONSISTENCIES = frozenset(kv_pb2.Consistency.values())
@@ -70,3 +72,10 @@ def fill_record(record: kv_pb2.Record, key: bytes, row: StoredRecord) -> None:
 def unreadable(what: str, error: ValueError) -> RingholdError:
     """The error for an answer of another node, whose version or data differs from what this node knows."""
     return error_for(Reason.UNKNOWN, f"{what} can't be read: {error}")
+
+
+def incomplete_error(missing: Sequence[int]) -> RingholdError:
+    """The error for groups that did not answer."""
+    names = ", ".join(str(partition_of_group(group)) for group in missing)
+    message = f"{len(missing)} partitions did not answer in time: {names}"
+    return Incomplete(Reason.INCOMPLETE, message, {"missing": names.replace(" ", "")})

@@ -17,12 +17,14 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     ChangeReplicasRequest,
     PlacementReply,
     PlacementRequest,
+    Reply,
     Request,
 )
 from ...ring.changes import complete_moves
 from ...ring.topology import InvalidTopology, NodeState, Topology
+from ..gateway.routing.failures import PEER_ERRORS
 from ..gateway.routing.router import Router
-from ..peers.exchange import RequestLost, RequestNotSent
+from ..gateway.routing.scatter import ask_nodes
 from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
@@ -90,22 +92,11 @@ class PlacementCollector:
         """The replies of the nodes that are reachable and answer within `REQUEST_S_MAX`."""
         collected = CollectedPlacements(topology)
         nodes = [node.id for node in topology.nodes if node.state is not NodeState.REMOVED]
-        replies = await asyncio.gather(*map(self._request_placements, nodes))
-        for node_id, reply in zip(nodes, replies, strict=True):
-            if reply is not None:
-                collected.add_reply(node_id, reply)
+        request, report = Request(placement=PlacementRequest()), self._placement_service.report
+        replies = await ask_nodes(self._router, nodes, request, lambda: Reply(placement=report()), REQUEST_S_MAX)
+        for node_id, reply in replies.items():
+            collected.add_reply(node_id, reply.placement)
         return collected
-
-    async def _request_placements(self, node_id: str) -> PlacementReply | None:
-        if node_id == self._node_id:
-            return self._placement_service.report()
-        if not self._router.is_reachable(node_id):
-            return None
-        try:
-            reply = await self._router.request(node_id, 0, Request(placement=PlacementRequest()), REQUEST_S_MAX)
-        except (RequestLost, RequestNotSent, RingholdError):
-            return None
-        return reply.placement
 
     async def change_replicas(self, leader: str, request: ChangeReplicasRequest) -> ChangeReplicasReply:
         """Send a membership change to the leader of the group. If the reply is lost, the next round shows it."""
@@ -113,7 +104,7 @@ class PlacementCollector:
             return self._placement_service.change_replicas(request)
         try:
             reply = await self._router.request(leader, request.group, Request(change_replicas=request), REQUEST_S_MAX)
-        except (RequestLost, RequestNotSent, NotLeader, RingholdError) as error:
+        except PEER_ERRORS as error:
             return ChangeReplicasReply(message=str(error))
         return reply.change_replicas
 

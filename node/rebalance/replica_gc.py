@@ -7,14 +7,12 @@ docs/protocols/moves.md.
 
 from collections.abc import Iterator
 
-from ...api.errors import RingholdError
 from ...api.proto.ringhold.internal.v1.peer_pb2 import MembershipRequest, Request
 from ...ring.topology import NodeState
+from ..gateway.routing.failures import PEER_ERRORS
 from ..gateway.routing.router import Router
 from ..own_records.topology_store import TopologyStore
-from ..peers.exchange import RequestLost, RequestNotSent
 from ..replication.groups import Groups
-from ..replication.pending import NotLeader
 from ..runtime.clock import Clock
 
 CHECK_INTERVAL_S = 1.0
@@ -65,7 +63,7 @@ class ReplicaGarbageCollector:
             request = MembershipRequest(group=group, node_id=self._node_id, replica_id=replica_id)
             try:
                 reply = await self._router.request(node_id, group, Request(membership=request), REQUEST_S_MAX)
-            except (RequestLost, RequestNotSent, NotLeader, RingholdError):
+            except PEER_ERRORS:
                 continue
             index = reply.membership.configuration_index
             is_removed = reply.membership.is_removed and index > replica_id

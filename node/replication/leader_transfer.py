@@ -12,6 +12,7 @@ from ...api.errors import Overloaded, Reason
 from ..raft.replica import Replica
 from ..raft.states import Ready
 from ..raft.support import Support
+from .pending import DiskFullForNow
 
 DISK_FULL = "disk full"
 SYNC_STUCK = "sync stuck"
@@ -150,4 +151,5 @@ def disk_full_error(reason: str, *, is_temporary: bool) -> Overloaded:
     `is_temporary` tells the gateway to retry: a node with free space is about to lead the group, or to catch up.
     """
     details = {"retry_after_ms": "1000", **({"moving": "true"} if is_temporary else {})}
-    return Overloaded(Reason.DISK_FULL, f"{reason}. Reads and deletes still work", details)
+    kind = DiskFullForNow if is_temporary else Overloaded
+    return kind(Reason.DISK_FULL, f"{reason}. Reads and deletes still work", details)

@@ -50,6 +50,14 @@ class LeadershipLost(Exception):
     """The command was appended, but this node can't tell its outcome: another leader may commit or remove it."""
 
 
+class DiskFullForNow(Overloaded):
+    """The leader has no space, but a node with space is about to lead the group or to catch up: gateways retry."""
+
+
+class RecordLost(DataLoss):
+    """The only copy of a record is damaged. Other records of its group can still be read."""
+
+
 class Applied(msgspec.Struct, frozen=True):
     """The encoded outcome of an applied command, with the term of the leader and the log time of the entry."""
 
@@ -170,7 +178,7 @@ class CommandAdmission:
             self.idle.set()
 
 
-def only_copy_damaged(group: int, error: Damaged) -> DataLoss:
+def only_copy_damaged(group: int, error: Damaged) -> RecordLost:
     """The error for a damaged row of which no other copy exists."""
     details = {"partition": str(partition_of_group(group)), "records": "some"}
-    return DataLoss(Reason.NO_HEALTHY_REPLICA, f"the only copy of a record is damaged: {error}", details)
+    return RecordLost(Reason.NO_HEALTHY_REPLICA, f"the only copy of a record is damaged: {error}", details)

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
-from ringhold.node.gateway.queries.index_query import IndexQueries
+from ringhold.node.gateway.queries.coverage import PageQuestion
 from ringhold.node.gateway.routing.retries import Attempts
 from ringhold.node.peers.exchange import RequestLost, RequestNotSent
 from ringhold.node.replication.pending import AnchorOutOfRange, NotLeader
@@ -149,8 +149,8 @@ def counting_paths() -> Iterator["Counter[str]"]:
         (seams.DEDUPE_TABLE_REPEATED, count_dedupe_hits),
         (seams.DEDUPE_TABLE_REFUSAL, count_expired),
         (seams.DEDUPE_TABLE_EVICT, count_evictions),
-        (seams.INDEX_QUERIES_BY_LEADER, count_asked_again),
-        (seams.INDEX_QUERY_MERGE_PAGE, count_cut_answers),
+        (seams.PAGE_QUESTION_ASSIGN, count_asked_again),
+        (seams.COVERAGE_MERGE_PAGE, count_cut_answers),
         *RAFT_PROBES,
         *STORAGE_PROBES,
         *REBALANCE_PROBES,
@@ -226,12 +226,12 @@ def count_evictions(note: CountPath) -> Replace:
 
 def count_asked_again(note: CountPath) -> Replace:
     def make(original: Any) -> Any:
-        def by_leader(self: IndexQueries, gathered: Any) -> Any:
-            if len(gathered.missing) < PARTITIONS:
+        def assign(self: PageQuestion, groups: Any) -> Any:
+            if not self.is_stale and len(groups) < PARTITIONS:
                 note("query retried")
-            return original(self, gathered)
+            return original(self, groups)
 
-        return by_leader
+        return assign
 
     return make
 

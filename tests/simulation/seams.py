@@ -16,8 +16,8 @@ from ringhold.node.datadir import verification
 from ringhold.node.gateway.delete_range import RangeDeletes
 from ringhold.node.gateway.leader import service
 from ringhold.node.gateway.leader.local_query import LocalQueries
-from ringhold.node.gateway.queries import index_query, page_token
-from ringhold.node.gateway.queries.index_query import IndexQueries
+from ringhold.node.gateway.queries import coverage, page_token
+from ringhold.node.gateway.queries.coverage import PageQuestion
 from ringhold.node.gateway.routing import router
 from ringhold.node.gateway.routing.leader_cache import LeaderCache
 from ringhold.node.gateway.routing.retries import Attempts
@@ -113,6 +113,7 @@ COLLECTED_PLACEMENTS_ADD_REPLY = method(CollectedPlacements.add_reply)
 CONDITION_IS_MET = method(Condition.is_met)
 CONFIGURATION_QUORUM = method(Configuration.quorum)
 CONFIGURATION_WITH_LEARNER = method(Configuration.with_learner)
+COVERAGE_MERGE_PAGE = used_by(coverage, merge_page)
 DEDUPE_TABLE_EVICT = method(DedupeTable.evict)
 DEDUPE_TABLE_FIND_OUTCOME = method(DedupeTable.find_outcome)
 DEDUPE_TABLE_RECORD = method(DedupeTable.record)
@@ -129,8 +130,6 @@ HISTORY_BYTES_MAX = constant(history, "HISTORY_BYTES_MAX")
 HISTORY_RECORD = method(History.record)
 INCARNATIONS_JUDGE = method(Incarnations.judge)
 INCARNATIONS_REASON_TO_REFUSE = method(Incarnations.reason_to_refuse)
-INDEX_QUERIES_BY_LEADER = method(IndexQueries._by_leader)
-INDEX_QUERY_MERGE_PAGE = used_by(index_query, merge_page)
 KEYSPACE_BOUNDS_AFTER = used_by(keyspace, keyspace.bounds_after)
 LEADER_CACHE_UPDATE_TOPOLOGY = method(LeaderCache.update_topology)
 LEADER_TRANSFERS_START_DUE_TRANSFERS = method(LeaderTransfers.start_due_transfers)
@@ -147,6 +146,7 @@ MERGE_UP_TO_FIRST_CUT = used_by(merge, merge._up_to_first_cut)
 NODE_ADMISSION_COMMIT_DIFFERENCES = method(NodeAdmission._commit_differences)
 PAGE_TOKEN_QUERY_CHECKSUM = used_by(page_token, page_token.query_checksum)
 LEADER_SERVICE_PROPOSE_LOCALLY = used_by(service, propose_locally)
+PAGE_QUESTION_ASSIGN = method(PageQuestion.assign)
 PLACEMENT_SERVICE_CHANGE_REPLICAS = method(PlacementService.change_replicas)
 QUERIES_MEETS = used_by(queries, queries._meets)
 RAFT_STORAGE_LOAD_HARD_STATE = used_by(raft_storage, raft_storage.load_hard_state)

@@ -184,7 +184,7 @@ def calls_of_users(rng: random.Random) -> Iterator[None]:
             if has_id and self._topology().feature_level > OLD_LEVEL and rng.random() < RIVAL_CHANCE:
                 same = ResolveRequest(key=request.key, request_id=request.request_id, anchor=request.anchor)
                 with suppress(RingholdError):
-                    await resolve(self, same, min(deadline, self.router._clock.now() + RIVAL_TIMEOUT_S), RIVAL)
+                    await resolve(self, same, min(deadline, self.router.clock.now() + RIVAL_TIMEOUT_S), RIVAL)
             return await original(self, request, deadline, USER if rng.random() < USER_CHANCE else None)
 
         return call

@@ -21,9 +21,9 @@ from ...replication.pending import Applied, ReadAnswer
 from ...statemachine.contract import UnknownCommand
 from ...statemachine.encoding import NO_INDEXES, decode_indexes, value_of
 from ...statemachine.operations import SET, ParsedCommand, parse_command, record_content
-from ...statemachine.queries import FILTERS_MAX
+from ...statemachine.queries import FILTERS_MAX, QuerySpec
+from ...storage.keyspace import Bounds
 from ..peer_service import in_task
-from ..queries.index_query import query_spec
 from ..routing.failures import NOT_APPENDED, PEER_ERRORS, to_failure
 from ..routing.router import call_when_done, propose_locally, read_confirmed, time_out
 from .local_history import LocalHistory
@@ -94,11 +94,11 @@ class LeaderService:
 
     async def query(self, sent: Request) -> Reply:
         request = sent.query
-        check_query(request)
+        spec = query_spec(request)
         query = self._queries.query_stale if request.stale else self._queries.query
         try:
             async with asyncio.timeout(sent.timeout_ms / 1000 or self._limits.deadline_max_s):
-                answer, refused, behind_ms, lost, counts = await query(request.groups, query_spec(request))
+                answer, refused, behind_ms, lost, counts = await query(request.groups, spec)
         except TimeoutError as error:
             raise RequestLost("the query did not end in time") from error
         reply = QueryReply(
@@ -118,7 +118,7 @@ class LeaderService:
         return Reply(query=reply)
 
 
-def check_query(request: QueryRequest) -> None:
+def query_spec(request: QueryRequest) -> QuerySpec:
     """Raises RingholdError for a query that no gateway sends."""
     if not 0 < request.limit <= MATCHES_MAX or not 0 < request.bytes_max <= BYTES_MAX:
         raise RingholdError("UNKNOWN_REQUEST", "the query has an invalid limit")
@@ -126,6 +126,19 @@ def check_query(request: QueryRequest) -> None:
         raise RingholdError("UNKNOWN_REQUEST", "the query has invalid conditions")
     if request.key_prefixes and (request.count_only or not request.index):
         raise RingholdError("UNKNOWN_REQUEST", "only the matches of an index query are selected by prefixes of keys")
+    return QuerySpec(
+        index=request.index,
+        bounds=Bounds(request.start, request.end),
+        descending=request.descending,
+        limit=request.limit,
+        bytes_max=request.bytes_max,
+        with_records=request.with_records,
+        count_only=request.count_only,
+        where=[Bounds(each.start, each.end) for each in request.where],
+        examined_max=request.examined_max,
+        all_indexes=request.all_indexes,
+        key_prefixes=tuple(request.key_prefixes),
+    )
 
 
 def read_reply(answer: ReadAnswer, keys: Sequence[bytes]) -> Reply:

@@ -8,21 +8,14 @@ from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology
 from ...statemachine.queries import GroupCount, QuerySpec, sum_indexes
 from ...storage.keyspace import Bounds, bounds_after
+from ..records import incomplete_error
 from . import page_token
-from .index_query import (
-    GatheredPage,
-    IndexQueries,
-    PageRequest,
-    describe_coverage,
-    filters_of,
-    incomplete_error,
-    selected_pairs,
-)
+from .coverage import Coverage, GatheredPage, PageRequest
+from .index_query import filters_of, selected_pairs
 from .scan import NO_INDEX, check_selection, segment_name, selected_groups, selected_keys
 
 GROUP_BYTES = 4
@@ -31,9 +24,9 @@ GROUP_BYTES = 4
 class Counts:
     """Each method returns one page. They raise InvalidRequest; Incomplete and DataLoss unless `allow_partial`."""
 
-    def __init__(self, queries: IndexQueries, limits: Limits) -> None:
-        self._queries = queries
-        self._limits = limits
+    def __init__(self, coverage: Coverage) -> None:
+        self._coverage = coverage
+        self._limits = limits = coverage.limits
         self._all_records = QuerySpec(
             index=NO_INDEX,
             bounds=Bounds(b"", b""),
@@ -49,7 +42,7 @@ class Counts:
         spec = replace(self._all_records, bounds=selected_keys(request))
         count, gathered, token = await self._page(spec, request, topology, deadline)
         response = kv_pb2.ScanResponse(count=count, next_page_token=token)
-        describe_coverage(response, gathered, topology)
+        gathered.describe(response, topology)
         return response
 
     async def matches(
@@ -60,7 +53,7 @@ class Counts:
         spec = replace(self._all_records, index=request.index, bounds=bounds, where=where, limit=limit)
         count, gathered, token = await self._page(spec, request, topology, deadline)
         response = kv_pb2.GetByIndexResponse(count=count, next_page_token=token, examined=gathered.examined)
-        describe_coverage(response, gathered, topology)
+        gathered.describe(response, topology)
         return response
 
     async def indexes(
@@ -87,7 +80,7 @@ class Counts:
         if last:
             spec = replace(spec, bounds=bounds_after(spec.bounds, last, descending=False))
         asked = groups[:1] if last else groups
-        gathered = await self._queries.gather(asked, spec, request, deadline)
+        gathered = await self._coverage.gather(asked, spec, request, deadline)
         counted = sum_counts(asked, gathered.counts, gathered.missing)
         if not counted.groups and not counted.last:  # only an invalid answer of a node has no count for its groups
             raise incomplete_error(asked[:1])

@@ -1,7 +1,7 @@
 """Answers Scan: pages of records in the order of their keys.
 
 A scan is a query whose pairs are keys. Nodes are queried, and their answers merged, as for an index query
-(index_query.py). A scan of a segment asks only the partitions of that segment.
+(coverage.py). A scan of a segment asks only the partitions of that segment.
 """
 
 from collections.abc import Sequence
@@ -13,21 +13,12 @@ from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology, group_of_partition
 from ...runtime.event_loop import next_slice
 from ...statemachine.encoding import decode_row
-from ...statemachine.merge import Page
 from ...statemachine.queries import QuerySpec
 from ...storage.keyspace import Bounds, bounds_after, keys_between, keys_with_prefix
-from ..records import fill_record
+from ..records import fill_record, incomplete_error
 from . import page_token
-from .index_query import (
-    IndexQueries,
-    PageRequest,
-    describe_coverage,
-    groups_of,
-    incomplete_error,
-    merge_answers,
-    next_token,
-    page_limit,
-)
+from .coverage import Coverage, PageRequest
+from .index_query import groups_of, next_token, page_limit
 
 NO_INDEX = ""
 RECORDS_PER_SLICE = 256
@@ -36,9 +27,10 @@ RangeRequest: TypeAlias = kv_pb2.ScanRequest | kv_pb2.DeleteRangeRequest
 
 
 async def scan_page(
-    request: kv_pb2.ScanRequest, queries: IndexQueries, limits: Limits, topology: Topology, deadline: float
+    coverage: Coverage, request: kv_pb2.ScanRequest, topology: Topology, deadline: float
 ) -> kv_pb2.ScanResponse:
     """Return one page of records. Raises InvalidRequest; Incomplete and DataLoss unless `allow_partial`."""
+    limits = coverage.limits
     check_selection(request, limits)
     bounds = selected_keys(request)
     groups = selected_groups(request, topology)
@@ -55,12 +47,20 @@ async def scan_page(
         bytes_max=limits.page_bytes_max,
         with_records=not request.keys_only,
     )
-    gathered = await queries.gather(groups, spec, request, deadline)
-    page = merge_answers(gathered.answers, spec, groups)
+    gathered = await coverage.gather(groups, spec, request, deadline)
+    page = gathered.merge(spec, groups)
     response = kv_pb2.ScanResponse(next_page_token=next_token(page, checksum))
-    describe_coverage(response, gathered, topology)
+    gathered.describe(response, topology)
+    add = response.records.add
     try:
-        await fill_records(response, page, keys_only=request.keys_only)
+        for start in range(0, len(page.matches), RECORDS_PER_SLICE):
+            if start:
+                await next_slice()
+            for key, row in page.matches[start : start + RECORDS_PER_SLICE]:
+                if spec.with_records:
+                    fill_record(add(), key, decode_row(row))
+                else:
+                    add(key=key)
     except ValueError as error:  # a row that another node has sent
         raise incomplete_error(groups) from error
     return response
@@ -105,18 +105,3 @@ def segment_name(request: PageRequest) -> str:
     if not isinstance(request, kv_pb2.ScanRequest) or not request.HasField("segment"):
         return ""
     return f" {request.segment.number}/{request.segment.total}"
-
-
-async def fill_records(response: kv_pb2.ScanResponse, page: Page, *, keys_only: bool) -> None:
-    """Add the records of the page to the response, in slices like `fill_matches`."""
-    add = response.records.add
-    for start in range(0, len(page.matches), RECORDS_PER_SLICE):
-        if start:
-            await next_slice()
-        matches = page.matches[start : start + RECORDS_PER_SLICE]
-        if keys_only:
-            for key, _ in matches:
-                add(key=key)
-        else:
-            for key, row in matches:
-                fill_record(add(), key, decode_row(row))

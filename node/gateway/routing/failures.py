@@ -1,9 +1,9 @@
 """The errors of a request to another node, and their form in a reply."""
 
-from ....api.errors import RingholdError, error_for, number_in
+from ....api.errors import Reason, RingholdError, error_for, number_in
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Failure
 from ...peers.exchange import RequestLost, RequestNotSent
-from ...replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
+from ...replication.pending import AnchorOutOfRange, DiskFullForNow, LeadershipLost, NotLeader, RecordLost
 
 UNANSWERED = (NotLeader, RequestNotSent, RequestLost)
 """The request has not reached a leader, or its reply was lost. Another attempt, or another node, may answer it."""
@@ -27,6 +27,11 @@ def from_failure(failure: Failure, group: int) -> Exception:
         return RequestLost(failure.message)
     if failure.reason == "NOT_SENT":
         return RequestNotSent(failure.message)
+    # These two have no reason of their own, which earlier releases would not know.
+    if failure.reason == Reason.DISK_FULL and "moving" in details:
+        return DiskFullForNow(failure.reason, failure.message, details)
+    if failure.reason == Reason.NO_HEALTHY_REPLICA and "records" in details:
+        return RecordLost(failure.reason, failure.message, details)
     return error_for(failure.reason, failure.message, details)
 
 

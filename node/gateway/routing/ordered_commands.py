@@ -10,18 +10,16 @@ commands that an earlier attempt has appended are applied where they are first i
 
 import asyncio
 from collections.abc import Sequence
-from typing import TypeAlias, TypeGuard
+from typing import TypeAlias
 
 from ....api.commands import MUTATIONS_PER_COMMAND_MAX
 from ....api.errors import InDoubt, Reason, RingholdError, in_doubt
 from ....api.proto.ringhold.internal.v1.peer_pb2 import ProposeRequest, Reply, Request
 from ...peers.exchange import RequestLost
-from ...replication.groups import Groups
 from ...replication.pending import Applied
 from ...statemachine.encoding import Verdict
 from ...statemachine.operations import Command, changed_keys
 from .failures import NOT_APPENDED, PEER_ERRORS
-from .retries import RetryPolicy
 from .router import Router, applied_in, propose_locally
 
 ORDERED_COMMANDS_MAX = MUTATIONS_PER_COMMAND_MAX
@@ -31,84 +29,73 @@ Outcome: TypeAlias = Applied | BaseException
 """What an attempt of a command returned or raised."""
 
 
-class OrderedCommands:
-    """Runs lists of commands. The lists are independent of each other."""
+async def run_in_order(
+    router: Router, group: int, commands: Sequence[Command], deadline: float
+) -> list[Applied | RingholdError]:
+    """Run commands in their order. Returns for each what `Router.propose` would return or raise.
 
-    def __init__(self, *, node_id: str, groups: Groups, router: Router, retry_policy: RetryPolicy) -> None:
-        self._node_id = node_id
-        self._groups = groups
-        self._router = router
-        self._retry_policy = retry_policy
+    A command that fails does not prevent the next ones, unless it is rejected for load.
+    """
+    outcomes: list[Applied | RingholdError] = []
+    proposed = 0  # the log may have commands before this position
+    while len(outcomes) < len(commands):
+        start = len(outcomes)
+        if start and isinstance(previous := outcomes[-1], Applied):  # it has found the leader, and its log time
+            some = commands[start : start + ORDERED_COMMANDS_MAX]
+            for command in some:
+                command.anchor_ms = command.anchor_ms or previous.log_time_ms
+            attempted = await attempt_in_order(router, group, some, router.retry_policy.timeout_s(deadline))
+            for outcome in attempted:
+                if not isinstance(outcome, Applied) or outcome.outcome[0] == Verdict.EXPIRED:
+                    break  # the router retries it, and decides what an expiry means
+                outcomes.append(outcome)
+            if not all(isinstance(outcome, NOT_APPENDED) for outcome in attempted[len(outcomes) - start :]):
+                proposed = start + len(some)
+        if len(outcomes) == start:
+            last = await run_alone(router, group, commands[start], deadline, is_repeated=start < proposed)
+            outcomes.append(last)
+            if isinstance(last, RingholdError) and last.reason == Reason.OVERLOADED:
+                outcomes += [last] * (len(commands) - len(outcomes))  # the client's retry must not follow the next ones
+    return outcomes
 
-    async def run(self, group: int, commands: Sequence[Command], deadline: float) -> list[Applied | RingholdError]:
-        """Run commands in their order. Returns for each what `Router.propose` would return or raise.
 
-        A command that fails does not prevent the next ones, unless it is refused for load: the client retries it, and
-        it must not follow them.
-        """
-        outcomes: list[Applied | RingholdError] = []
-        proposed = 0  # the log may have commands before this position
-        while len(outcomes) < len(commands):
-            start = len(outcomes)
-            if start and isinstance(previous := outcomes[-1], Applied):
-                some = commands[start : start + ORDERED_COMMANDS_MAX]
-                for command in some:
-                    command.anchor_ms = command.anchor_ms or previous.log_time_ms
-                attempted = await self._attempt(group, some, self._retry_policy.timeout_s(deadline))
-                for outcome in attempted:
-                    if not is_final(outcome):
-                        break
-                    outcomes.append(outcome)
-                if not all(isinstance(outcome, NOT_APPENDED) for outcome in attempted[len(outcomes) - start :]):
-                    proposed = start + len(some)
-            if len(outcomes) == start:
-                is_repeated = start < proposed
-                outcomes.append(await self._run_one(group, commands[start], deadline, is_repeated=is_repeated))
-                if isinstance(refusal := outcomes[-1], RingholdError) and refusal.reason == Reason.OVERLOADED:
-                    outcomes += [refusal] * (len(commands) - len(outcomes))
-        return outcomes
-
-    async def _run_one(
-        self, group: int, command: Command, deadline: float, *, is_repeated: bool
-    ) -> Applied | RingholdError:
-        """Run a command alone, with retries. `is_repeated`: an earlier attempt may be in the log."""
-        try:
-            return await self._router.propose(group, command, deadline)
-        except InDoubt as error:
+async def run_alone(
+    router: Router, group: int, command: Command, deadline: float, *, is_repeated: bool
+) -> Applied | RingholdError:
+    """Run a command with retries. `is_repeated`: an earlier attempt, unknown to the router, may be in the log."""
+    try:
+        return await router.propose(group, command, deadline)
+    except RingholdError as error:
+        if isinstance(error, InDoubt) or not is_repeated:
             return error
-        except RingholdError as error:
-            if not is_repeated:
-                return error
-            message = f"the mutation may or may not have been applied, and a retry failed: {error.message}"
-            return in_doubt(message, command.request_id, command.anchor_ms, changed_keys(command.operations)[0])
+        message = f"the mutation may or may not have been applied, and a retry failed: {error.message}"
+        return in_doubt(message, command.request_id, command.anchor_ms, changed_keys(command.operations)[0])
 
-    async def _attempt(self, group: int, commands: Sequence[Command], timeout_s: float) -> list[Outcome]:
-        """Propose commands once, in one request."""
-        leader = self._router.pick_target(group)
-        if leader == self._node_id:
-            return await self._attempt_here(group, commands, timeout_s)
+
+async def attempt_in_order(router: Router, group: int, commands: Sequence[Command], timeout_s: float) -> list[Outcome]:
+    """Propose commands once, in one request."""
+    leader = router.pick_target(group)
+    if leader != router.node_id:
         request = ProposeRequest(groups=[group] * len(commands), in_order=True)
         request.commands.extend(command.encode() for command in commands)
         try:
-            reply = await self._router.request(leader, group, Request(propose=request), timeout_s)
+            reply = await router.request(leader, group, Request(propose=request), timeout_s)
         except PEER_ERRORS as error:
             return [error] * len(commands)
         return [outcome_in(reply, position, group) for position in range(len(commands))]
-
-    async def _attempt_here(self, group: int, commands: Sequence[Command], timeout_s: float) -> list[Outcome]:
-        pending: list[asyncio.Future[Applied]] = []
-        refused: list[Outcome] = []
-        for command in commands:
-            try:
-                pending.append(propose_locally(self._groups, group, command, command.encode()))
-            except NOT_APPENDED as error:
-                refused = [error] * (len(commands) - len(pending))
-                break
+    pending: list[asyncio.Future[Applied]] = []
+    rejected: list[Outcome] = []
+    for command in commands:
         try:
-            async with asyncio.timeout(timeout_s):
-                return [*await asyncio.gather(*pending, return_exceptions=True), *refused]
-        except TimeoutError:
-            return [RequestLost("no commit in time")] * len(commands)
+            pending.append(propose_locally(router.groups, group, command, command.encode()))
+        except NOT_APPENDED as error:  # no later command may overtake it
+            rejected = [error] * (len(commands) - len(pending))
+            break
+    try:
+        async with asyncio.timeout(timeout_s):
+            return [*await asyncio.gather(*pending, return_exceptions=True), *rejected]
+    except TimeoutError:
+        return [RequestLost("no commit in time")] * len(commands)
 
 
 def outcome_in(reply: Reply, position: int, group: int) -> Outcome:
@@ -117,8 +104,3 @@ def outcome_in(reply: Reply, position: int, group: int) -> Outcome:
         return applied_in(reply, position, group)
     except PEER_ERRORS as error:
         return error
-
-
-def is_final(outcome: Outcome) -> TypeGuard[Applied]:
-    """Whether a command needs no retry. If it has expired, the router decides what that means."""
-    return isinstance(outcome, Applied) and outcome.outcome[0] != Verdict.EXPIRED

@@ -17,7 +17,7 @@ from ....api.errors import DataLoss, RingholdError, Unavailable
 from ....api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, RelayRequest, Reply, Request
 from ...peers.exchange import Exchange, RequestLost, RequestNotSent
 from ...replication.groups import ANCHOR_AHEAD_MS_MAX, Groups
-from ...replication.pending import AnchorOutOfRange, Applied, LeadershipLost, NotLeader, ReadAnswer
+from ...replication.pending import AnchorOutOfRange, Applied, DiskFullForNow, LeadershipLost, NotLeader, ReadAnswer
 from ...runtime.clock import Clock
 from ...statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
 from ...statemachine.encoding import Verdict
@@ -26,7 +26,7 @@ from ..outcomes import check_room
 from .failures import NOT_APPENDED, PEER_ERRORS, UNANSWERED, from_failure
 from .leader_cache import IsReachable, LeaderCache
 from .lost_groups import no_healthy_replica
-from .retries import Attempts, RetryPolicy, isolated_error
+from .retries import Attempts, RetryConfig, RetryPolicy, isolated_error
 
 COMMANDS_PER_REQUEST_MAX = 64
 """Commands of a batch in one request. The receiving node appends all of them in one callback (P8)."""
@@ -67,13 +67,6 @@ class Proposal:
     target: str
     attempt: Attempt = field(init=False)
 
-    def cancel(self) -> None:
-        """Stop waiting for the outcome. The running attempt may still be applied."""
-        if not isinstance(self.attempt, Exception):
-            self.attempt.future.cancel()
-        if isinstance(self.attempt, LocalAttempt):
-            self.attempt.timer.cancel()
-
 
 class Router:
     """Routes reads and commands by group. Raises the errors of api/errors.py."""
@@ -84,17 +77,16 @@ class Router:
         node_id: str,
         groups: Groups,
         exchange: Exchange,
-        leader_cache: LeaderCache,
-        retry_policy: RetryPolicy,
+        retries: RetryConfig,
         clock: Clock,
         rng: random.Random,
     ) -> None:
-        self._node_id = node_id
-        self._groups = groups
+        self.node_id = node_id
+        self.clock = clock
+        self.leader_cache = LeaderCache()
+        self.retry_policy = RetryPolicy(config=retries, clock=clock, rng=rng)
+        self.groups = groups
         self._exchange = exchange
-        self._leader_cache = leader_cache
-        self._retry_policy = retry_policy
-        self._clock = clock
         self._rng = rng
 
     async def read(self, group: int, keys: Sequence[bytes], deadline: float, bytes_max: int = 0) -> ReadAnswer:
@@ -102,14 +94,22 @@ class Router:
 
         With `bytes_max`, the answer may have only the first rows: see `Groups.read`.
         """
-        answer = self._read_local(group, keys, bytes_max)
-        if answer is not None:
-            return answer
+        if self.groups.is_leader(group):
+            try:
+                return self.groups.read(group, keys, bytes_max)
+            except NotLeader:
+                pass  # it has no lease, or a row is damaged: an attempt confirms this leader, or finds the next one
         attempts = self._attempts(group, deadline)
         while True:
+            leader = attempts.target = self.pick_target(group)
             try:
-                leader = self._pick_target(group, attempts)
-                return await self._read_once(leader, group, keys, bytes_max, attempts.timeout_s())
+                if leader == self.node_id:
+                    return await read_confirmed(self.groups, group, keys, bytes_max, attempts.timeout_s())
+                request = Request(read=ReadRequest(group=group, keys=keys, bytes_max=bytes_max))
+                reply = await self.request(leader, group, request, attempts.timeout_s())
+                answer, rows = reply.read, rows_in(reply, keys, bytes_max)
+                self.leader_cache.record_reply(group, leader, answer.term, answer.log_time_ms, self.clock.now())
+                return ReadAnswer(rows, answer.term, answer.log_time_ms)
             except (*UNANSWERED, Unavailable) as error:
                 await attempts.handle_failure(error, is_hopeless=self.is_hopeless(group))
 
@@ -126,9 +126,9 @@ class Router:
         """
         attempts = self._attempts(group, deadline)
         while True:
-            leader = self._pick_target(group, attempts)
+            leader = attempts.target = self.pick_target(group)
             try:
-                return await (local() if leader == self._node_id else remote(leader, attempts.remaining_s))
+                return await (local() if leader == self.node_id else remote(leader, attempts.remaining_s))
             except (*UNANSWERED, Unavailable) as error:
                 await attempts.handle_failure(error, is_hopeless=self.is_hopeless(group))
 
@@ -141,15 +141,27 @@ class Router:
         attempts = self._attempts(group, deadline)
         while True:
             failures: dict[str, Exception] = {}
-            for replica in self._nearest(group):
+            others = [node for node in self.leader_cache.replicas(group) if node != self.node_id]
+            self._rng.shuffle(others)  # spreads the load; the stable sort keeps this order among the reachable ones
+            for replica in (self.node_id, *sorted(others, key=self.is_reachable, reverse=True)):
                 try:
-                    return await self._read_stale_once(replica, group, keys, bytes_max, attempts.timeout_s())
+                    if replica == self.node_id:
+                        return self.groups.read_stale(group, keys, bytes_max)
+                    request = Request(read=ReadRequest(group=group, keys=keys, stale=True, bytes_max=bytes_max))
+                    reply = await self.request(replica, group, request, attempts.timeout_s())
+                    answer = reply.read
+                    behind_ms = answer.behind_ms if answer.HasField("behind_ms") else None
+                    return ReadAnswer(rows_in(reply, keys, bytes_max), answer.term, answer.log_time_ms, behind_ms)
                 except (*UNANSWERED, DataLoss, Unavailable) as error:
                     failures[replica] = error
-            if all(reports_lost_replica(failures.get(replica)) for replica in self._leader_cache.replicas(group)):
+            # Only if all of them say so: one that has not answered may be healthy.
+            if all(
+                isinstance(each, DataLoss) or (isinstance(each, NotLeader) and each.is_replica_lost)
+                for each in map(failures.get, self.leader_cache.replicas(group))
+            ):
                 losses = (failure for failure in failures.values() if isinstance(failure, DataLoss))
                 raise next(losses, no_healthy_replica([group]))
-            if self._groups.is_isolated:
+            if self.groups.is_isolated:
                 raise isolated_error("no replica was read")
             if not await attempts.pause():
                 raise attempts.no_replica_error() from failures.popitem()[1]
@@ -157,7 +169,7 @@ class Router:
     @property
     def is_isolated(self) -> bool:
         """See `Groups.is_isolated`."""
-        return self._groups.is_isolated
+        return self.groups.is_isolated
 
     def is_reachable(self, node_id: str) -> bool:
         """Whether a node can answer a request: it is this node or a connected one, or a connected one reaches it."""
@@ -165,14 +177,12 @@ class Router:
 
     def _is_connected(self, node_id: str) -> bool:
         """Whether a node is this one, or has a session and exchanges heartbeats. One that hangs keeps its session."""
-        return node_id == self._node_id or (
-            self._exchange.is_connected(node_id) and self._groups.is_peer_alive(node_id)
-        )
+        return node_id == self.node_id or (self._exchange.is_connected(node_id) and self.groups.is_peer_alive(node_id))
 
     def _relay_to(self, node_id: str) -> str | None:
         """A connected node that follows the given one and so can reach it. None if none is known."""
-        relay = self._leader_cache.relay_to(node_id)
-        is_usable = relay is not None and relay != self._node_id and self._is_connected(relay)
+        relay = self.leader_cache.relay_to(node_id)
+        is_usable = relay is not None and relay != self.node_id and self._is_connected(relay)
         return relay if is_usable else None
 
     def pick_target(self, group: int, is_reachable: IsReachable | None = None) -> str:
@@ -182,23 +192,24 @@ class Router:
         pass a cached function.
         """
         is_reachable = is_reachable or self.is_reachable
-        cached = self._leader_cache.get(group)
-        if self._groups.is_leader(group) and self._groups.term(group) >= cached.term:
-            return self._node_id
+        cached = self.leader_cache.get(group)
+        # A later term in the cache shows that this node was deposed, and does not know it yet.
+        if self.groups.is_leader(group) and self.groups.term(group) >= cached.term:
+            return self.node_id
         if is_reachable(cached.leader):
             return cached.leader
-        self._leader_cache.mark_unreachable(group, cached.leader, is_reachable)
-        return self._leader_cache.leader(group)
+        self.leader_cache.mark_unreachable(group, cached.leader, is_reachable)
+        return self.leader_cache.leader(group)
 
     def record_refusals(self, node: str, leaders: Mapping[int, str | None]) -> None:
         """Record the leaders that `node` named for the groups it refused, unless the cached leader has changed."""
-        for group, leader in leaders.items():
-            cached = self._leader_cache.get(group)
-            if cached.leader != node:
+        for group, leader in sorted(leaders.items()):
+            cached = self.leader_cache.get(group)
+            if cached.leader != node:  # another request has learned something newer
                 continue
-            self._leader_cache.record_relay(leader, node, self.is_reachable)
-            if not self._leader_cache.follow_redirect(group, leader, cached.term):
-                self._leader_cache.mark_unreachable(group, node, self.is_reachable)
+            self.leader_cache.record_relay(leader, node, self.is_reachable)
+            if not self.leader_cache.follow_redirect(group, leader, cached.term):
+                self.leader_cache.mark_unreachable(group, node, self.is_reachable)
 
     async def propose(self, group: int, command: Command, deadline: float) -> Applied:
         """Run a command, with as many attempts as the deadline allows, and return its outcome.
@@ -209,7 +220,7 @@ class Router:
         A command that resolves a request never raises InDoubt, because it can be retried.
         """
         proposal = self._proposal(group, command, deadline)
-        self._start_attempts(proposal.target, (proposal,), self._retry_policy.timeout_s(deadline))
+        self._start_attempts(proposal.target, (proposal,), self.retry_policy.timeout_s(deadline))
         try:
             return await self._outcome(proposal)
         except PEER_ERRORS as failure:
@@ -227,11 +238,21 @@ class Router:
         by_leader: dict[str, list[Proposal]] = {}
         for proposal in proposals:
             by_leader.setdefault(proposal.target, []).append(proposal)
-        timeout_s = self._retry_policy.timeout_s(deadline)
+        timeout_s = self.retry_policy.timeout_s(deadline)
         for leader, some in by_leader.items():
             for start in range(0, len(some), COMMANDS_PER_REQUEST_MAX):
                 self._start_attempts(leader, some[start : start + COMMANDS_PER_REQUEST_MAX], timeout_s)
-        await wait_until_ended(proposals)
+        running = [each.attempt for each in proposals if not isinstance(each.attempt, Exception)]
+        all_ended = asyncio.Event()
+        call_when_done((attempt.future for attempt in running), all_ended.set)
+        try:
+            await all_ended.wait()
+        except asyncio.CancelledError:  # nobody awaits these futures, so nothing else cancels them
+            for attempt in running:
+                attempt.future.cancel()
+                if isinstance(attempt, LocalAttempt):
+                    attempt.timer.cancel()
+            raise
         first_outcomes = [await self._outcome_or_error(proposal) for proposal in proposals]
         both = zip(proposals, first_outcomes, strict=True)
         retries = [self._retry_or_error(proposal, first) for proposal, first in both if isinstance(first, Exception)]
@@ -239,10 +260,12 @@ class Router:
         return [next(retried) if isinstance(first, Exception) else first for first in first_outcomes]
 
     def _proposal(self, group: int, command: Command, deadline: float) -> Proposal:
-        """Set the anchor of a command if it has none, and choose the first target."""
+        """Choose the first target. A command without an anchor gets the estimated log time of the group."""
         leader, has_gateway_anchor = self.pick_target(group), not command.anchor_ms
-        if has_gateway_anchor:
-            command.anchor_ms = self._anchor(group, leader)
+        if has_gateway_anchor and leader == self.node_id and self.groups.has_read_lease(group):
+            command.anchor_ms = self.groups.log_time_ms(group)
+        elif has_gateway_anchor:  # never 0, which would mean that the command has no anchor
+            command.anchor_ms = max(1, self.leader_cache.get(group).log_time_at(self.clock.now()))
         return Proposal(group, command, deadline, has_gateway_anchor, leader)
 
     async def _retry(self, proposal: Proposal, failure: Exception) -> Applied:
@@ -250,27 +273,25 @@ class Router:
         attempts = self._attempts(proposal.group, proposal.deadline, proposal.command)
         while True:
             attempts.target = proposal.target
-            await self._prepare_retry(proposal, attempts, failure)
+            match failure:
+                case AnchorOutOfRange(log_time_ms=log_time_ms):
+                    # An outcome is found only under its anchor. With a new one, a command could be applied twice if an
+                    # earlier attempt may be in the log, or if the client repeats it with the anchor that it chose.
+                    if attempts.is_outcome_unknown or not proposal.has_gateway_anchor:
+                        raise attempts.anchor_error(failure) from failure
+                    proposal.command.anchor_ms = log_time_ms
+                case RingholdError() if not (
+                    isinstance(failure, Unavailable | DiskFullForNow) or attempts.is_outcome_unknown
+                ):
+                    raise failure  # the next attempt would be rejected too, and no earlier one was applied
+                case _:  # a retry may succeed, or provide the outcome of an earlier attempt
+                    await attempts.handle_failure(failure, is_hopeless=self.is_hopeless(proposal.group))
             proposal.target = self.pick_target(proposal.group)
             self._start_attempts(proposal.target, (proposal,), attempts.timeout_s())
             try:
                 return await self._outcome(proposal)
             except PEER_ERRORS as error:
                 failure = error
-
-    async def _prepare_retry(self, proposal: Proposal, attempts: Attempts, failure: Exception) -> None:
-        """Return when the next attempt may start. Raises the final error if there must be none."""
-        match failure:
-            case AnchorOutOfRange(log_time_ms=log_time_ms):
-                if attempts.is_outcome_unknown or not proposal.has_gateway_anchor:
-                    raise attempts.anchor_error(failure) from failure
-                proposal.command.anchor_ms = log_time_ms
-            case RingholdError() if not (
-                isinstance(failure, Unavailable) or attempts.is_outcome_unknown or "moving" in failure.details
-            ):
-                raise failure
-            case _:  # a retry may succeed, or provide the outcome of an earlier attempt
-                await attempts.handle_failure(failure, is_hopeless=self.is_hopeless(proposal.group))
 
     async def _retry_or_error(self, proposal: Proposal, failure: Exception) -> Applied | RingholdError:
         try:
@@ -283,92 +304,38 @@ class Router:
 
         An isolated leader steps down within a second, unless it is the sole voter and needs no other node.
         """
-        return self._groups.is_isolated and not self._groups.is_leader(group)
+        return self.groups.is_isolated and not self.groups.is_leader(group)
 
     def _attempts(self, group: int, deadline: float, command: Command | None = None) -> Attempts:
         return Attempts(
-            policy=self._retry_policy,
-            clock=self._clock,
-            leader_cache=self._leader_cache,
+            policy=self.retry_policy,
+            clock=self.clock,
+            leader_cache=self.leader_cache,
             is_reachable=self._is_connected,
             group=group,
             deadline=deadline,
             command=command,
         )
 
-    def _pick_target(self, group: int, attempts: Attempts) -> str:
-        attempts.target = self.pick_target(group)
-        return attempts.target
-
-    def _anchor(self, group: int, leader: str) -> int:
-        """The estimated log time of the group. Never 0, which would mean that the command has no anchor."""
-        if leader == self._node_id and self._groups.has_read_lease(group):
-            return self._groups.log_time_ms(group)
-        return max(1, self._leader_cache.get(group).log_time_at(self._clock.now()))
-
-    def _read_local(self, group: int, keys: Sequence[bytes], bytes_max: int) -> ReadAnswer | None:
-        """The rows, if this node can answer immediately: it has a lease, and no row is damaged."""
-        if not self._groups.is_leader(group):
-            return None
-        try:
-            return self._groups.read(group, keys, bytes_max)
-        except NotLeader:
-            return None
-
-    async def _read_once(
-        self, leader: str, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float
-    ) -> ReadAnswer:
-        if leader == self._node_id:
-            return await read_confirmed(self._groups, group, keys, bytes_max, timeout_s)
-        request = Request(read=ReadRequest(group=group, keys=keys, bytes_max=bytes_max))
-        reply = await self.request(leader, group, request, timeout_s)
-        answer, rows = reply.read, rows_in(reply, keys, bytes_max)
-        self._leader_cache.record_reply(group, leader, answer.term, answer.log_time_ms, self._clock.now())
-        return ReadAnswer(rows, answer.term, answer.log_time_ms)
-
-    def _nearest(self, group: int) -> list[str]:
-        """The nodes that may have a replica: this node first, then the others, shuffled, reachable ones first."""
-        others = [node for node in self._leader_cache.replicas(group) if node != self._node_id]
-        self._rng.shuffle(others)
-        return [self._node_id, *sorted(others, key=self.is_reachable, reverse=True)]
-
-    async def _read_stale_once(
-        self, replica: str, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float
-    ) -> ReadAnswer:
-        if replica == self._node_id:
-            return self._groups.read_stale(group, keys, bytes_max)
-        request = Request(read=ReadRequest(group=group, keys=keys, stale=True, bytes_max=bytes_max))
-        reply = await self.request(replica, group, request, timeout_s)
-        answer = reply.read
-        behind_ms = answer.behind_ms if answer.HasField("behind_ms") else None
-        return ReadAnswer(rows_in(reply, keys, bytes_max), answer.term, answer.log_time_ms, behind_ms)
-
     def _start_attempts(self, leader: str, proposals: Sequence[Proposal], timeout_s: float) -> None:
         """Start attempts on one node without waiting, so that they share a write cycle or a frame.
 
         If an attempt can't start, its proposal holds the error.
         """
-        if leader == self._node_id:
-            self._start_local_attempts(proposals, timeout_s)
-        else:
-            self._start_remote_attempt(leader, proposals, timeout_s)
-
-    def _start_local_attempts(self, proposals: Sequence[Proposal], timeout_s: float) -> None:
-        pending: list[asyncio.Future[Applied]] = []
-        timer = asyncio.get_running_loop().call_later(timeout_s, time_out, pending)
-        for proposal in proposals:
-            command = proposal.command
-            try:
-                outcome = propose_locally(self._groups, proposal.group, command, command.encode())
-            except NOT_APPENDED as error:
-                proposal.attempt = error
-            else:
-                pending.append(outcome)
-                proposal.attempt = LocalAttempt(outcome, timer)
-        if not pending:
-            timer.cancel()
-
-    def _start_remote_attempt(self, leader: str, proposals: Sequence[Proposal], timeout_s: float) -> None:
+        if leader == self.node_id:
+            pending: list[asyncio.Future[Applied]] = []
+            timer = asyncio.get_running_loop().call_later(timeout_s, time_out, pending)  # one for all of them
+            for proposal in proposals:
+                try:
+                    outcome = propose_locally(self.groups, proposal.group, proposal.command, proposal.command.encode())
+                except NOT_APPENDED as error:
+                    proposal.attempt = error
+                else:
+                    pending.append(outcome)
+                    proposal.attempt = LocalAttempt(outcome, timer)
+            if not pending:
+                timer.cancel()
+            return
         request = Request()
         groups, commands = request.propose.groups, request.propose.commands
         for proposal in proposals:
@@ -391,14 +358,14 @@ class Router:
         if isinstance(attempt, LocalAttempt):
             try:
                 applied = await attempt.future
-            except LeadershipLost as error:
+            except LeadershipLost as error:  # as after a lost reply, the command may still be committed
                 raise RequestLost(str(error)) from error
             finally:
                 attempt.timer.cancel()
         else:
             applied = applied_in(await attempt.future, attempt.position, proposal.group)
-            self._leader_cache.record_reply(
-                proposal.group, proposal.target, applied.term, applied.log_time_ms, self._clock.now()
+            self.leader_cache.record_reply(
+                proposal.group, proposal.target, applied.term, applied.log_time_ms, self.clock.now()
             )
         check_anchor(applied, proposal.command)
         check_room(applied)
@@ -412,13 +379,16 @@ class Router:
 
     async def request(self, node_id: str, group: int, request: Request, timeout_s: float) -> Reply:
         """Send a request to another node and return its reply. Raises the error that the reply stands for."""
-        return check_reply(await self._send(node_id, request, timeout_s), group)
+        reply = await self._send(node_id, request, timeout_s)
+        if reply.WhichOneof("body") == "failure":
+            raise from_failure(reply.failure, group)
+        return reply
 
     def _send(self, node_id: str, request: Request, timeout_s: float) -> "asyncio.Future[Reply]":
         """See `Exchange.request`. If the connection to the node is down, the request goes through another one."""
-        if self._groups.is_isolated:  # a connection on which nothing arrives may still seem to be open
+        if self.groups.is_isolated:  # a connection on which nothing arrives may still seem to be open
             raise RequestNotSent("this node has no connection to any other node")
-        if self._leader_cache.relay_to(node_id) is not None and not self._is_connected(node_id):
+        if self.leader_cache.relay_to(node_id) is not None and not self._is_connected(node_id):
             relay = self._relay_to(node_id)
             if relay is not None:
                 relayed = Request(relay=RelayRequest(node_id=node_id, request=request))
@@ -437,19 +407,6 @@ class Router:
         return await self._exchange.request(target, relayed, request.timeout_ms / 1000)
 
 
-async def wait_until_ended(proposals: Sequence[Proposal]) -> None:
-    """Wait until all attempts have ended; the proposals hold the results. If cancelled, cancels the attempts."""
-    over = asyncio.Event()
-    attempts = (proposal.attempt for proposal in proposals)
-    call_when_done((attempt.future for attempt in attempts if not isinstance(attempt, Exception)), over.set)
-    try:
-        await over.wait()
-    except asyncio.CancelledError:
-        for proposal in proposals:
-            proposal.cancel()
-        raise
-
-
 def call_when_done(futures: Iterator[asyncio.Future[Any]], then: Callable[[], object]) -> None:
     """Call `then` when all futures are done.
 
@@ -461,11 +418,6 @@ def call_when_done(futures: Iterator[asyncio.Future[Any]], then: Callable[[], ob
             future.add_done_callback(lambda _: call_when_done(futures, then))
             return
     then()
-
-
-def reports_lost_replica(failure: Exception | None) -> bool:
-    """Whether the error of a replica says that it is lost."""
-    return isinstance(failure, DataLoss) or (isinstance(failure, NotLeader) and failure.is_replica_lost)
 
 
 async def read_confirmed(
@@ -497,13 +449,6 @@ def propose_locally(
     return groups.propose(group, encoded, anchor_ms, mutations, ahead_ms_max=ahead_ms_max)
 
 
-def check_reply(reply: Reply, group: int) -> Reply:
-    """Return the reply. Raises the error that it stands for, if it is a failure."""
-    if reply.WhichOneof("body") == "failure":
-        raise from_failure(reply.failure, group)
-    return reply
-
-
 def rows_in(reply: Reply, keys: Sequence[bytes], bytes_max: int) -> list[bytes | None]:
     """The rows in the reply to a read. Raises RequestLost unless there is one for each key that had room."""
     rows = reply.read.rows
@@ -514,7 +459,9 @@ def rows_in(reply: Reply, keys: Sequence[bytes], bytes_max: int) -> list[bytes |
 
 def applied_in(reply: Reply, position: int, group: int) -> Applied:
     """Return the outcome of a command from the reply of another node. Raises the error of a failed command."""
-    answer = check_reply(reply, group).propose
+    if reply.WhichOneof("body") == "failure":
+        raise from_failure(reply.failure, group)
+    answer = reply.propose
     if position >= min(len(answer.outcomes), len(answer.terms), len(answer.log_times_ms)):
         raise RequestLost("the reply has no outcome for the command")
     outcome = answer.outcomes[position]

@@ -11,15 +11,13 @@ from math import inf
 from typing import NamedTuple
 
 from ....api.limits import MIB
-from ....api.proto.ringhold.internal.v1.peer_pb2 import GroupHistory, HistoryReply, HistoryRequest, Request
-from ...runtime.clock import Clock
+from ....api.proto.ringhold.internal.v1.peer_pb2 import GroupHistory, HistoryReply, HistoryRequest, Reply, Request
 from ...runtime.event_loop import next_slice
 from ...runtime.supervisor import Supervisor
 from ...statemachine.history import StoredChange, decode_change
 from ..leader.local_history import WAIT_S, LocalHistory
-from ..routing.failures import PEER_ERRORS
-from ..routing.retries import RetryPolicy
 from ..routing.router import Router
+from ..routing.scatter import Question, Refusals, ask_leaders, ask_node, by_leader
 from .selections import Watcher, WatcherIndex
 
 ROUND_INTERVAL_S = 0.05
@@ -81,26 +79,49 @@ class Tail:
         del self.changes[:dropped]
 
 
+class HistoryQuestion(Question):
+    """Asks for the changes after revisions, or for none if `after` is empty. With `wait`, leaders wait for one."""
+
+    def __init__(self, feed: "ChangeFeed", after: Mapping[int, int]) -> None:
+        super().__init__(feed.router)
+        self._feed = feed
+        self._after = after
+        self.wait = False
+        self.answers: dict[int, GroupChanges] = {}
+
+    def request(self, groups: Sequence[int]) -> Request:
+        after = [self._after[group] for group in groups] if self._after else ()
+        return Request(history=HistoryRequest(groups=groups, after=after, wait=self.wait))
+
+    async def ask_here(self, groups: Sequence[int]) -> Refusals:
+        return self._add(groups, await self._feed.local_history.read(self.request(groups).history))
+
+    def take(self, _node: str, groups: Sequence[int], reply: Reply) -> Refusals:
+        return self._add(groups, reply.history)
+
+    def _add(self, groups: Sequence[int], reply: HistoryReply) -> Refusals:
+        asked = set(groups)
+        try:
+            self.answers |= {
+                each.group: changes_of(each, self._after.get(each.group, each.revision))
+                for each in reply.groups
+                if each.group in asked
+            }
+        except ValueError:  # nothing of such a reply is used
+            self._feed.invalid_replies += 1
+        return {group: reply.leader_hints.get(group) or None for group in groups if group not in self.answers}
+
+
 class ChangeFeed:
     """The tails of all groups that are watched through this node. It runs no task while there are none."""
 
     def __init__(
-        self,
-        *,
-        node_id: str,
-        router: Router,
-        local_history: LocalHistory,
-        retry_policy: RetryPolicy,
-        supervisor: Supervisor,
-        clock: Clock,
-        rng: random.Random,
+        self, *, router: Router, local_history: LocalHistory, supervisor: Supervisor, rng: random.Random
     ) -> None:
-        self._node_id = node_id
-        self._router = router
-        self._local_history = local_history
-        self._retry_policy = retry_policy
+        self.router = router
+        self.local_history = local_history
         self._supervisor = supervisor
-        self._clock = clock
+        self._clock = router.clock
         self._rng = rng
         self._index = WatcherIndex()
         self._has_idle_tail = asyncio.Event()
@@ -113,7 +134,7 @@ class ChangeFeed:
 
     def is_cut_off(self, watchers: Iterable[Watcher]) -> bool:
         """Whether this node is isolated, and one of the watchers needs another node."""
-        router = self._router
+        router = self.router
         return router.is_isolated and any(router.is_hopeless(group) for each in watchers for group in each.groups)
 
     async def follow(self, groups: Sequence[int]) -> dict[int, int]:
@@ -144,52 +165,9 @@ class ChangeFeed:
 
     async def read(self, groups: Sequence[int], after: Mapping[int, int]) -> dict[int, GroupChanges]:
         """Ask the leaders for the changes after revisions, or for none if `after` is empty. Some may not answer."""
-        answers: dict[int, GroupChanges] = {}
-        failures, deadline = 0, self._clock.now() + READ_RETRIES_S_MAX
-        while groups:
-            timeout_s = self._retry_policy.timeout_s(inf)
-            requests = [
-                self._ask(node, HistoryRequest(groups=some, after=[after[each] for each in some if after]), timeout_s)
-                for node, some in self._by_leader(groups).items()
-            ]
-            for answered in await asyncio.gather(*requests):
-                answers |= answered
-            groups = [group for group in groups if group not in answers]
-            if groups and not await self._retry_policy.pause(failures, deadline):
-                break
-            failures += 1
-        return answers
-
-    def _by_leader(self, groups: Iterable[int]) -> dict[str, list[int]]:
-        by_leader: dict[str, list[int]] = {}
-        for group in groups:
-            by_leader.setdefault(self._router.pick_target(group), []).append(group)
-        return by_leader
-
-    async def _ask(self, node: str, request: HistoryRequest, timeout_s: float) -> dict[int, GroupChanges]:
-        """Return the answers for those groups that the node leads; none if its reply is lost or invalid."""
-        asked, after = set(request.groups), dict(zip(request.groups, request.after, strict=False))
-        try:
-            if node == self._node_id:
-                reply = await self._local_history.read(request)
-            else:
-                reply = (
-                    await self._router.request(node, request.groups[0], Request(history=request), timeout_s)
-                ).history
-        except PEER_ERRORS:
-            reply = HistoryReply()
-        try:
-            answers = {
-                each.group: changes_of(each, after.get(each.group, each.revision))
-                for each in reply.groups
-                if each.group in asked
-            }
-        except ValueError:
-            self.invalid_replies += 1
-            answers = {}
-        refused = sorted(asked - answers.keys())
-        self._router.record_refusals(node, {group: reply.leader_hints.get(group) or None for group in refused})
-        return answers
+        question = HistoryQuestion(self, after)
+        await ask_leaders(question, groups, deadline=inf, retry_until=self._clock.now() + READ_RETRIES_S_MAX)
+        return question.answers
 
     async def _run(self) -> None:
         """Keep a request open for each tail, until no tail is used."""
@@ -208,9 +186,9 @@ class ChangeFeed:
                     idle.append(group)
             if not self.tails:
                 return
-            if self._router.is_isolated:
+            if self.router.is_isolated:
                 self._wake_cut_off_watchers()
-            for node, groups in self._by_leader(idle).items():
+            for node, groups in by_leader(self.router, idle).items():
                 self._supervisor.spawn_request("changes of a leader", self._extend(node, groups), lambda: None)
             await self._has_idle_tail.wait()
             await self._clock.sleep(ROUND_INTERVAL_S)
@@ -230,9 +208,10 @@ class ChangeFeed:
         try:
             while True:
                 self._rng.shuffle(groups)  # the first ones may fill the reply
-                wait = all(self._clock.now() - tail.answered_at < WAIT_S for tail in tails.values())
-                request = HistoryRequest(groups=groups, after=[tails[group].revision for group in groups], wait=wait)
-                answers = await self._ask(node, request, REQUEST_TIMEOUT_S)
+                question = HistoryQuestion(self, {group: tail.revision for group, tail in tails.items()})
+                question.wait = all(self._clock.now() - tail.answered_at < WAIT_S for tail in tails.values())
+                await ask_node(question, node, groups, REQUEST_TIMEOUT_S)
+                answers = question.answers
                 for group, answer in answers.items():
                     await self._accept(group, tails[group], answer)
                 has_more = any(answer.revision > tails[group].revision for group, answer in answers.items())

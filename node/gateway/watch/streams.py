@@ -24,8 +24,7 @@ from ...runtime.clock import Clock
 from ...runtime.event_loop import next_slice
 from ...statemachine.history import StoredChange
 from ..gathering import GatheringRoom
-from ..queries.index_query import incomplete_error
-from ..records import fill_record
+from ..records import fill_record, incomplete_error
 from ..routing.retries import isolated_error
 from .change_feed import UNANSWERED_S_MAX, ChangeFeed, GroupChanges
 from .selections import Selection, Watcher, selection_of

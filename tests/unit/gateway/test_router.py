@@ -9,14 +9,14 @@ from support.rows import set_of
 from support.small_cluster import NOT_SENT, REPLY_LOST, REQUEST_LOST, SmallCluster, small_cluster
 from support.virtual_time import eventually, pass_time, run_ready_tasks, virtual_time
 
-from ringhold.api.errors import Incomplete, InDoubt, InvalidRequest, Overloaded, RingholdError, Unavailable
+from ringhold.api.errors import DataLoss, Incomplete, InDoubt, InvalidRequest, Overloaded, RingholdError, Unavailable
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Failure, ReadRequest, RelayRequest, Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.routing.failures import from_failure, to_failure
 from ringhold.node.gateway.routing.retries import RetryConfig
 from ringhold.node.gateway.routing.router import applied_in
 from ringhold.node.peers.exchange import RequestLost, RequestNotSent
-from ringhold.node.replication.pending import AnchorOutOfRange, NotLeader
+from ringhold.node.replication.pending import AnchorOutOfRange, DiskFullForNow, NotLeader, RecordLost
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
 from ringhold.node.statemachine.encoding import Verdict, decode_outcome, decode_row
 from ringhold.node.statemachine.operations import Command, parse_command
@@ -500,6 +500,10 @@ def test_errors_of_other_nodes_are_decoded() -> None:
         RequestNotSent("no connection"),
         Overloaded("OVERLOADED", "full", {"retry_after_ms": "50"}),
         Unavailable("DRAINING", "stopping"),
+        Overloaded("DISK_FULL", "full"),
+        DiskFullForNow("DISK_FULL", "full", {"moving": "true"}),
+        DataLoss("NO_HEALTHY_REPLICA", "lost"),
+        RecordLost("NO_HEALTHY_REPLICA", "damaged", {"records": "some"}),
     ):
         again = from_failure(Failure.FromString(to_failure(error).SerializeToString()), 7)
         assert type(again) is type(error)

@@ -1,0 +1,262 @@
+"""Puts a query to many partitions, one request per node, for the pages of index queries, scans and counts.
+
+Each partition answers once per call, as of a moment within the call. The page therefore includes every match that
+existed during the whole call (P4). Partitions whose leader moved or failed are queried again. The result is a complete
+page, or an error that names the missing partitions (P5). The approach resembles the coverage queries of Riak.
+
+A stale page is read from any replica: from this node where it has one, otherwise from other nodes.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from functools import lru_cache
+from math import ceil, exp, lgamma, log, log1p, sqrt
+from typing import TypeAlias
+
+from ....api.limits import Limits
+from ....api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryRequest, Reply, Request
+from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.topology import Topology, partition_of_group
+from ...runtime.event_loop import next_slice
+from ...statemachine.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
+from ...statemachine.queries import GroupCount, IndexCount, QuerySpec
+from ..gathering import Gathering, GatheringRoom
+from ..leader.local_query import MATCHES_PER_SLICE, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms
+from ..records import incomplete_error, is_stale
+from ..routing.failures import UNANSWERED
+from ..routing.lost_groups import LostReplicas, no_healthy_replica
+from ..routing.router import Router
+from ..routing.scatter import Question, Refusals, ask_leaders, by_leader
+
+SHORT_PAGES_MAX = 1e-4
+"""The highest accepted share of pages that end early because a node had more of the matches than it was asked for."""
+
+PAGES_GATHERED_MAX = 4
+"""All nodes together send this many times the bytes of a page, and each at least one match. Lower: shorter pages."""
+
+NEGLIGIBLE = 1e-6
+"""A sum ends when its next term is smaller than this fraction of it, because later terms only get smaller."""
+
+LIMITS_CACHED_MAX = 1024
+"""Cached results of `node_limit`: queries are alike, and nodes lead only a few different numbers of groups."""
+
+PageRequest: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest
+PageResponse: TypeAlias = kv_pb2.GetByIndexResponse | kv_pb2.ScanResponse
+
+
+@dataclass(slots=True)
+class GatheredPage:
+    """The answers to one call, and the groups that have not answered. `counts` is for `count_only`, by group."""
+
+    is_stale: bool
+    missing: list[int] = field(default_factory=list)
+    answers: list[NodeMatches] = field(default_factory=list)
+    behind_ms: int | None = 0
+    counts: dict[int, GroupCount] = field(default_factory=dict)
+
+    @property
+    def examined(self) -> int:
+        """The number of pairs that all nodes have read."""
+        return sum([answer.examined for answer in self.answers])
+
+    def merge(self, spec: QuerySpec, groups: Sequence[int]) -> Page:
+        """Merge the answers into a page. If one of them is invalid, raises Incomplete for all `groups`."""
+        try:
+            return merge_page(self.answers, limit=spec.limit, bytes_max=spec.bytes_max, descending=spec.descending)
+        except InvalidAnswer as error:
+            raise incomplete_error(groups) from error
+
+    def describe(self, response: PageResponse, topology: Topology) -> None:
+        """Set the fields of a response that say which partitions it includes, and how old it may be."""
+        response.missing_partitions.extend(map(partition_of_group, self.missing))
+        response.topology_epoch = topology.epoch
+        response.stale = self.is_stale
+        if self.is_stale and self.behind_ms is not None:
+            response.behind_ms = self.behind_ms
+
+
+class Coverage:
+    """Runs the queries of one gateway, which share the room for the answers that they have gathered."""
+
+    def __init__(self, *, router: Router, local_queries: LocalQueries, limits: Limits) -> None:
+        self.router = router
+        self.local_queries = local_queries
+        self.limits = limits
+        self._room = GatheringRoom(limits.gathered_bytes_max)
+
+    async def gather(
+        self, groups: Sequence[int], spec: QuerySpec, request: PageRequest, deadline: float
+    ) -> GatheredPage:
+        """Query the groups as requested. Raises Overloaded; without `allow_partial` Incomplete, DataLoss."""
+        async with self._room.enter() as gathering:
+            question = PageQuestion(coverage=self, spec=spec, request=request, groups=len(groups), gathering=gathering)
+            page = question.page
+            page.missing = await ask_leaders(question, groups, deadline=deadline, retry_until=deadline)
+            if page.missing and not request.allow_partial:
+                raise incomplete_error(page.missing)
+            if spec.limit > MATCHES_PER_SLICE:
+                await next_slice()  # for the merge: the answers to many queries arrive in one frame
+        return page
+
+
+class PageQuestion(Question):
+    """One query to a number of `groups`."""
+
+    first_backoff = 1
+
+    def __init__(
+        self, *, coverage: Coverage, spec: QuerySpec, request: PageRequest, groups: int, gathering: Gathering
+    ) -> None:
+        super().__init__(coverage.router)
+        self.is_stale = is_stale(request.consistency)
+        self.page = GatheredPage(self.is_stale)
+        self._local_queries = coverage.local_queries
+        self._spec = spec
+        self._allows_partial = request.allow_partial
+        self._groups = groups
+        self._gathering = gathering
+        self._lost_replicas = LostReplicas(self.router.clock, self.router.leader_cache)
+        self._nodes_in_round = 0
+        self._asked: dict[int, list[str]] = {}
+        """The nodes that were queried for each group of a stale page, once per query."""
+
+    def assign(self, groups: Sequence[int]) -> dict[str, list[int]]:
+        if self.is_stale:
+            assigned = self._by_replica(groups)
+        else:
+            assigned = by_leader(self.router, groups, self._lost_replicas.pick_other_replica)
+        self._nodes_in_round = len(assigned)
+        # This node goes last: its read blocks the loop, and the requests to the others should be under way by then.
+        return dict(sorted(assigned.items(), key=lambda item: item[0] == self.router.node_id))
+
+    def _by_replica(self, groups: Sequence[int]) -> dict[str, list[int]]:
+        router, own, hosted = self.router, self.router.node_id, self._local_queries.hosted
+        assigned: dict[str, list[int]] = {}
+        for group in groups:
+            asked, chosen = self._asked.setdefault(group, []), own
+            if asked or group not in hosted:
+                others = [node for node in router.leader_cache.replicas(group) if node != own]
+                # The replica that was queried least. Among equals this node, a reachable one, and one that is queried
+                # for other groups anyway, so that fewer nodes are involved.
+                rank = {
+                    node: (asked.count(node), node != own, not router.is_reachable(node), node not in assigned)
+                    for node in ([own, *others] if group in hosted or not others else others)
+                }
+                chosen = min(rank, key=rank.__getitem__)
+            asked.append(chosen)
+            assigned.setdefault(chosen, []).append(group)
+        return assigned
+
+    def _share(self, groups: Sequence[int]) -> QuerySpec:
+        """The query with the limits for the node that answers for `groups`."""
+        spec = self._spec
+        bytes_max = min(spec.bytes_max, max(1, spec.bytes_max * PAGES_GATHERED_MAX * len(groups) // self._groups))
+        limit = node_limit(spec.limit, len(groups), self._groups, self._nodes_in_round)
+        return replace(spec, limit=limit, bytes_max=bytes_max)
+
+    async def ask_here(self, groups: Sequence[int]) -> Refusals:
+        await asyncio.sleep(0)  # lets the requests to other nodes be sent before the local read
+        query = self._local_queries.query_stale if self.is_stale else self._local_queries.query
+        return self._add(self.router.node_id, groups, await query(groups, self._share(groups)))
+
+    def request(self, groups: Sequence[int]) -> Request:
+        spec = self._share(groups)
+        query = QueryRequest(
+            groups=groups,
+            stale=self.is_stale,
+            index=spec.index,
+            start=spec.bounds.start,
+            end=spec.bounds.end,
+            descending=spec.descending,
+            limit=spec.limit,
+            with_records=spec.with_records,
+            bytes_max=spec.bytes_max,
+            count_only=spec.count_only,
+            where=[EntryRange(start=start, end=end) for start, end in spec.where],
+            examined_max=spec.examined_max,
+            all_indexes=spec.all_indexes,
+            key_prefixes=spec.key_prefixes,
+        )
+        return Request(query=query)
+
+    def take(self, node: str, groups: Sequence[int], reply: Reply) -> Refusals:
+        sent = reply.query
+        pairs, rows = sent.pairs, sent.rows
+        if rows and len(rows) != len(pairs):  # an invalid answer counts as none
+            return self._add(node, groups, NodeAnswer(NO_MATCHES, groups))
+        matches = list(zip(pairs, rows or [b""] * len(pairs), strict=True))
+        counts = []
+        for count in sent.counts:
+            indexes = [IndexCount(each.name, each.entries, each.bytes) for each in count.indexes]
+            counts.append(GroupCount(count.group, count.pairs, count.last, indexes))
+        found = NodeMatches(matches, sent.has_more, sent.examined, sent.read_until)
+        behind_ms = sent.behind_ms if sent.HasField("behind_ms") else None
+        answer = NodeAnswer(found, sent.refused_groups, behind_ms, sent.lost_groups, counts)
+        return self._add(node, groups, answer, sent.leader_hints)
+
+    def fail(self, node: str, groups: Sequence[int], error: Exception) -> Refusals:
+        if not isinstance(error, UNANSWERED):  # such as Overloaded: further rounds would add to the load
+            raise error
+        return self._add(node, groups, NodeAnswer(NO_MATCHES, groups))
+
+    def _add(self, node: str, groups: Sequence[int], answer: NodeAnswer, leaders: Sequence[str] = ()) -> Refusals:
+        """Add the answer of a node, which names `leaders` for the groups that it refuses. Raises Overloaded."""
+        page, answered = self.page, set(groups).difference(answer.refused)
+        if answered:
+            self._gathering.add(response_bytes(answer.answer.matches))
+            page.answers.append(answer.answer)
+            page.counts.update({count.group: count for count in answer.counts if count.group in answered})
+            page.behind_ms = max_behind_ms((page.behind_ms, answer.behind_ms))
+        named, lost = dict(zip(answer.refused, leaders, strict=False)), set(answer.lost)
+        refusals = {group: named.get(group) or None for group in groups if group not in answered}
+        for group in refusals:
+            self._lost_replicas.record(group, node, is_lost=group in lost)
+        return refusals
+
+    def gives_up(self, missing: Sequence[int], rounds: int) -> bool:
+        """Raises DataLoss for groups without a healthy replica, unless the page may be partial."""
+        if self._allows_partial:  # the second round follows redirects; a third would wait for elections
+            return rounds == 2 or self.router.is_isolated
+        if lost := [group for group in missing if self._lost_replicas.is_group_lost(group)]:
+            raise no_healthy_replica(lost)
+        return self.router.is_isolated
+
+
+@lru_cache(maxsize=LIMITS_CACHED_MAX)
+def node_limit(limit: int, groups: int, groups_in_all: int, nodes: int) -> int:
+    """How many matches to request from each of `nodes` nodes, if it leads `groups` of `groups_in_all` groups.
+
+    Keys are distributed by their hash. The number of matches that a node has among the first `limit` is therefore
+    binomially distributed. A page is short if a node reaches its limit before the last match, which becomes more likely
+    with more nodes. The result is the smallest limit that keeps the probability of a short page below SHORT_PAGES_MAX,
+    and at least four standard deviations above the mean. A short page ends with a page token like any other.
+
+    >>> node_limit(100, 21, 64, 3), node_limit(100, 64, 64, 1), node_limit(7, 21, 64, 3)
+    (56, 100, 7)
+    >>> node_limit(100, 41, 4096, 100), node_limit(100, 4, 4096, 1000)
+    (9, 5)
+    """
+    mean = limit * groups / groups_in_all
+    share = min(limit, ceil(mean + 4 * sqrt(mean)))
+    while share < limit and nodes * binomial_tail(limit - 1, groups / groups_in_all, share) > SHORT_PAGES_MAX:
+        share += 1
+    return share
+
+
+def binomial_tail(draws: int, chance: float, least: int) -> float:
+    """The probability of `least` or more successes in `draws` draws; 0 < `least` <= `draws`, 0 < `chance` < 1.
+
+    >>> round(binomial_tail(3, 0.5, 2), 6)
+    0.5
+    """
+    log_ways = lgamma(draws + 1) - lgamma(least + 1) - lgamma(draws - least + 1)
+    term = exp(log_ways + least * log(chance) + (draws - least) * log1p(-chance))
+    odds = chance / (1 - chance)
+    tail = 0.0
+    for hits in range(least, draws + 1):
+        tail += term
+        term *= (draws - hits) / (hits + 1) * odds
+        if term < NEGLIGIBLE * tail:
+            break
+    return tail
