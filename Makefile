@@ -203,6 +203,11 @@ bench: .venv/bench/ready ## All tables of the benchmarks; or what BENCH says (ma
 	$(call reinstall,bench)
 	.venv/bench/bin/python -m benchmarks $(BENCH)
 
+.PHONY: performance
+performance: .venv/bench/ready ## Measure what the manual shows and rewrite its page: 20 minutes on an idle machine.
+	$(call reinstall,bench)
+	.venv/bench/bin/python -m benchmarks.manual
+
 .PHONY: proto
 proto: ## Write the generated protobuf and gRPC stubs.
 	$(INTERPRETER) scripts/proto.py

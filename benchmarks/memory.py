@@ -246,6 +246,16 @@ async def measure(cluster: Cluster, seconds: float, only: str) -> int:
         return highest
 
 
+def highest_peak_bytes(engine: str, budget_mib: int, seconds: float, only: str = "") -> int:
+    """Of any node of a new cluster, under any of the loads. Raises BenchmarkFailed."""
+    with (
+        tempfile.TemporaryDirectory(prefix="run-", dir=RESULTS) as run,
+        Cluster(Path(run), engine, options=["--memory-bytes", str(budget_mib * MIB)]) as cluster,
+    ):
+        cluster.wait_until_ready()
+        return asyncio.run(measure(cluster, seconds, only))
+
+
 def main(arguments: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.memory", description=__doc__)
     parser.add_argument("--engine", default="sqlite", help="the nodes' storage engine (default: sqlite)")
@@ -254,14 +264,8 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument("--only", default="", metavar="REGEX", help="run only the loads with such a name")
     found = parser.parse_args(arguments)
     RESULTS.mkdir(exist_ok=True)
-    options = ["--memory-bytes", str(found.budget_mib * MIB)]
     try:
-        with (
-            tempfile.TemporaryDirectory(prefix="run-", dir=RESULTS) as run,
-            Cluster(Path(run), found.engine, options=options) as cluster,
-        ):
-            cluster.wait_until_ready()
-            highest = asyncio.run(measure(cluster, found.seconds, found.only))
+        highest = highest_peak_bytes(found.engine, found.budget_mib, found.seconds, found.only)
     except BenchmarkFailed as error:
         print(f"memory: {error}", file=sys.stderr)
         return 1

@@ -14,7 +14,7 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from itertools import count
 from math import inf
@@ -37,6 +37,7 @@ NORMAL_FACTOR, NORMAL_S_MIN = 3, 0.05
 NORMAL_IN_A_ROW = 10
 RECOVERY_GIVE_UP_S = 30.0
 
+FACTORS = (3, 10)
 GOODPUT_MIN = 0.8
 REFUSAL_S_MAX = 0.1
 RECOVERY_S_MAX = 2.0
@@ -84,6 +85,10 @@ class OverloadRun:
             f"{self.elections} leaderships lost, normal after {self.recovery_s:.1f} s, "
             f"other errors: {dict(self.errors) or 0}{'' if self.is_on_target else '  MISSED'}"
         )
+
+
+Runs = dict[tuple[str, str, float], OverloadRun]
+"""By workload, caller and factor."""
 
 
 def quantile(values: Sequence[float], share: float) -> float:
@@ -164,9 +169,9 @@ async def overload(load: Load, baseline: Baseline, factor: float, seconds: float
     )
 
 
-async def measure(addresses: Sequence[str], token: str, options: argparse.Namespace) -> bool:
-    """Print a line for each run. Returns whether all have met the targets."""
-    runs, numbers = [], count()
+async def measure(addresses: Sequence[str], token: str, options: argparse.Namespace) -> Runs:
+    """Print a line for each run."""
+    runs, numbers = {}, count()
     async with AsyncClient(addresses, token=token, timeout=60) as admin:
         for workload in options.workloads:
             async with plain_grpc(addresses, token) as send:
@@ -177,10 +182,11 @@ async def measure(addresses: Sequence[str], token: str, options: argparse.Namesp
                     async with CALLERS[caller](addresses, token) as send:
                         load = Load(send, workload, numbers)
                         await load.one()
-                        runs.append(await overload(load, baseline, factor, options.seconds, admin))
-                    print(f"  {caller:8} {runs[-1]}", flush=True)
+                        found = await overload(load, baseline, factor, options.seconds, admin)
+                    runs[workload, caller, factor] = found
+                    print(f"  {caller:8} {found}", flush=True)
                     gc.collect()
-    return all(run.is_on_target for run in runs)
+    return runs
 
 
 @contextmanager
@@ -198,29 +204,36 @@ def busy_core() -> Iterator[None]:
             process.kill()
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
-    """Returns 1 if a target was missed. The nodes get the first core, this process the last."""
+def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.overload", description=__doc__)
     parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=WORKLOADS)
     parser.add_argument("--callers", nargs="+", choices=CALLERS, default=list(CALLERS))
-    parser.add_argument("--factors", nargs="+", type=float, default=[3, 10], help="multiples of the capacity")
+    parser.add_argument("--factors", nargs="+", type=float, default=FACTORS, help="multiples of the capacity")
     parser.add_argument("--seconds", type=float, default=3.0, help="the measured part of each load")
     parser.add_argument("--engine", choices=("sqlite", "rocksdb"), default="sqlite")
     parser.add_argument("--source", type=Path, help="a clone whose code the nodes run")
-    options = parser.parse_args(arguments)
-    first, last = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
-    os.sched_setaffinity(0, [first])
-    with tempfile.TemporaryDirectory() as folder, Cluster(Path(folder), options.engine, options.source) as cluster:
-        os.sched_setaffinity(0, [last])
+    return parser.parse_args(arguments)
+
+
+def run(options: argparse.Namespace) -> Runs:
+    """The nodes get the first core, this process the last."""
+    cores = os.sched_getaffinity(0)
+    with ExitStack() as stack:
+        stack.callback(os.sched_setaffinity, 0, cores)
+        os.sched_setaffinity(0, [min(cores)])
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        cluster = stack.enter_context(Cluster(folder, options.engine, options.source))
+        os.sched_setaffinity(0, [max(cores)])
         cluster.wait_until_ready()
         with Client(cluster.addresses, timeout=60) as client:
             for number in range(KEYS // BATCH_SETS):
                 client.batch(batch_of(number))
             token = client.create_user("root", roles=["admin"])
         gc.disable()  # a collection would count as latency
+        stack.callback(gc.enable)
         with busy_core():
-            return 0 if asyncio.run(measure(cluster.addresses, token, options)) else 1
+            return asyncio.run(measure(cluster.addresses, token, options))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(not all(each.is_on_target for each in run(parse_arguments(sys.argv[1:])).values()))
