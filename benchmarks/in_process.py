@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, Generic, NoReturn, TypeAlias
 
 import grpc
@@ -21,7 +22,6 @@ from ringhold.api.client._core.routing import Metadata
 from ringhold.api.errors import CLUSTER_ID_KEY
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, RaftFrame, SnapshotChunk, SnapshotRequest
-from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.gossip.config import local
 from ringhold.gossip.ports import FakeGossipTransport, RequestHandler
@@ -43,8 +43,9 @@ from ringhold.node.peers.transport import (
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.server.access.access_control import AccessControl
-from ringhold.node.server.calls import GrpcCalls
-from ringhold.node.server.services import KV
+from ringhold.node.server.dispatcher import Dispatcher
+from ringhold.node.server.grpc.services import client_services
+from ringhold.node.server.methods import KV, METHODS
 from ringhold.node.storage.cache import CachedEngine
 from ringhold.node.storage.engine import Engine
 from ringhold.node.storage.memory import MemoryEngine
@@ -213,11 +214,12 @@ class NodeServer:
             rules=lambda: rules,
             are_rules_current=lambda: True,
             cluster="",
-            secrets=ClusterSecrets([b"secret"]),
             audit=lambda _event, /, **_figures: None,
             clock=clock,
         )
-        calls = GrpcCalls(
+        backends: Any = SimpleNamespace(gateway=node.gateway, secrets=ClusterSecrets([b"secret"]))
+        dispatcher = Dispatcher(
+            handlers={method: method.handler(backends) for name, method in METHODS.items() if name.startswith(KV)},
             check_ready=node.check_ready,
             cluster_id=lambda: node.topology_store.cluster_id,
             limits=limits,
@@ -225,21 +227,10 @@ class NodeServer:
             supervisor=node.supervisor,
             access=access,
         )
-        gateway = node.gateway
         self._topology_store = node.topology_store
         self._credentials = credentials
         self._context = CallContext()
-        self._service = calls.service(
-            KV,
-            {
-                "Get": (kv_pb2.GetRequest, gateway.get),
-                "Set": (kv_pb2.SetRequest, gateway.mutate),
-                "Transact": (kv_pb2.TransactRequest, gateway.transact),
-                "Batch": (kv_pb2.BatchRequest, gateway.batch),
-                "GetByIndex": (kv_pb2.GetByIndexRequest, gateway.get_by_index),
-                "Scan": (kv_pb2.ScanRequest, gateway.scan),
-            },
-        )
+        (self._service,) = client_services(dispatcher)
 
     def method(self, name: str) -> Callable[[bytes], Any]:
         """A coroutine function that returns the encoded answer to an encoded request. It raises BenchmarkFailed."""

@@ -120,7 +120,7 @@ SUPERVISORS = ("node/runtime/supervisor.py", "gossip/agent.py", "node/server/grp
 """These catch every exception and report it. Gossip has its own, because it may not import the node's. A gRPC call
 reports an exception of its handler to the client and the log, as grpc.aio does."""
 
-REQUEST_BORDERS = ("node/server/calls.py", "node/peers/exchange.py")
+REQUEST_BORDERS = ("node/server/dispatcher.py", "node/server/grpc/services.py", "node/peers/exchange.py")
 """These pass every unexpected exception of a request to the supervisor, and answer the request."""
 
 CALLBACKS = ("api/client/_transport/tokens.py",)

@@ -9,7 +9,6 @@ import grpc
 from ...api.addresses import parse_address
 from ...api.channels import keepalive
 from ...api.limits import Limits
-from ...gossip.cluster_secrets import ClusterSecrets
 from ..admin.scrub_reports import ScrubReports
 from ..config import GrpcImplementation, NodeConfig
 from ..logs import event_log, get_logger
@@ -18,16 +17,17 @@ from ..node import RunningNode
 from ..peers.network_transport import NetworkTransport
 from ..runtime.clock import BootClock
 from ..server.access.access_control import AccessControl
-from ..server.calls import GrpcCalls
+from ..server.dispatcher import Dispatcher
 from ..server.grpc.grpc_choice import aio_server, fastest_server
 from ..server.grpc.reception import Reception
+from ..server.grpc.services import client_services
 from ..server.http import ClusterChecks, application
 from ..server.http_connections import serving_http
 from ..server.listeners import bind
+from ..server.methods import Backends, handlers_of
 from ..server.metrics import NodeCollector, registry
 from ..server.rest.api import RestApi
 from ..server.rest.browsers import BrowserPolicy
-from ..server.services import handlers
 from ..storage.engine import Engine
 from ..tls.node_tls import NodeTls
 from .startup import StartupError
@@ -61,7 +61,7 @@ def make_grpc_server(
         ("grpc.http2.bdp_probe", 0),
         ("grpc.http2.lookahead_bytes", memory.window_bytes),
         # Calls that wait while the event loop is busy. The library cancels some of them at random above the first
-        # number, by default 1,000, and all above the second. server/calls.py refuses excess calls with an error.
+        # number, by default 1,000, and all above the second. server/dispatcher.py refuses excess calls with an error.
         ("grpc.server.max_pending_requests", limits.requests_waiting_max),
         ("grpc.server.max_pending_requests_hard_limit", limits.requests_waiting_max),
         ("grpc.server_max_unrequested_time_in_server", PENDING_CALL_S_MAX),
@@ -90,12 +90,11 @@ def bind_grpc(server: grpc.aio.Server, address: str, tls: NodeTls | None) -> Non
         raise StartupError(f"gRPC can't listen on {address}: {error}") from error
 
 
-def access_control(node: RunningNode, config: NodeConfig, cluster_secrets: ClusterSecrets) -> AccessControl:
+def access_control(node: RunningNode, config: NodeConfig) -> AccessControl:
     return AccessControl(
         rules=lambda: node.access_rules,
         are_rules_current=node.topology_contact.are_rules_current,
         cluster=node.settings.cluster,
-        secrets=cluster_secrets,
         audit=event_log(get_logger("audit").info),
         needs_users=config.needs_users,
         clock=BootClock(),
@@ -115,11 +114,21 @@ async def start_servers(
 
     Until the node is ready they refuse requests, and say why.
     """
-    clock, access = BootClock(), access_control(node, config, checks.secrets)
+    clock, access = BootClock(), access_control(node, config)
     scrubs = ScrubReports(
         node_name=node.settings.node.name, scrubber=node.scrubber, unhealthy=lambda: node.describe().unhealthy_replicas
     )
-    calls = GrpcCalls(
+    backends = Backends(
+        gateway=node.gateway,
+        status=node.cluster_status,
+        explainer=node.key_explainer,
+        admin=node.admin_commands,
+        access=node.access_commands,
+        scrubs=scrubs,
+        secrets=checks.secrets,
+    )
+    dispatcher = Dispatcher(
+        handlers=handlers_of(backends),
         check_ready=node.check_ready,
         cluster_id=lambda: node.topology_store.cluster_id,
         limits=node.settings.limits,
@@ -127,31 +136,21 @@ async def start_servers(
         supervisor=node.supervisor,
         access=access,
     )
-    services = handlers(
-        calls=calls,
-        gateway=node.gateway,
-        status_collector=node.cluster_status,
-        key_explainer=node.key_explainer,
-        admin_commands=node.admin_commands,
-        access_commands=node.access_commands,
-        scrub_reports=scrubs,
-    )
     transport = node.transport
     assert isinstance(transport, NetworkTransport)
-    server.add_generic_rpc_handlers((*services, transport.service()))
+    server.add_generic_rpc_handlers((*client_services(dispatcher), transport.service()))
     await server.start()
     collector = NodeCollector(
         node=node,
         engine=engine,
-        calls=calls.counters,
+        calls=dispatcher.counters,
         rate_limited=access.rate_limits.refused,
-        admission=calls.admission,
+        admission=dispatcher.admission,
         refused_callers=checks.refused_callers,
         clock=clock,
     )
     rest = RestApi(
-        calls=calls,
-        services=services,
+        dispatcher=dispatcher,
         cluster_id=lambda: node.topology_store.cluster_id,
         limits=node.settings.limits,
         browsers=BrowserPolicy(

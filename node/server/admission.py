@@ -48,13 +48,6 @@ CALM_INTERVALS = 10
 LIMITS_BY_LANE: Final = {"writes": (128, 256), "batches": (128, 256), "queries": (4, 16)}
 """The lowest and the initial limit of each lane, as costs."""
 
-LANE_BY_METHOD: Final = {
-    **dict.fromkeys(("Set", "Delete", "Increment", "Touch", "Transact", "Resolve"), "writes"),
-    "Batch": "batches",
-    **dict.fromkeys(("GetByIndex", "Scan", "DeleteRange", "ListIndexes"), "queries"),
-}
-"""Other methods never wait: a Get costs little more than its refusal, and operators need status and administration."""
-
 
 @dataclass(slots=True)
 class RequestBytes:
@@ -228,7 +221,3 @@ class Admission:
         self.lanes = {
             name: Lane(name=name, request_bytes=self.bytes, clock=clock, idle_s=idle_s) for name in LIMITS_BY_LANE
         }
-
-    def lane_of(self, method: str) -> Lane | None:
-        """The lane of a gRPC method, such as `ringhold.v1.KV/Set`. None if its requests never wait."""
-        return self.lanes.get(LANE_BY_METHOD.get(method.rpartition("/")[2], ""))

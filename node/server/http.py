@@ -26,7 +26,9 @@ from ..tls.credentials import uris_in
 from ..tls.node_tls import NodeTls
 from ..tls.subject import Subject
 from .access.access_control import AccessControl
+from .methods import METRICS
 from .metrics_page import MetricsPage
+from .rest.call import http_caller
 
 Endpoint: TypeAlias = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -68,7 +70,7 @@ def application(
     app.add_routes([*gossip_routes, raft_route(accept_raft)])
     app.router.add_get(f"{HEALTH_PREFIX}live", live)
     app.router.add_get(f"{HEALTH_PREFIX}ready", readiness(node))
-    app.router.add_get("/metrics", metrics(MetricsPage(registry, LoopClock()), access))
+    app.router.add_get(METRICS.name, metrics(MetricsPage(registry, LoopClock()), access))
     return app
 
 
@@ -126,10 +128,11 @@ def readiness(node: RunningNode) -> Endpoint:
 
 def metrics(page: MetricsPage, access: AccessControl) -> Endpoint:
     async def scrape(request: web.Request) -> web.Response:
+        caller = http_caller(request, [(name.lower(), value) for name, value in request.headers.items()])
+        caller.address = lambda: request.remote or ""
         try:
-            headers = ((name.lower(), value) for name, value in request.headers.items())
-            owner = Subject.find(uris_in(request.get_extra_info("peercert")))
-            access.authorize_http(request.path, headers, request.remote or "", owner)
+            access.identify(METRICS, caller)
+            access.authorize(METRICS, None, caller)
         except (AccessDenied, Unavailable) as error:
             is_known = error.reason == Reason.PERMISSION_DENIED
             status = HTTPStatus.FORBIDDEN if is_known else HTTPStatus.UNAUTHORIZED

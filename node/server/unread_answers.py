@@ -26,10 +26,10 @@ class UnreadAnswers:
         self._by_caller: dict[str, int] = {}
         self.bytes = 0
 
-    def check(self, caller: Callable[[], str]) -> None:
+    def check(self, caller: str) -> None:
         """Raises Overloaded if there is no room for answers to this caller."""
         free = self._bytes_max - self.bytes
-        if self.bytes >= free and self._by_caller.get(caller(), 0) >= free:
+        if self._by_caller.get(caller, 0) >= free:
             message = "too many answers wait until the client reads them, or requests until it has sent them"
             raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "500"})
 

@@ -14,7 +14,7 @@ from support.nodes import NodeProcess, node_processes, running_nodes
 from ringhold import AccessDenied, ChangeRefused, Client, DeleteUser, Get, Grant, RevokeToken, Right, Role, Set, User
 from ringhold.api.proto.api import distributed_storage_engine_pb2
 from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
-from ringhold.node.server.access.rights import CHECKS
+from ringhold.node.server.methods import METHODS
 
 SERVICES = {
     service.full_name: service
@@ -49,7 +49,7 @@ def test_each_served_method_has_a_rule(nodes: Sequence[NodeProcess]) -> None:
     served = {service.name for service in answer.list_services_response.service}
     for name in served - OPEN_SERVICES:
         for method in SERVICES[name].methods:
-            assert f"{name}/{method.name}" in CHECKS
+            assert f"{name}/{method.name}" in METHODS
 
 
 def test_rules_hold_on_every_node_when_the_change_returns(nodes: Sequence[NodeProcess], root: str) -> None:

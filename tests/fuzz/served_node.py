@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import grpc
+from support.call_server import dispatcher_of
 from support.events import ignore_level
 from support.small_cluster import SmallCluster, small_cluster
 
@@ -23,9 +24,8 @@ from ringhold.node.rebalance.cluster_upgrade import ClusterUpgrade
 from ringhold.node.rebalance.rebalancer import CollectedPlacements
 from ringhold.node.rebalance.topology_changes import run_inline
 from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.server.access.access_control import AccessControl
-from ringhold.node.server.calls import GrpcCalls
-from ringhold.node.server.services import handlers
+from ringhold.node.server.grpc.services import client_services
+from ringhold.node.server.methods import Backends, handlers_of
 from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User
 from ringhold.ring.topology import FEATURE_LEVEL, Topology
 
@@ -139,29 +139,13 @@ def services_of(cluster: SmallCluster, rules: AccessRules, errors: list[BaseExce
     node, clock, limits = cluster.nodes["a"], cluster.clock, Limits()
     changes: Any = LocalChanges(replace(cluster.topology, access=rules))
     confirming: Any = [SimpleNamespace(node=each, topology_epoch=2**63) for each in cluster.topology.nodes]
-    calls = GrpcCalls(
-        check_ready=lambda: None,
-        cluster_id=lambda: cluster.topology.cluster_id,
-        limits=limits,
-        clock=clock,
-        supervisor=Supervisor(lambda _, error: errors.append(error), lambda _, error: errors.append(error)),
-        access=AccessControl(
-            rules=lambda: rules,
-            are_rules_current=lambda: True,
-            cluster="c",
-            secrets=ClusterSecrets([b"secret"]),
-            audit=lambda *_, **__: None,
-            clock=clock,
-        ),
-    )
-    return handlers(
-        calls=calls,
+    backends = Backends(
         gateway=node.gateway,
-        status_collector=cast("Any", None),
-        key_explainer=KeyExplainer(
+        status=cast("Any", None),
+        explainer=KeyExplainer(
             topology_store=changes, router=node.router, leader_cache=node.leader_cache, limits=limits
         ),
-        admin_commands=AdminCommands(
+        admin=AdminCommands(
             topology_changes=changes,
             placement_collector=changes,
             cluster_upgrade=ClusterUpgrade(
@@ -178,12 +162,21 @@ def services_of(cluster: SmallCluster, rules: AccessRules, errors: list[BaseExce
             run_in_thread=run_inline,
             snapshot_bytes_per_s=1,
         ),
-        access_commands=AccessCommands(
+        access=AccessCommands(
             topology_changes=changes,
             topology=lambda: changes.topology,
             router=changes,
             members=lambda: confirming,
             clock=clock,
         ),
-        scrub_reports=cast("Any", SimpleNamespace(scrub=None)),
+        scrubs=cast("Any", SimpleNamespace(scrub=None)),
+        secrets=ClusterSecrets([b"secret"]),
     )
+    dispatcher = dispatcher_of(
+        handlers_of(backends),
+        cluster_id=lambda: cluster.topology.cluster_id,
+        clock=clock,
+        supervisor=Supervisor(lambda _, error: errors.append(error), lambda _, error: errors.append(error)),
+        rules=lambda: rules,
+    )
+    return client_services(dispatcher)

@@ -174,7 +174,7 @@ class SimulatedGossip:
 
 
 class ClientService:
-    """Handles client calls as node/server/calls.py does (deadlines, error statuses), without limits and metrics."""
+    """Handles client calls as node/server/dispatcher.py does (deadlines, errors), without limits and metrics."""
 
     def __init__(self, node: RunningNode, now: Callable[[], float]) -> None:
         self._node = node

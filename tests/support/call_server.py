@@ -1,8 +1,8 @@
 """A gRPC server with a single method, built as the product builds its servers."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, cast
 
 import grpc
@@ -14,7 +14,13 @@ from ringhold.node.config import GrpcImplementation
 from ringhold.node.process.servers import make_grpc_server
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.server.calls import GrpcCalls
+from ringhold.node.server.access.access_control import AccessControl
+from ringhold.node.server.access.caller import Caller
+from ringhold.node.server.dispatcher import Dispatcher
+from ringhold.node.server.grpc.services import client_services
+from ringhold.node.server.methods import KV, METHODS, Method
+from ringhold.node.tls.subject import Subject
+from ringhold.ring.topology import NO_ACCESS_RULES
 
 SERVICE = "test.KV"
 CLUSTER_ID = "0123456789abcdef"
@@ -26,11 +32,35 @@ def always_ready() -> None:
     """Accepts every call."""
 
 
+def plain_caller(token: str = "", address: str = "ipv4:10.0.0.1:5000", certificate: str = "") -> Caller:
+    """`certificate` is the URI in it."""
+    headers = [("user-agent", "x"), *([("authorization", f"Bearer {token}")] if token else [])]
+    return Caller(headers, lambda: address, lambda: Subject.find([certificate]), has_gone=lambda: False)
+
+
+def dispatcher_of(handlers: Mapping[Method, Any], **given: Any) -> Dispatcher:
+    """Unless other arguments are `given`, it is ready, has no users, and raises unexpected errors."""
+
+    def fail(_name: str, error: BaseException) -> None:
+        raise error
+
+    clock = given.get("clock") or BootClock()
+    access = AccessControl(
+        rules=given.pop("rules", lambda: NO_ACCESS_RULES),
+        are_rules_current=given.pop("are_rules_current", lambda: True),
+        cluster="c",
+        audit=given.pop("audit", lambda *_, **__: None),
+        clock=clock,
+    )
+    usual = {"check_ready": always_ready, "cluster_id": lambda: CLUSTER_ID, "limits": Limits(), "clock": clock}
+    return Dispatcher(handlers=handlers, access=access, **{**usual, "supervisor": Supervisor(fail, fail), **given})
+
+
 @dataclass
 class CallServer:
     """A running server and a client's channel to it."""
 
-    calls: GrpcCalls
+    calls: Dispatcher
     failures: list[tuple[str, BaseException]]
     request_errors: list[tuple[str, BaseException]]
     channel: grpc.aio.Channel
@@ -63,16 +93,10 @@ async def call_server(
         lambda name, error: failures.append((name, error)), lambda name, error: request_errors.append((name, error))
     )
     limits = limits or Limits()
-    calls = GrpcCalls(
-        check_ready=check_ready,
-        cluster_id=lambda: CLUSTER_ID,
-        limits=limits,
-        clock=BootClock(),
-        supervisor=supervisor,
-        access=None,
-    )
+    get, watch = (replace(METHODS[f"{KV}/{name}"], name=f"{SERVICE}/{name}") for name in ("Get", "Watch"))
+    calls = dispatcher_of({get: answer, watch: watches}, check_ready=check_ready, limits=limits, supervisor=supervisor)
     server = make_grpc_server(limits, implementation)
-    server.add_generic_rpc_handlers((calls.service(SERVICE, {"Get": (kv_pb2.GetRequest, answer)}, watches=watches),))
+    server.add_generic_rpc_handlers(client_services(calls))
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     address = f"127.0.0.1:{port}"

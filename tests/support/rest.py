@@ -14,14 +14,14 @@ from multidict import CIMultiDict
 from ringhold.api.limits import Limits
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.server.access.access_control import AccessControl
-from ringhold.node.server.calls import GrpcCalls
+from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.http_connections import serving_http
+from ringhold.node.server.methods import Backends, handlers_of
 from ringhold.node.server.rest.api import RestApi
 from ringhold.node.server.rest.browsers import BrowserPolicy
-from ringhold.node.server.services import handlers
 from ringhold.ring.access import AccessRules
 
+from .call_server import dispatcher_of
 from .small_cluster import SmallCluster, small_cluster
 
 ALLOWED_ORIGIN = "https://app.example.com"
@@ -44,27 +44,21 @@ class RestNode:
         self.refusal: Exception | None = None
         self.audit: list[tuple[str, Mapping[str, object]]] = []
         self.port = 0
-        self.calls = GrpcCalls(
+        others = dict.fromkeys(("status", "explainer", "admin", "access", "scrubs"), cast("Any", Unused()))
+        backends = Backends(gateway=cluster.nodes["a"].gateway, secrets=ClusterSecrets([b"secret"]), **others)
+        self.calls = dispatcher_of(
+            handlers_of(backends),
             check_ready=self._check_ready,
             cluster_id=lambda: cluster.topology.cluster_id,
             limits=limits,
             clock=cluster.clock,
             supervisor=Supervisor(lambda _, error: cluster.failures.append(error)),
-            access=AccessControl(
-                rules=lambda: self.rules,
-                are_rules_current=lambda: True,
-                cluster="c",
-                secrets=ClusterSecrets([b"secret"]),
-                audit=lambda event, /, **figures: self.audit.append((event, figures)),
-                clock=cluster.clock,
-            ),
+            rules=lambda: self.rules,
+            audit=lambda event, /, **figures: self.audit.append((event, figures)),
         )
-        unused = cast("Any", Unused())
-        others = ("status_collector", "key_explainer", "admin_commands", "access_commands", "scrub_reports")
-        self.services = handlers(calls=self.calls, gateway=cluster.nodes["a"].gateway, **dict.fromkeys(others, unused))
+        self.services = client_services(self.calls)
         self.api = RestApi(
-            calls=self.calls,
-            services=self.services,
+            dispatcher=self.calls,
             cluster_id=lambda: cluster.topology.cluster_id,
             limits=limits,
             browsers=BrowserPolicy(

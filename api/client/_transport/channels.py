@@ -18,15 +18,15 @@ Stubs: TypeAlias = Mapping[type[Message], Callable[..., Any]]
 RECONNECT_S_MAX = 2.0
 
 
-class Method(NamedTuple):
+class RemoteMethod(NamedTuple):
     """The path of a gRPC method and the type of its response."""
 
     path: str
     response: type[Message]
 
 
-METHODS: Final[Mapping[type[Message], Method]] = {
-    GetMessageClass(method.input_type): Method(
+METHODS: Final[Mapping[type[Message], RemoteMethod]] = {
+    GetMessageClass(method.input_type): RemoteMethod(
         f"/{service.full_name}/{method.name}", GetMessageClass(method.output_type)
     )
     for service in (

@@ -1,7 +1,7 @@
 """Decides whether a request of a client is allowed, and writes the audit log. See docs/guide/access.md."""
 
-from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, Final
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeAlias
 
 from google.protobuf.message import Message
 from google.protobuf.text_format import MessageToString
@@ -9,22 +9,19 @@ from google.protobuf.text_format import MessageToString
 from ....api.addresses import is_loopback
 from ....api.errors import AccessDenied, Reason, RingholdError, Unavailable, error_for
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Author
-from ....api.proto.ringhold.v1 import auth_pb2
-from ....gossip.cluster_secrets import ClusterSecrets
-from ....ring.access import AccessRules, Permissions
+from ....api.proto.ringhold.v1 import auth_pb2, kv_pb2
+from ....api.status import to_operation_error
+from ....ring.access import AccessRules
 from ...peers.unauthenticated_callers import host_of
 from ...runtime.clock import Clock
 from ...runtime.events import EventLog
 from ...runtime.log_limit import LogRateLimit
-from ...tls.subject import Subject
 from .authentication import Authentication, token_id
-from .client_certificates import certificate_user, user_of_certificate
+from .caller import Caller
 from .rate_limits import RateLimits
-from .rights import AUDITED, CHECKS, Check, Run, anybody, restricted_methods, run_batch
+from .rights import AccessPolicy, denial_of
 
-FIRST_USER_METHOD: Final = "ringhold.v1.Auth/ChangeAccess"
-"""While there are no users, anybody could become the administrator with this method. So it is allowed only from the
-machine of the node."""
+Handler: TypeAlias = Callable[..., Awaitable[Any]]
 
 NO_USERS = (
     "this cluster has no users yet, so a node serves only its own machine. There, run: "
@@ -36,14 +33,6 @@ RULES_OUTDATED = (
     "or that group has no majority"
 )
 
-DIAGNOSTIC_METHODS: Final = frozenset({"ringhold.v1.Cluster/Status", "ringhold.v1.Cluster/Topology", "/metrics"})
-"""Served by the last known rules, because operators need them most in an outage. They show no keys and no values."""
-
-CHANGE_METHODS: Final = frozenset({"ringhold.v1.Cluster/Change", "ringhold.v1.Auth/ChangeAccess"})
-"""Their handlers also take an `Author`, and run in `AccessControl.run_change`."""
-
-BATCH_METHOD: Final = "ringhold.v1.KV/Batch"
-
 
 class AccessControl:
     """Checks requests against the current access rules.
@@ -52,7 +41,7 @@ class AccessControl:
     administrative requests, and refused ones at a limited rate. It never gets values or tokens.
 
     If `are_rules_current` returns False, a right may have been revoked in the meantime. Then only
-    `DIAGNOSTIC_METHODS` are served.
+    diagnostic methods are served.
 
     With `needs_users`, only clients on this machine are served until there is a user.
     """
@@ -63,132 +52,111 @@ class AccessControl:
         rules: Callable[[], AccessRules],
         are_rules_current: Callable[[], bool],
         cluster: str,
-        secrets: ClusterSecrets,
         audit: EventLog,
         clock: Clock,
         needs_users: bool = False,
     ) -> None:
         self._are_rules_current = are_rules_current
-        self.restricted = restricted_methods(secrets)
+        self._rules = rules
         self.rate_limits = RateLimits(rules=rules, clock=clock)
         self._needs_users = needs_users
-        self._cluster = cluster
-        self._authentication = Authentication(rules=rules)
+        self._authentication = Authentication(cluster=cluster)
         self._audit = audit
         self._clock = clock
         self._refusals = LogRateLimit()
         self._audited_requests = 0
 
-    def authorize(self, method: str, request: Message, context: Any) -> Permissions | None:
-        """Return the user of a gRPC request; None if there are no users.
+    def identify(self, method: AccessPolicy, caller: Caller) -> None:
+        """Bring `caller.permissions` up to date. Its credential is read again only if the rules have changed.
 
-        Raises AccessDenied if the request is not allowed, Unavailable if another node may allow it, and RateLimited.
+        Raises AccessDenied if it is no user, and Unavailable if another node may serve it.
         """
-        permissions = self._check_call(method, CHECKS[method], request, context)
-        if permissions is not None and (permissions.requests_per_s_max or permissions.written_bytes_per_s_max):
-            self.rate_limits.admit(permissions, method, request)
-        if method in AUDITED and method not in CHANGE_METHODS:
-            self._log_allowed(method, permissions, request, context)
-        return permissions
+        try:
+            # First, because a token that this node does not know may be a new one, which another node accepts.
+            if not self._are_rules_current() and not method.is_diagnostic:
+                raise error_for(Reason.RULES_OUTDATED, RULES_OUTDATED)
+            rules = self._rules()
+            if not rules.users:
+                caller.permissions, caller.rules = None, rules
+                if method.can_create_users and not is_from_this_machine(caller.address()):
+                    raise error_for(Reason.NOT_LOCAL, "the first user must be created on the machine of a node")
+                if self._needs_users and not is_from_this_machine(caller.address()):
+                    raise error_for(Reason.NOT_LOCAL, NO_USERS)
+            elif rules is not caller.rules or (caller.expires_at_ms and self._authentication.has_expired(caller)):
+                self._authentication.identify(caller, rules)
+        except (AccessDenied, Unavailable) as error:
+            self._log_refusal(method, "", caller, error)
+            raise
+
+    def authorize(self, method: AccessPolicy, request: Any, caller: Caller) -> None:
+        """Raises AccessDenied and RateLimited. No other task may have run since `identify`."""
+        if (permissions := caller.permissions) is not None:
+            try:
+                method.check(permissions, request)
+            except AccessDenied as error:
+                self._log_refusal(method, permissions.user, caller, error)
+                raise
+            if (permissions.requests_per_s_max or permissions.written_bytes_per_s_max) and method.is_rate_limited:
+                self.rate_limits.admit(permissions, method, request)
 
     async def run_change(
-        self,
-        method: str,
-        permissions: Permissions | None,
-        request: Message,
-        context: Any,
-        run: Callable[[Author], Awaitable[Any]],
+        self, method: AccessPolicy, request: Message, caller: Caller, deadline: float, handler: Handler
     ) -> Any:
         """Run a change that `authorize` has allowed. It is logged before it runs, so that a crash can't hide it."""
         author = Author()
-        if permissions is not None:
-            author = Author(user=permissions.user, token_id=token_id(context.invocation_metadata() or ()))
-        number = self._log_allowed(method, permissions, request, context)
+        if caller.permissions is not None:
+            author = Author(user=caller.permissions.user, token_id=token_id(caller))
+        number = self.log_allowed(method, request, caller)
         outcome: dict[str, object] = {"outcome": "unknown"}
         try:
-            answer = await run(author)
+            response = await handler(request, deadline, author)
         except RingholdError as error:
             outcome = {"outcome": "unknown" if isinstance(error, Unavailable) else "refused", "reason": str(error)}
             raise
         else:
-            outcome = {"outcome": "planned" if getattr(request, "dry_run", False) else "made", "epoch": answer.epoch}
-            return answer
+            outcome = {"outcome": "planned" if getattr(request, "dry_run", False) else "made", "epoch": response.epoch}
+            return response
         finally:
-            self._audit("change_ended", method=method, user=author.user, number=number, **outcome)
+            self._audit("change_ended", method=method.name, user=author.user, number=number, **outcome)
 
-    def run_restricted(
-        self, method: str, permissions: Permissions, request: Any, context: Any, run: Run
-    ) -> Awaitable[Message]:
-        """Run a request of one of the `restricted` methods that `authorize` has allowed."""
-        if method != BATCH_METHOD:
-            return self.restricted[method](permissions, request, run)
+    async def run_batch(
+        self, method: AccessPolicy, request: kv_pb2.BatchRequest, caller: Caller, deadline: float, handler: Handler
+    ) -> Any:
+        """Run those operations of a user's batch that are allowed. Each other one gets the error PERMISSION_DENIED.
 
-        def log_denied(first: RingholdError, count: int) -> None:
-            self._log_refusal(method, permissions.user, context.peer(), first, operations=count)
-
-        return run_batch(permissions, request, run, log_denied)
-
-    def authenticate(self, method: str, context: Any) -> Permissions | None:
-        """Return the user of a request that has not been read yet, whatever its rights are. Raises as `authorize`."""
-        return self._check_call(method, anybody, None, context)
-
-    def authorize_http(self, path: str, headers: Iterable[tuple[str, str]], peer: str, owner: Subject | None) -> None:
-        """Raises AccessDenied, or Unavailable (NOT_LOCAL), if an HTTP request is not allowed.
-
-        `headers` have names in lower case. `owner` is that of the client's certificate.
+        Operations fail one by one because a client may send those of several callers in one batch.
         """
-        self._check(path, CHECKS[path], None, headers, lambda: peer, lambda: user_of_certificate(owner, self._cluster))
+        permissions, checks = caller.permissions, method.operation_checks
+        assert permissions is not None
+        assert checks is not None
+        operations = list(enumerate(request.operations))
+        denied = {at: error for at, each in operations if (error := denial_of(each, permissions, checks))}
+        if not denied:
+            return await handler(request, deadline, permissions)
+        self._log_refusal(method, permissions.user, caller, denied[min(denied)], operations=len(denied))
+        results: list[kv_pb2.OperationResult] = []
+        if allowed := [each for at, each in operations if at not in denied]:
+            rest = kv_pb2.BatchRequest(operations=allowed, request_id=request.request_id)
+            results += (await handler(rest, deadline, permissions)).results
+        for at, error in denied.items():  # in ascending order, so that each insertion gets its final position
+            results.insert(at, kv_pb2.OperationResult(error=to_operation_error(error)))
+        return kv_pb2.BatchResponse(results=results)
 
-    def _check_call(self, method: str, check: Check, request: Message | None, context: Any) -> Permissions | None:
-        metadata = context.invocation_metadata() or ()
-        return self._check(
-            method, check, request, metadata, context.peer, lambda: certificate_user(context, self._cluster)
-        )
-
-    def _check(
-        self,
-        method: str,
-        check: Check,
-        request: Message | None,
-        metadata: Iterable[tuple[str, str | bytes]],
-        peer: Callable[[], str],
-        certificate_user: Callable[[], str | None],
-    ) -> Permissions | None:
-        user = ""
-        try:
-            # First, because a token that this node does not know may be a new one, which another node accepts.
-            if not self._are_rules_current() and method not in DIAGNOSTIC_METHODS:
-                raise error_for(Reason.RULES_OUTDATED, RULES_OUTDATED)
-            permissions = self._authentication.user_of(metadata, certificate_user)
-            if permissions is not None:
-                user = permissions.user
-                check(permissions, request)
-            elif method == FIRST_USER_METHOD and not is_from_this_machine(peer()):
-                raise error_for(Reason.NOT_LOCAL, "the first user must be created on the machine of a node")
-            elif self._needs_users and not is_from_this_machine(peer()):
-                raise error_for(Reason.NOT_LOCAL, NO_USERS)
-        except (AccessDenied, Unavailable) as error:
-            self._log_refusal(method, user, peer(), error)
-            raise
-        return permissions
-
-    def _log_allowed(self, method: str, permissions: Permissions | None, request: Message, context: Any) -> int:
-        """Return the number by which the end of the request is logged."""
+    def log_allowed(self, method: AccessPolicy, request: Message, caller: Caller) -> int:
+        """Write a request to the audit log. Returns the number by which its end is logged."""
         self._audited_requests += 1
-        user = permissions.user if permissions is not None else ""
-        figures = {"method": method, "user": user, "peer": context.peer(), "operation": audited_text(request)}
+        user = caller.permissions.user if caller.permissions is not None else ""
+        figures = {"method": method.name, "user": user, "peer": caller.address(), "operation": audited_text(request)}
         self._audit("request_allowed", **figures, number=self._audited_requests)
         return self._audited_requests
 
-    def _log_refusal(self, method: str, user: str, peer: str, error: RingholdError, **counts: int) -> None:
-        figures = {"method": method, "user": user, "peer": peer, "reason": error.message, **counts}
-        self._refusals.log(
-            self._audit,
-            "request_refused",
-            f"{method} {user} {host_of(peer)} {error.reason}",
-            self._clock.now(),
-            **figures,
-        )
+    def _log_refusal(
+        self, method: AccessPolicy, user: str, caller: Caller, error: RingholdError, **counts: int
+    ) -> None:
+        peer = caller.address()
+        figures = {"method": method.name, "user": user, "peer": peer, "reason": error.message, **counts}
+        kind = f"{method.name} {user} {host_of(peer)} {error.reason}"
+        self._refusals.log(self._audit, "request_refused", kind, self._clock.now(), **figures)
 
 
 def audited_text(request: Message) -> str:

@@ -1,11 +1,12 @@
 """Finds out which user a request belongs to, by its token or the client's certificate. See docs/guide/access.md."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from hashlib import sha256
 from time import time
 
-from ....api.errors import Reason, error_for
+from ....api.errors import Reason, RingholdError, error_for
 from ....ring.access import TOKEN_ID_CHARACTERS, AccessRules, Permissions
+from .caller import Caller
 
 SCHEME = "bearer "
 CREDENTIALS_MAX = 10_000
@@ -18,59 +19,47 @@ def wall_clock_ms() -> int:
 
 
 class Authentication:
-    """Knows the tokens of the current access rules."""
+    """Knows the tokens of the latest rules. `cluster` is the name for which the certificates of users were issued."""
 
-    def __init__(self, *, rules: Callable[[], AccessRules], now_ms: Callable[[], int] = wall_clock_ms) -> None:
-        self._rules = rules
+    def __init__(self, *, cluster: str, now_ms: Callable[[], int] = wall_clock_ms) -> None:
+        self._cluster = cluster
         self._now_ms = now_ms
         self._indexed = AccessRules()
         self._permissions: Mapping[str, Permissions] = {}
+        self._tokens: Mapping[bytes, tuple[int, str]] = {}
         self._known_credentials: dict[str | bytes, tuple[int, Permissions]] = {}
         """The headers of valid tokens that have been used, so that they are not hashed again."""
-        self._tokens: Mapping[bytes, tuple[int, str]] = {}
 
-    def user_of(
-        self, metadata: Iterable[tuple[str, str | bytes]], certificate_user: Callable[[], str | None]
-    ) -> Permissions | None:
-        """The user whose token is in the headers of a request; None if there are no users yet.
-
-        If there is no token, `certificate_user` is called for the name in the client's certificate. Raises AccessDenied
-        (UNAUTHENTICATED) if the request belongs to no known user.
-        """
-        rules = self._rules()
+    def identify(self, caller: Caller, rules: AccessRules) -> None:
+        """Note in `caller` which user of `rules` it is. Raises AccessDenied (UNAUTHENTICATED) if it is none."""
         if rules is not self._indexed:
-            self._index(rules)
-        if not rules.users:
-            return None
-        for name, value in metadata:
+            self._permissions = rules.permissions()
+            self._tokens = {each.sha256: (each.expires_at_ms, each.user) for each in rules.tokens}
+            self._known_credentials.clear()
+            self._indexed = rules
+        for name, value in caller.headers:
             if name == "authorization":
-                expires_at_ms, owner = self._known_credentials.get(value) or self._find_token(value)
+                expires_at_ms, permissions = self._known_credentials.get(value) or self._find_token(value)
                 if expires_at_ms and self._now_ms() >= expires_at_ms:
-                    raise error_for(Reason.UNAUTHENTICATED, f"the token of user {owner.user} has expired")
-                return owner
-        user = certificate_user()
-        if user is None:
-            raise error_for(Reason.UNAUTHENTICATED, "the request has no token, which this cluster requires")
-        permissions = self._permissions.get(user)
-        if permissions is None:
-            raise error_for(
-                Reason.UNAUTHENTICATED, f"there is no user {user}, for whom the client's certificate was issued"
-            )
-        return permissions
+                    raise unauthenticated(f"the token of user {permissions.user} has expired")
+                break
+        else:
+            owner = caller.certificate()  # nodes ask for one only with `tls_client_auth`
+            if owner is None or (owner.cluster, owner.kind) != (self._cluster, "user"):
+                raise unauthenticated("the request has no token, which this cluster requires")
+            if owner.name not in self._permissions:
+                raise unauthenticated(f"there is no user {owner.name}, for whom the client's certificate was issued")
+            expires_at_ms, permissions = 0, self._permissions[owner.name]
+        caller.permissions, caller.rules, caller.expires_at_ms = permissions, rules, expires_at_ms
 
-    def _index(self, rules: AccessRules) -> None:
-        self._permissions = rules.permissions()
-        self._tokens = {each.sha256: (each.expires_at_ms, each.user) for each in rules.tokens}
-        self._known_credentials.clear()
-        self._indexed = rules
+    def has_expired(self, caller: Caller) -> bool:
+        return 0 < caller.expires_at_ms <= self._now_ms()
 
     def _find_token(self, header: str | bytes) -> tuple[int, Permissions]:
         """The expiry and the user of the token in a header. Raises AccessDenied (UNAUTHENTICATED)."""
         token = self._tokens.get(token_hash(header))
         if token is None:
-            raise error_for(
-                Reason.UNAUTHENTICATED, "the token is not valid: it was revoked, or belongs to another cluster"
-            )
+            raise unauthenticated("the token is not valid: it was revoked, or belongs to another cluster")
         expires_at_ms, user = token
         found = expires_at_ms, self._permissions[user]
         if len(self._known_credentials) < CREDENTIALS_MAX:
@@ -78,15 +67,19 @@ class Authentication:
         return found
 
 
+def unauthenticated(message: str) -> RingholdError:
+    return error_for(Reason.UNAUTHENTICATED, message)
+
+
 def token_hash(header: str | bytes) -> bytes:
     """The hash of the token in an authorization header. Raises AccessDenied (UNAUTHENTICATED)."""
     credentials = header if isinstance(header, str) else header.decode(errors="replace")
     if credentials[: len(SCHEME)].lower() != SCHEME:
-        raise error_for(Reason.UNAUTHENTICATED, "the authorization header is not of the form `Bearer TOKEN`")
+        raise unauthenticated("the authorization header is not of the form `Bearer TOKEN`")
     return sha256(credentials[len(SCHEME) :].strip().encode(errors="replace")).digest()
 
 
-def token_id(metadata: Iterable[tuple[str, str | bytes]]) -> str:
-    """The id of the token by which `Authentication.user_of` has found a user; empty if it was a certificate."""
-    header = next((value for name, value in metadata if name == "authorization"), None)
+def token_id(caller: Caller) -> str:
+    """The id of the token by which a user was identified; empty if it was a certificate."""
+    header = next((value for name, value in caller.headers if name == "authorization"), None)
     return "" if header is None else token_hash(header).hex()[:TOKEN_ID_CHARACTERS]

@@ -7,23 +7,17 @@ larger request is admitted too and leaves a debt, because it could never be made
 from collections import Counter
 from collections.abc import Callable
 from math import ceil
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from google.protobuf.message import Message
 
 from ....api.errors import RateLimited, Reason
-from ....api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import AccessRules, Permissions
-from ...gateway.mutations import MutationRequest
 from ...runtime.clock import Clock
-
-LIMITED_METHODS: Final = ("ringhold.v1.KV/", "api.DistributedStorageEngine/", "ringhold.v1.Cluster/Explain")
-"""How the names of the limited methods begin. Clients need the topology, and administrators must be able to undo."""
+from .rights import AccessPolicy
 
 REQUESTS, WRITTEN_BYTES = "requests", "written_bytes"
-
-WRITES: Final = MutationRequest | kv_pb2.DeleteRangeRequest | legacy_pb2.SetRequest | legacy_pb2.DeleteRequest
 
 
 class Bucket(NamedTuple):
@@ -43,14 +37,10 @@ class RateLimits:
         self._known_rules = AccessRules()
         self._buckets: dict[tuple[str, str], Bucket] = {}
 
-    def admit(self, permissions: Permissions, method: str, request: Message) -> None:
+    def admit(self, permissions: Permissions, method: AccessPolicy, request: Message) -> None:
         """Count a request. Raises RateLimited, and then counts nothing."""
-        if not method.startswith(LIMITED_METHODS):
-            return
-        if isinstance(request, kv_pb2.WatchRequest):  # checked again while it runs, and limited by `watches_max`
-            return
         self._forget_deleted_users()
-        now, (requests, written_bytes) = self._clock.now(), cost_of(request)
+        now, (requests, written_bytes) = self._clock.now(), cost_of(method, request)
         charged: dict[tuple[str, str], Bucket] = {}
         waits: list[tuple[float, str, int]] = []
         for limit, rate, cost in (
@@ -78,7 +68,7 @@ class RateLimits:
             del self.refused[key]
 
 
-def cost_of(request: Message) -> tuple[int, int]:
+def cost_of(method: AccessPolicy, request: Message) -> tuple[int, int]:
     """The number of requests that one counts as, and its written bytes.
 
     Operations count one by one, because clients combine concurrent calls into batches.
@@ -88,7 +78,7 @@ def cost_of(request: Message) -> tuple[int, int]:
     elif isinstance(request, kv_pb2.TransactRequest):
         operations = [*request.then, *request.otherwise]
     else:
-        return 1, request.ByteSize() if isinstance(request, WRITES) else 0
+        return 1, request.ByteSize() if method.mutates else 0
     return max(1, len(operations)), sum(each.ByteSize() for each in operations if not each.HasField("get"))
 
 

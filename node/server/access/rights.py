@@ -1,33 +1,41 @@
-"""Which right each method needs. A method that is not in `CHECKS` can't be served.
+"""The checks of rights. The table in server/methods.py says which method has which.
 
 Rights are checked where a request enters the cluster. Nodes trust the requests that other nodes forward, except for
 changes of the cluster and of its rules (rebalance/authors.py).
 The lists of a request have passed server/request_limits.py.
 """
 
-from collections.abc import Awaitable, Callable, Mapping, MutableSequence
-from dataclasses import dataclass
-from functools import partial
-from typing import Any, Final, TypeAlias
+from collections.abc import Callable, Mapping, MutableSequence
+from dataclasses import KW_ONLY, dataclass
+from typing import Any, TypeAlias
 
-from google.protobuf.message import Message
-
-from ....api.access import grant_messages
 from ....api.errors import Reason, RingholdError, error_for, format_key
-from ....api.proto.ringhold.v1 import auth_pb2, kv_pb2
-from ....api.status import to_operation_error
+from ....api.proto.ringhold.v1 import kv_pb2
 from ....api.transactions import keys_of_transaction
-from ....gossip.cluster_secrets import ClusterSecrets
-from ....ring.access import Grant, Permissions, Right
+from ....ring.access import Permissions, Right
 from ...gateway.queries.scan import RangeRequest, selected_keys
 from ...storage.keyspace import keys_with_prefix
-from .token_cipher import decrypt_token, encrypt_token
 
 Check: TypeAlias = Callable[[Permissions, Any], None]
 """Raises AccessDenied (PERMISSION_DENIED) if the user may not make the request."""
 
-Run: TypeAlias = Callable[..., Awaitable[Any]]
-"""Runs a request that is allowed. The methods that have outcomes or matches take the user as a second argument."""
+
+@dataclass(frozen=True, slots=True, eq=False)
+class AccessPolicy:
+    """What access control knows of a gRPC method or an HTTP path. `name` is the one in the audit log and in metrics."""
+
+    name: str
+    _: KW_ONLY
+    check: Check
+    operation_checks: Mapping[str, Check] | None = None
+    """The check of each kind of operation in a batch. See `AccessControl.run_batch`."""
+    mutates: bool = False
+    """A request may change records, and counts as written bytes. For a batch, its operations decide."""
+    is_rate_limited: bool = True
+    is_diagnostic: bool = False
+    """Served by the last known rules, because operators need it most in an outage. It shows no keys and no values."""
+    can_create_users: bool = False
+    """While there are no users anybody could become the administrator, so only the node's machine is served."""
 
 
 def require(permissions: Permissions, right: Right, subject: bytes = b"") -> None:
@@ -93,142 +101,32 @@ def check_watch(permissions: Permissions, request: kv_pb2.WatchRequest) -> None:
         require(permissions, Right.WATCH, request.key or request.prefix)
 
 
-RIGHTS_IN_BATCH: Final[Mapping[str, Check]] = {
-    "get": needs_for_key(Right.READ),
-    "set": check_write,
-    "delete": check_write,
-    "touch": needs_for_key(Right.WRITE),
-    "increment": needs_for_key(Right.READ, Right.WRITE),
-}
-"""The check of each operation of a batch, which is that of its method."""
+def needs_for_transaction(checks: Mapping[str, Check]) -> Check:
+    """The check of the comparisons and of both branches. `checks` has that of each kind of operation."""
+
+    def check(permissions: Permissions, request: kv_pb2.TransactRequest) -> None:
+        for comparison in request.when:
+            require(permissions, Right.READ, comparison.key)
+        for operation in (*request.then, *request.otherwise):
+            if error := denial_of(operation, permissions, checks):
+                raise error
+        # A transaction that only reads is logged and stored like any other.
+        for key in keys_of_transaction(request)[:1]:
+            require(permissions, Right.WRITE, key)
+
+    return check
 
 
-def check_transaction(permissions: Permissions, request: kv_pb2.TransactRequest) -> None:
-    """Raises AccessDenied unless the comparisons and both branches are allowed.
-
-    A transaction that only reads is logged and stored like any other, so it needs the right to write its first key.
-    """
-    for comparison in request.when:
-        require(permissions, Right.READ, comparison.key)
-    for position, operation in enumerate((*request.then, *request.otherwise)):
-        if denied := find_denied(permissions, position, operation):
-            raise denied.error
-    for key in keys_of_transaction(request)[:1]:
-        require(permissions, Right.WRITE, key)
-
-
-CHECKS: Final[Mapping[str, Check]] = {
-    **{f"ringhold.v1.KV/{kind.capitalize()}": check for kind, check in RIGHTS_IN_BATCH.items()},
-    "ringhold.v1.KV/GetByIndex": check_query,
-    "ringhold.v1.KV/Transact": check_transaction,
-    "ringhold.v1.KV/Scan": needs_for_range(Right.READ),
-    "ringhold.v1.KV/DeleteRange": needs_for_range(Right.READ, Right.WRITE),  # its tokens contain keys
-    "ringhold.v1.KV/ListIndexes": needs(Right.CLUSTER_VIEW),
-    "ringhold.v1.KV/Watch": check_watch,
-    "ringhold.v1.KV/Batch": anybody,  # see `run_batch`
-    "ringhold.v1.KV/Resolve": needs_for_key(Right.WRITE),
-    "ringhold.v1.Cluster/Topology": anybody,  # clients need it to find the leader of a key
-    "ringhold.v1.Cluster/Status": needs(Right.CLUSTER_VIEW),
-    "ringhold.v1.Cluster/Explain": needs_for_key(Right.READ),
-    "ringhold.v1.Cluster/Change": needs(Right.CLUSTER_CHANGE),
-    "ringhold.v1.Cluster/Scrub": needs(Right.CLUSTER_CHANGE),
-    "ringhold.v1.Auth/WhoAmI": anybody,
-    "ringhold.v1.Auth/ListAccess": needs(Right.ADMIN),
-    "ringhold.v1.Auth/ChangeAccess": needs(Right.ADMIN),
-    "api.DistributedStorageEngine/Get": needs_for_key(Right.READ),
-    "api.DistributedStorageEngine/Set": needs_for_key(Right.WRITE),
-    "api.DistributedStorageEngine/Delete": needs_for_key(Right.WRITE),
-    "api.DistributedStorageEngine/GetByIndex": lambda permissions, request: require(
-        permissions, Right.QUERY, request.index.encode()
-    ),
-    "/metrics": needs(Right.METRICS),
-}
-"""The check of each gRPC method and HTTP path for clients."""
-
-OWNED_METHODS: Final = (
-    *(f"ringhold.v1.KV/{name}" for name in ("Set", "Delete", "Increment", "Touch", "Transact", "DeleteRange")),
-    "ringhold.v1.KV/Resolve",
-    "api.DistributedStorageEngine/Set",
-    "api.DistributedStorageEngine/Delete",
-)
-"""Methods besides Batch whose outcomes are stored, each for its user."""
-
-AUDITED: Final = frozenset({"ringhold.v1.Cluster/Change", "ringhold.v1.Cluster/Scrub", "ringhold.v1.Auth/ChangeAccess"})
-"""Methods whose requests are written to the audit log."""
-
-
-@dataclass(frozen=True, slots=True)
-class DeniedOperation:
-    """An operation of a batch that the user may not execute, by its position."""
-
-    position: int
-    error: RingholdError
-
-
-def run_as_user(permissions: Permissions, request: Message, run: Run) -> Awaitable[Message]:
-    """Run a request whose request_id belongs to the user, or whose matches the user must be able to read."""
-    return run(request, permissions)
-
-
-async def run_batch(
-    permissions: Permissions,
-    request: kv_pb2.BatchRequest,
-    run: Run,
-    report_denied: Callable[[RingholdError, int], None] | None = None,
-) -> Message:
-    """Run those operations of a batch that are allowed. Each other one gets the error PERMISSION_DENIED.
-
-    Operations fail one by one because a client may send those of several callers in one batch. `report_denied`
-    gets the first error and the number of denied operations.
-    """
-    denied = [
-        each for at, operation in enumerate(request.operations) if (each := find_denied(permissions, at, operation))
-    ]
-    if not denied:
-        answer: Message = await run(request, permissions)
-        return answer
-    if report_denied is not None:
-        report_denied(denied[0].error, len(denied))
-    positions = {each.position for each in denied}
-    allowed = [each for at, each in enumerate(request.operations) if at not in positions]
-    results: list[kv_pb2.OperationResult] = []
-    if allowed:
-        rest = kv_pb2.BatchRequest(operations=allowed, request_id=request.request_id)
-        results += (await run(rest, permissions)).results
-    for each in denied:  # in ascending order, so that each insertion gets its final position
-        results.insert(each.position, kv_pb2.OperationResult(error=to_operation_error(each.error)))
-    return kv_pb2.BatchResponse(results=results)
-
-
-def find_denied(permissions: Permissions, position: int, operation: kv_pb2.Operation) -> DeniedOperation | None:
-    """None if the user may execute the operation. The gateway rejects an empty one."""
-    kind = operation.WhichOneof("kind")
-    if kind is None:
-        return None
+def denial_of(
+    operation: kv_pb2.Operation, permissions: Permissions, checks: Mapping[str, Check]
+) -> RingholdError | None:
+    """None if the user may execute an operation of a batch or a transaction. The gateway rejects an empty one."""
     try:
-        RIGHTS_IN_BATCH[kind](permissions, getattr(operation, kind))
+        if kind := operation.WhichOneof("kind"):
+            checks[kind](permissions, getattr(operation, kind))
     except RingholdError as error:
-        return DeniedOperation(position, error)
+        return error
     return None
-
-
-async def run_query(
-    permissions: Permissions, request: kv_pb2.GetByIndexRequest, run: Run, *, secrets: ClusterSecrets
-) -> Any:
-    """Run an index query for the matches whose keys the user may read."""
-    return await run_with_encrypted_tokens(permissions, request, lambda each: run(each, permissions), secrets=secrets)
-
-
-async def run_with_encrypted_tokens(
-    _permissions: Permissions, request: Any, run: Run, *, secrets: ClusterSecrets
-) -> Any:
-    """Run a request whose page tokens may contain a key that the user may not read."""
-    if request.page_token:
-        request.page_token = decrypt_token(request.page_token, secrets)
-    answer = await run(request)
-    if answer.next_page_token:
-        answer.next_page_token = encrypt_token(answer.next_page_token, secrets)
-    return answer
 
 
 def keep_allowed(permissions: Permissions, right: Right, items: MutableSequence[Any]) -> None:
@@ -237,26 +135,3 @@ def keep_allowed(permissions: Permissions, right: Right, items: MutableSequence[
     if len(allowed) < len(items):
         del items[:]
         items.extend(allowed)
-
-
-async def describe_user(permissions: Permissions, _request: Message, _run: Run) -> Message:
-    """The answer to WhoAmI if there are users."""
-    grants = [Grant(right, prefix) for right, prefixes in permissions.prefixes.items() for prefix in prefixes]
-    return auth_pb2.WhoAmIResponse(
-        user=permissions.user,
-        grants=grant_messages(grants),
-        requests_per_s_max=permissions.requests_per_s_max,
-        written_bytes_per_s_max=permissions.written_bytes_per_s_max,
-    )
-
-
-def restricted_methods(secrets: ClusterSecrets) -> Mapping[str, Callable[[Permissions, Any, Run], Awaitable[Message]]]:
-    """The methods whose answers depend on the user."""
-    return {
-        **dict.fromkeys(OWNED_METHODS, run_as_user),
-        "ringhold.v1.KV/Batch": run_batch,
-        "ringhold.v1.KV/GetByIndex": partial(run_query, secrets=secrets),
-        "ringhold.v1.KV/ListIndexes": partial(run_with_encrypted_tokens, secrets=secrets),
-        "api.DistributedStorageEngine/GetByIndex": run_as_user,
-        "ringhold.v1.Auth/WhoAmI": describe_user,
-    }

@@ -5,14 +5,34 @@ accepts the tokens of every other one, also while the secret is replaced. `crypt
 which saves its memory on nodes without users.
 """
 
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from copy import copy
+from typing import TYPE_CHECKING, Any
 
 from ....gossip.cluster_secrets import ClusterSecrets, prove
+from ....ring.access import Permissions
 from ...gateway.queries.page_token import invalid_token
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESSIV
+
+
+def with_encrypted_tokens(
+    handler: Callable[[Any, float, Permissions | None], Awaitable[Any]], secrets: ClusterSecrets
+) -> Callable[..., Awaitable[Any]]:
+    """The same handler, but users get its page tokens encrypted."""
+
+    async def handle(request: Any, deadline: float, user: Permissions | None = None) -> Any:
+        if user is not None and request.page_token:
+            request = copy(request)  # REST keeps its request, and shows the token in it
+            request.page_token = decrypt_token(request.page_token, secrets)
+        response = await handler(request, deadline, user)
+        if user is not None and response.next_page_token:
+            response.next_page_token = encrypt_token(response.next_page_token, secrets)
+        return response
+
+    return handle
 
 
 def encrypt_token(token: bytes, secrets: ClusterSecrets) -> bytes:

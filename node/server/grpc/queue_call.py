@@ -14,6 +14,7 @@ from typing import Any, NoReturn
 
 import grpc
 
+from ..access.caller import Caller
 from .completion_queue import (
     CallEnded,
     CallEvent,
@@ -36,7 +37,7 @@ from .completion_queue import (
     send_status,
 )
 from .queue_poller import ignore
-from .reception import Entrance
+from .reception import Entrance, name_of
 
 UNREAD_MESSAGES_MAX = 8
 """Messages of a stream that are received before its handler reads them. More wait at the client."""
@@ -60,7 +61,7 @@ class ServedMethod:
     """A method of a service, with its handler and codecs. A codec that is None leaves the bytes as they are."""
 
     name: str
-    handler: Callable[[Any, grpc.aio.ServicerContext[Any, Any]], Any]
+    handler: Callable[..., Any]
     streams_requests: bool
     streams_responses: bool
     deserialize: Callable[[bytes], Any] | None
@@ -88,6 +89,9 @@ class QueueCall(grpc.aio.ServicerContext[Any, Any]):
     reads_ahead = True
     """Whether messages of a stream are received before the handler reads them."""
     _refusal: Exception | None = None
+    _caller: Caller | None = None
+    """Kept only until the request is there. It refers to this call, and gRPC refuses all calls of a connection on
+    which too many old ones wait for the garbage collector."""
 
     def __init__(self, queue: CompletionQueue, method: ServedMethod, event: CallEvent, running: "RunningCalls") -> None:
         self._queue = queue
@@ -117,9 +121,10 @@ class QueueCall(grpc.aio.ServicerContext[Any, Any]):
             self._start_handler(self._requests())
         elif (entrance := self._method.entrance) is None:
             self.start_receiving()
-        elif error := entrance.callers.check(self):
-            self.refuse(error)
+        elif isinstance(admitted := entrance.callers.admit(self), Exception):
+            self.refuse(admitted)
         else:
+            self._caller = admitted
             entrance.arrivals.begin(self)
 
     def start_receiving(self) -> None:
@@ -134,8 +139,7 @@ class QueueCall(grpc.aio.ServicerContext[Any, Any]):
         self._start_handler(b"")
 
     def caller(self) -> str:
-        assert self._method.entrance is not None
-        return self._method.entrance.callers.caller(self)
+        return name_of(self._caller, self)
 
     def _on_request(self, event: QueueEvent) -> None:
         if self._method.entrance is not None:
@@ -146,6 +150,7 @@ class QueueCall(grpc.aio.ServicerContext[Any, Any]):
         if request is not None:
             self._start_handler(request)
         else:  # the client has sent none, or has gone, or gRPC has refused a message that is too large
+            self._caller = None
             self._finish(grpc.StatusCode.UNIMPLEMENTED, "the method takes exactly one request")
 
     def _start_handler(self, request: "bytes | AsyncIterator[Any]") -> None:
@@ -172,13 +177,13 @@ class QueueCall(grpc.aio.ServicerContext[Any, Any]):
 
     async def _respond(self, request: "bytes | AsyncIterator[Any]") -> bytes | None:
         """Run the handler. Returns the response of a method that has exactly one."""
-        method = self._method
+        method, caller, self._caller = self._method, self._caller, None
         if self._refusal is not None and method.entrance is not None:
             await method.entrance.callers.refuse(self, self._refusal)
         argument = request
         if isinstance(request, bytes) and method.deserialize is not None:
             argument = method.deserialize(request)
-        result = method.handler(argument, self)
+        result = method.handler(argument, self) if caller is None else method.handler(argument, self, caller)
         if not method.streams_responses:
             response = await result
             return self._serialize(response) if self._code is grpc.StatusCode.OK else None

@@ -19,6 +19,7 @@ from ....api.status import to_grpc_status
 from ...memory_budget import MemoryBudget, resident_bytes
 from ...peers.peer_methods import SERVICE as PEER_SERVICE
 from ...peers.unauthenticated_callers import host_of
+from ..access.caller import Caller
 from .arrivals import Arrivals
 from .open_reads import OpenReads
 
@@ -36,17 +37,17 @@ MethodHandler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
 class CallerCheck:
     """What is known about a call before its request. Each function takes the context of the call.
 
-    `check` returns the error of a call that is refused whatever its request is. `caller` says who shares limits.
-    `refuse` ends the call with an error.
+    `admit` returns the error of a call that is refused whatever its request is. Otherwise it returns the `Caller`,
+    which the handler takes as a third argument, or None if the method is open to strangers. `refuse` ends the call with
+    an error.
     """
 
-    check: Callable[[Any], Exception | None]
-    caller: Callable[[Any], str]
+    admit: Callable[[Any], Caller | Exception | None]
     refuse: Callable[[Any, Exception], Awaitable[NoReturn]]
 
 
 class ClientMethod:
-    """One of grpc's method handlers, and the check of its callers. A stream of requests must check them itself."""
+    """One of grpc's method handlers, and the check of its callers."""
 
     def __init__(self, handler: MethodHandler, callers: CallerCheck) -> None:
         self._handler = handler
@@ -70,7 +71,12 @@ async def refuse_stranger(context: Any, error: Exception) -> NoReturn:
     raise error
 
 
-STRANGERS = CallerCheck(lambda _: None, lambda context: host_of(context.peer()), refuse_stranger)
+STRANGERS = CallerCheck(lambda _: None, refuse_stranger)
+
+
+def name_of(caller: Caller | None, context: Any) -> str:
+    """Who shares the room for arriving messages."""
+    return host_of(context.peer()) if caller is None else caller.name
 
 
 class Reception(grpc.aio.ServerInterceptor):
@@ -95,11 +101,13 @@ class Reception(grpc.aio.ServerInterceptor):
         context_type = PeerContext if path.startswith(f"/{PEER_SERVICE}/") else GuardedContext
 
         async def serve(_: object, context: Any) -> Any:
-            guarded = context_type(context=context, entrance=entrance, deserialize=deserialize)
-            if found.request_streaming:
-                result = handler(guarded.requests(), guarded)
-            else:
-                result = handler(await guarded.only_request(), context)
+            if isinstance(caller := entrance.callers.admit(context), Exception):
+                await entrance.callers.refuse(context, caller)
+            guarded = context_type(context=context, entrance=entrance, caller=caller, deserialize=deserialize)
+            given = (
+                (guarded.requests(), guarded) if found.request_streaming else (await guarded.only_request(), context)
+            )
+            result = handler(*given) if caller is None else handler(*given, caller)
             if not isasyncgen(result):
                 return await result
             async with aclosing(result) as responses:
@@ -120,7 +128,10 @@ class Reception(grpc.aio.ServerInterceptor):
 class GuardedContext:
     """The context of a call, whose reads wait for room."""
 
-    def __init__(self, *, context: Any, entrance: Entrance, deserialize: Callable[[bytes], Any] | None) -> None:
+    def __init__(
+        self, *, context: Any, entrance: Entrance, caller: Caller | None, deserialize: Callable[[bytes], Any] | None
+    ) -> None:
+        self._caller = caller
         self._context = context
         self._entrance = entrance
         self._deserialize = deserialize
@@ -134,8 +145,6 @@ class GuardedContext:
             self._context.reads_ahead = is_allowed
 
     async def only_request(self) -> Any:
-        if error := self._entrance.callers.check(self._context):
-            await self._entrance.callers.refuse(self._context, error)
         if (request := await self.read()) is grpc.aio.EOF:
             await self._context.abort(grpc.StatusCode.UNIMPLEMENTED, "the method takes exactly one request")
         return request
@@ -147,7 +156,7 @@ class GuardedContext:
     async def read(self) -> Any:
         """The next message; grpc.aio.EOF at the end. Aborts the call if there is no room."""
         try:
-            message = await StreamArrival(self._context, self._entrance).receive()
+            message = await StreamArrival(context=self._context, entrance=self._entrance, caller=self._caller).receive()
         except Overloaded as error:
             await self._entrance.callers.refuse(self._context, error)
         return self._deserialize(message) if self._deserialize and message is not grpc.aio.EOF else message
@@ -169,7 +178,8 @@ class PeerContext(GuardedContext):
 class StreamArrival:
     """The next message of a stream, as an `Arrival`."""
 
-    def __init__(self, context: Any, entrance: Entrance) -> None:
+    def __init__(self, *, context: Any, entrance: Entrance, caller: Caller | None) -> None:
+        self._caller = caller
         self._context = context
         self._entrance = entrance
         self._message: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
@@ -203,4 +213,4 @@ class StreamArrival:
             self._message.set_exception(error)
 
     def caller(self) -> str:
-        return self._entrance.callers.caller(self._context)
+        return name_of(self._caller, self._context)

@@ -1,15 +1,13 @@
 """Serves a request: finds its route, checks who sends it, receives its body, and sends the answer.
 
-Rights, limits and metrics are those of the gRPC method that the route calls. This module adds only what HTTP needs.
+The dispatcher applies the rights, limits and metrics of the route's method. This module adds only what HTTP needs.
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, NamedTuple
 
-import grpc
 import msgspec
 from aiohttp import HttpVersion11, web
 from aiohttp.http import HttpProcessingError
@@ -17,11 +15,11 @@ from aiohttp.http import HttpProcessingError
 from ....api.durations import parse_duration
 from ....api.errors import CLUSTER_ID_KEY, Reason, RingholdError, error_for
 from ....api.limits import Limits, too_large
-from ..calls import GrpcCalls
-from ..services import KV
+from ..dispatcher import Dispatcher
+from ..methods import KV, METHODS, Method
 from ..unread_answers import SMALL_ANSWER_BYTES_MAX
 from .browsers import PROTECTIVE_HEADERS, BrowserPolicy
-from .call import MethodHandler, RestCall
+from .call import RestCall
 from .events import retry_response
 from .parameters import CLUSTER_ID
 from .parsing import ParameterParser
@@ -31,8 +29,6 @@ from .routes import JSON_TYPE, ROUTES, Route
 PREFIX = "/v1/"
 NO_METHOD = "REST"
 """Stands for the method in the metrics of a request that has none."""
-
-WATCH = f"{KV}/Watch"
 
 PREFLIGHT_S = 600
 """How long a browser may remember which requests are allowed."""
@@ -49,29 +45,11 @@ def check_whole_body(name: str, value: str) -> None:
         raise error_for(Reason.ENCODING_UNSUPPORTED, f"a body that is compressed by {name.title()} is not accepted")
 
 
-class MethodLookup(NamedTuple):
-    """What gRPC's services need to find the handler of a method."""
-
-    method: str
-    invocation_metadata: tuple[()] = ()
-
-
 @dataclass(frozen=True, slots=True)
 class ServedRoute:
-    """A route with the gRPC method that it calls. `handler` is None if there is none."""
-
     route: Route
     parser: ParameterParser
-    method: str
-    handler: MethodHandler | None
-
-
-def serve(route: Route, services: Sequence[Any]) -> ServedRoute:
-    if not route.rpc:
-        return ServedRoute(route, ParameterParser(route), NO_METHOD, None)
-    method = f"{KV}/{route.rpc}"
-    (found,) = filter(None, (service.service(MethodLookup(f"/{method}")) for service in services))
-    return ServedRoute(route, ParameterParser(route), method, found.unary_unary or found.stream_stream)
+    method: Method | None
 
 
 def is_rest(path: str) -> bool:
@@ -80,22 +58,18 @@ def is_rest(path: str) -> bool:
 
 
 class RestApi:
-    """`services` are those of the gRPC server, which `calls` has built.
-
-    With `needs_certificate`, clients without a certificate are refused, as on the gRPC port.
-    """
+    """With `needs_certificate`, clients without a certificate are refused, as on the gRPC port."""
 
     def __init__(
         self,
         *,
-        calls: GrpcCalls,
-        services: Sequence[grpc.GenericRpcHandler],
+        dispatcher: Dispatcher,
         cluster_id: Callable[[], str],
         limits: Limits,
         browsers: BrowserPolicy,
         needs_certificate: bool,
     ) -> None:
-        self._calls = calls
+        self._dispatcher = dispatcher
         self._cluster_id = cluster_id
         self._limits = limits
         self._browsers = browsers
@@ -104,13 +78,14 @@ class RestApi:
         """By the path up to its parameter, and by the HTTP method."""
         for route in ROUTES:
             by_method = self._routes.setdefault(route.path.partition("{")[0], {})
-            by_method[route.method] = serve(route, services)
+            method = METHODS[f"{KV}/{route.rpc}"] if route.rpc else None
+            by_method[route.method] = ServedRoute(route, ParameterParser(route), method)
             if route.method == "GET":
                 by_method["HEAD"] = by_method["GET"]  # RFC 9110, section 9.1
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         """Answer a request whose path `is_rest`."""
-        call, method, caller = RestCall(request, self._limits), NO_METHOD, ""
+        call, method = RestCall(request=request, dispatcher=self._dispatcher, limits=self._limits), None
         response: web.StreamResponse
         try:
             self._check_headers(call)
@@ -121,13 +96,13 @@ class RestApi:
             if served is None:
                 return self._answer_without_route(call, path[:end])
             method = served.method
-            given = served.parser.parse(path[end:], url.raw_query_string, call.metadata)
+            given = served.parser.parse(path[end:], url.raw_query_string, call.request_headers)
             if given.timeout:
                 call.timeout_s = min(parse_duration(given.timeout).total_seconds(), self._limits.deadline_max_s)
-            if served.handler is not None:
-                call.handler, caller = served.handler, self._calls.identify(method, call)
+            if method is not None:
+                call.admit(method)
                 if request.body_exists:
-                    call.body = await self._receive(call, served.route, caller)
+                    call.body = await self._receive(call, served.route)
             answer = await served.route.handler(call, given)
             if isinstance(answer, web.StreamResponse):
                 response = answer
@@ -136,8 +111,8 @@ class RestApi:
                 response = web.Response(body=body, headers=call.headers, content_type=JSON_TYPE)
         except RingholdError as error:
             if not call.is_counted:
-                self._calls.counters.count(method, error.reason)
-            retry = retry_response(call, error) if method == WATCH else None
+                self._dispatcher.counters.count(method.name if method else NO_METHOD, error.reason)
+            retry = retry_response(call, error) if method and method.kind == "watch" else None
             response = problem_response(error, call.headers) if retry is None else retry
             if not request.content.is_eof() or error.reason == Reason.DRAINING:
                 response.force_close()  # the rest of the body may never come; a new connection may reach another node
@@ -145,8 +120,8 @@ class RestApi:
         finally:
             call.release()
         size = response.content_length or 0
-        if size > SMALL_ANSWER_BYTES_MAX and caller:
-            await self._send_counted(call, response, size, caller)
+        if size > SMALL_ANSWER_BYTES_MAX and method:
+            await self._send_counted(call, response, size)
         return response
 
     def _check_headers(self, call: RestCall) -> None:
@@ -167,7 +142,7 @@ class RestApi:
             elif lower == CLUSTER_ID_KEY and not value.isascii():
                 raise malformed(f"the header {CLUSTER_ID} is not the id of a cluster")
             else:
-                call.metadata.append((lower, value))
+                call.request_headers.append((lower, value))
         if size > self._limits.metadata_bytes_max:
             raise too_large(Reason.MESSAGE_TOO_LARGE, "the section of headers", size, self._limits.metadata_bytes_max)
         if cluster_id := self._cluster_id():
@@ -189,7 +164,7 @@ class RestApi:
             ]
         return web.Response(status=204, headers=call.headers)
 
-    async def _receive(self, call: RestCall, route: Route, caller: str) -> bytes:
+    async def _receive(self, call: RestCall, route: Route) -> bytes:
         """The body. Until the method is called, it counts like an answer that is not read. Raises RingholdError."""
         request, limits = call.request, self._limits
         if route.body is bytes:
@@ -201,7 +176,7 @@ class RestApi:
         announced = request.content_length
         if announced is not None and announced > bytes_max:
             raise too_large(reason, what, announced, bytes_max)
-        self._calls.admit_body(announced or bytes_max, caller, call)
+        call.held = self._dispatcher.hold_body(announced or bytes_max, call.caller)
         body = bytearray()
         try:
             async with asyncio.timeout(call.timeout_s):
@@ -218,9 +193,9 @@ class RestApi:
             raise malformed("the body is incomplete, or its chunks are not valid") from error
         return bytes(body)
 
-    async def _send_counted(self, call: RestCall, response: web.StreamResponse, size: int, caller: str) -> None:
+    async def _send_counted(self, call: RestCall, response: web.StreamResponse, size: int) -> None:
         """Send a large answer. Until it has left, it counts against the caller's share of the memory."""
-        self._calls.hold(size, caller, call)
+        call.held = self._dispatcher.hold(size, call.caller)
         try:
             with suppress(ConnectionError):  # aiohttp gets it again when it ends the request
                 await response.prepare(call.request)

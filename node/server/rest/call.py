@@ -1,93 +1,85 @@
-"""An HTTP request as the context of gRPC calls, so that the handlers of server/calls.py serve it like any other."""
+"""One HTTP request on its way through a route, which calls the dispatcher through it."""
 
-import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import Any, NoReturn, TypeAlias, TypeVar
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from typing import Any
 
 from aiohttp import web
 from google.protobuf.message import Message
 
+from ....api.errors import RingholdError
 from ....api.limits import Limits
-from ....api.status import ErrorStatus
+from ....api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
 from ...tls.credentials import uris_in
+from ...tls.subject import Subject
+from ..access.caller import Caller
+from ..dispatcher import Dispatcher, Release
+from ..methods import Method
+from ..unread_answers import SMALL_ANSWER_BYTES_MAX
 
-Response = TypeVar("Response", bound=Message)
-MethodHandler: TypeAlias = Callable[[bytes | AsyncIterator[bytes], "RestCall"], Awaitable[Any]]
-"""The handler of a gRPC method. It returns the encoded response to an encoded request, or reads and writes several."""
+
+def http_caller(request: web.BaseRequest, headers: Iterable[tuple[str, str]]) -> Caller:
+    def address() -> str:
+        host = (request.remote or "").removeprefix("::ffff:")
+        port = (request.protocol.peername or ("", 0))[1]
+        return f"ipv6:%5B{host}%5D:{port}" if ":" in host else f"ipv4:{host}:{port}"
+
+    return Caller(
+        headers,
+        address,
+        certificate=lambda: Subject.find(uris_in(request.get_extra_info("peercert"))),
+        has_gone=lambda: request.transport is None or request.transport.is_closing(),
+    )
 
 
 class RestCall:
-    """One HTTP request. `headers` are those of its answer so far."""
+    """`headers` are those of the response so far. `held` gives back the room of the body, or of the last response."""
 
-    has_unsent_answers = False
-    """A connection waits until each answer has left, so small ones can't accumulate."""
+    caller: Caller
+    _method: Method
 
-    handler: MethodHandler
-    write: Callable[[bytes], Awaitable[None]]
-
-    def __init__(self, request: web.BaseRequest, limits: Limits) -> None:
+    def __init__(self, *, request: web.BaseRequest, dispatcher: Dispatcher, limits: Limits) -> None:
         self.request = request
         self.limits = limits
-        self.metadata: list[tuple[str, str]] = []
+        self.request_headers: list[tuple[str, str]] = []
         self.headers: list[tuple[str, str]] = []
         self.body = b""
+        self.timeout_s = limits.deadline_default_s
+        self.held: Release | None = None
         self.is_counted = False
         """Whether the metrics have the error of this request."""
-        self.timeout_s = limits.deadline_default_s
-        self._called_at = 0.0
-        self._done_callbacks: list[Callable[[Any], object]] = []
+        self._dispatcher = dispatcher
 
-    async def run(self, request: Message, response_type: type[Response]) -> Response:
-        """Call the method of the route. It counts the request from now on. Raises RingholdError."""
+    def admit(self, method: Method) -> None:
+        """Comes before the body is received, and before `run` and `watch`. Raises RingholdError."""
+        self._method, self.caller = method, http_caller(self.request, self.request_headers)
+        self._dispatcher.admit(method, self.caller)
+
+    async def run(self, request: Message) -> Any:
+        """The response of the route's method. Raises RingholdError."""
         self.release()
-        self._called_at = asyncio.get_running_loop().time()
-        return response_type.FromString(await self.handler(request.SerializeToString(), self))
+        try:
+            response = await self._dispatcher.call(self._method, request, self.caller, self.timeout_s)
+        except RingholdError:
+            self.is_counted = True
+            raise
+        # A connection waits until each response has left, so small ones can't accumulate.
+        if (size := response.ByteSize()) > SMALL_ANSWER_BYTES_MAX:
+            self.held = self._dispatcher.hold(size, self.caller)
+        return response
 
-    async def run_stream(self, request: Message, write: Callable[[bytes], Awaitable[None]]) -> None:
-        """Call the method of the route, and pass each encoded response to `write`. Raises RingholdError."""
+    async def watch(self, request: WatchRequest, write: Callable[[WatchResponse], Awaitable[None]]) -> None:
+        """Pass each response of one watch to `write`. Raises RingholdError."""
 
-        async def requests() -> AsyncIterator[bytes]:
-            yield request.SerializeToString()
+        async def requests() -> AsyncIterator[WatchRequest]:
+            yield request
 
         self.release()
-        self.write = write
-        await self.handler(requests(), self)
+        self.is_counted = True
+        with self._dispatcher.watch(self._method, self.caller) as call:
+            self.held = call.forget_unsent
+            await call.run(requests(), write, encoded=False)
 
     def release(self) -> None:
-        """Give back the room that the request and its responses have had so far."""
-        while self._done_callbacks:
-            self._done_callbacks.pop()(self)
-
-    # What the handlers of gRPC methods use
-
-    def invocation_metadata(self) -> Sequence[tuple[str, str]]:
-        return self.metadata
-
-    def time_remaining(self) -> float:
-        return self.timeout_s - (asyncio.get_running_loop().time() - self._called_at)
-
-    def peer(self) -> str:
-        """In gRPC's notation, so that both protocols count as one caller."""
-        host = (self.request.remote or "").removeprefix("::ffff:")
-        port = (self.request.protocol.peername or ("", 0))[1]
-        return f"ipv6:%5B{host}%5D:{port}" if ":" in host else f"ipv4:{host}:{port}"
-
-    def auth_context(self) -> Mapping[str, Iterable[bytes]]:
-        return {"peer_uri": [uri.encode() for uri in uris_in(self.request.get_extra_info("peercert"))]}
-
-    def add_done_callback(self, callback: Callable[[Any], object]) -> None:
-        self._done_callbacks.append(callback)
-
-    def done(self) -> bool:
-        """Whether the client has gone."""
-        transport = self.request.transport
-        return transport is None or transport.is_closing()
-
-    async def send_initial_metadata(self, _metadata: object) -> None:
-        """The headers wait for the first response, so that an early error has its own HTTP status."""
-
-    async def abort_with_status(self, status: object) -> NoReturn:
-        """Raises the error in the status."""
-        assert isinstance(status, ErrorStatus), "the handlers abort calls only with errors of api/errors.py"
-        self.is_counted = True
-        raise status.error
+        held, self.held = self.held, None
+        if held is not None:
+            held()

@@ -30,9 +30,8 @@ async def stream_events(call: RestCall, request: kv_pb2.WatchRequest, duration_s
     stream, last_token = web.StreamResponse(headers=[*call.headers, *STREAM_HEADERS]), b""
     end, is_head = asyncio.timeout(None), call.request.method == "HEAD"
 
-    async def write(encoded: bytes) -> None:
+    async def write(page: kv_pb2.WatchResponse) -> None:
         nonlocal last_token
-        page = kv_pb2.WatchResponse.FromString(encoded)
         event = b":\n" if page.token == last_token else b"id: %s\n" % token_text(page.token).encode()
         if page.changes:
             changes = await answers.in_slices(answers.change_json, page.changes)
@@ -46,7 +45,7 @@ async def stream_events(call: RestCall, request: kv_pb2.WatchRequest, duration_s
 
     try:
         async with end:
-            await call.run_stream(request, write)
+            await call.watch(request, write)
     except RingholdError as error:
         if not stream.prepared:
             raise

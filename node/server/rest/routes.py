@@ -44,7 +44,7 @@ async def get(call: RestCall, given: parameters.GetParameters) -> web.Response |
     """
     key = raw_bytes(given.key)
     request = kv_pb2.GetRequest(key=key, consistency=requests.consistency_of(stale=given.stale))
-    record = await call.run(request, kv_pb2.GetResponse)
+    record = await call.run(request)
     if given.if_match and not has_tag(given.if_match, record.version):
         message = f"the condition is not met: the key has version {record.version}"
         raise error_for(Reason.CONDITION_NOT_MET, message, {"current_version": str(record.version)})
@@ -69,7 +69,7 @@ async def put(call: RestCall, given: parameters.SetParameters) -> models.ResultJ
         return_previous=given.return_previous,
         **requests.with_keep_ttl(requests.mutation_fields(given), given.keep_ttl),
     )
-    return mutation_answer(call, given, await call.run(request, kv_pb2.SetResponse))
+    return mutation_answer(call, given, await call.run(request))
 
 
 async def delete(call: RestCall, given: parameters.DeleteParameters) -> models.ResultJson:
@@ -78,7 +78,7 @@ async def delete(call: RestCall, given: parameters.DeleteParameters) -> models.R
     Succeeds if there is none.
     """
     request = kv_pb2.DeleteRequest(return_previous=given.return_previous, **requests.mutation_fields(given))
-    return mutation_answer(call, given, await call.run(request, kv_pb2.DeleteResponse))
+    return mutation_answer(call, given, await call.run(request))
 
 
 async def increment(call: RestCall, given: parameters.IncrementParameters) -> models.ResultJson:
@@ -88,13 +88,13 @@ async def increment(call: RestCall, given: parameters.IncrementParameters) -> mo
     """
     fields = requests.with_ttl_if_new(requests.mutation_fields(given), requests.ttl_ms(given.ttl))
     request = kv_pb2.IncrementRequest(delta=given.by, return_previous=given.return_previous, **fields)
-    return mutation_answer(call, given, await call.run(request, kv_pb2.IncrementResponse))
+    return mutation_answer(call, given, await call.run(request))
 
 
 async def touch(call: RestCall, given: parameters.TouchParameters) -> models.ResultJson:
     """Replace or remove the TTL of a record."""
     request = kv_pb2.TouchRequest(ttl_ms=requests.ttl_ms(given.ttl), **requests.mutation_fields(given))
-    return mutation_answer(call, given, await call.run(request, kv_pb2.TouchResponse))
+    return mutation_answer(call, given, await call.run(request))
 
 
 def mutation_answer(
@@ -116,7 +116,7 @@ async def resolve(call: RestCall, given: parameters.ResolveParameters) -> models
     """
     key, request_id = raw_bytes(given.key), requests.request_id_of(given.request_id)
     request = kv_pb2.ResolveRequest(key=key, request_id=request_id, anchor=given.anchor)
-    return answers.resolution_json(key, await call.run(request, kv_pb2.ResolveResponse))
+    return answers.resolution_json(key, await call.run(request))
 
 
 async def json_body(call: RestCall, model: type[requests.Model]) -> requests.Model:
@@ -137,7 +137,7 @@ async def batch(call: RestCall, given: parameters.BatchParameters) -> models.Res
         raise requests.anchor_missing("the field anchor of each mutation")
     operations = await answers.in_slices(partial(requests.operation_of, limits=call.limits), body.operations)
     request = kv_pb2.BatchRequest(operations=operations, request_id=requests.request_id_of(given.request_id))
-    response = await call.run(request, kv_pb2.BatchResponse)
+    response = await call.run(request)
     executed = zip(operations, response.results, strict=True)
     return models.ResultsJson(results=await answers.in_slices(answers.result_json, executed))
 
@@ -152,7 +152,7 @@ async def transact(call: RestCall, given: parameters.TransactionParameters) -> m
         otherwise=await answers.in_slices(convert, body.otherwise),
         **requests.identity_fields(given),
     )
-    response = await call.run(request, kv_pb2.TransactResponse)
+    response = await call.run(request)
     call.headers.append((ANCHOR, str(response.header.log_time_ms)))
     executed = zip(request.then if response.succeeded else request.otherwise, response.results, strict=True)
     results = await answers.in_slices(answers.result_json, executed)
@@ -169,7 +169,7 @@ async def scan(call: RestCall, given: parameters.ScanParameters) -> models.Recor
         consistency=requests.consistency_of(stale=given.stale),
         **requests.key_selection(given),
     )
-    page = await call.run(request, kv_pb2.ScanResponse)
+    page = await call.run(request)
     answer = models.RecordsJson(
         records=await answers.in_slices(answers.key_json if given.keys_only else answers.record_json, page.records),
         missing_partitions=list(page.missing_partitions),
@@ -184,7 +184,7 @@ async def find(call: RestCall, given: parameters.QueryParameters) -> models.Matc
     request = requests.query_of(given)
     request.descending, request.limit = given.desc, given.limit
     request.with_records, request.allow_partial = given.values, given.allow_partial
-    page = await call.run(request, kv_pb2.GetByIndexResponse)
+    page = await call.run(request)
     answer = models.MatchesJson(
         matches=await answers.in_slices(answers.match_json, page.matches),
         examined=page.examined,
@@ -203,7 +203,7 @@ async def pages(call: RestCall, request: Any, page_type: type[Page]) -> AsyncIte
     now, timeout_s = asyncio.get_running_loop().time, call.timeout_s
     deadline = now() + timeout_s
     while True:
-        page = await call.run(request, page_type)
+        page = await call.run(request)
         request.page_token = page.next_page_token
         yield page
         call.timeout_s = deadline - now()

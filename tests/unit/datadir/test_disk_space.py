@@ -37,7 +37,7 @@ from ringhold.node.peers.unauthenticated_callers import RefusedCallers
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.event_loop import idle_s
 from ringhold.node.server.admission import Admission
-from ringhold.node.server.calls import CallCounters
+from ringhold.node.server.dispatcher import CallCounters
 from ringhold.node.server.metrics import NodeCollector, registry
 from ringhold.node.server.unread_answers import UnreadAnswers
 from ringhold.node.storage.engine import EngineFailed

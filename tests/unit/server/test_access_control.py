@@ -2,12 +2,12 @@
 
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from hashlib import sha256
 from typing import Any
 
 import pytest
 from google.protobuf.message import Message
+from support.call_server import plain_caller
 
 from ringhold.api.errors import AccessDenied, InvalidRequest, RingholdError, Unavailable, error_for
 from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
@@ -15,9 +15,10 @@ from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.server.access.access_control import AccessControl
 from ringhold.node.server.access.authentication import Authentication
-from ringhold.node.server.access.rights import CHECKS, run_batch, run_query
-from ringhold.node.tls.subject import Subject
-from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User
+from ringhold.node.server.access.caller import Caller
+from ringhold.node.server.access.token_cipher import with_encrypted_tokens
+from ringhold.node.server.methods import METHODS, METRICS, Method
+from ringhold.ring.access import AccessRules, Grant, Permissions, Right, Role, Token, User
 
 SECRETS = {"root": "of root", "shop": "of the shop"}
 RULES = AccessRules().changed(
@@ -59,22 +60,20 @@ UNREADABLE_SCANS = (
 """For the role `shop`, which may read `orders/`."""
 
 
-@dataclass
-class Caller:
-    """The context of a gRPC call."""
+POLICIES = {**METHODS, "/metrics": METRICS}
 
-    token: str = ""
-    address: str = "ipv4:10.0.0.1:5000"
-    certificate: str = ""
 
-    def invocation_metadata(self) -> tuple[tuple[str, str | bytes], ...]:
-        return (("user-agent", "x"), *([("authorization", f"Bearer {self.token}")] if self.token else []))
+def authorize(access: AccessControl, method: str, request: Message | None, caller: Caller) -> Permissions | None:
+    access.identify(POLICIES[method], caller)
+    access.authorize(POLICIES[method], request, caller)
+    return caller.permissions
 
-    def peer(self) -> str:
-        return self.address
 
-    def auth_context(self) -> dict[str, list[bytes]]:
-        return {"peer_uri": [self.certificate.encode()]} if self.certificate else {}
+async def run_batch(request: kv_pb2.BatchRequest, run: Any, access: AccessControl | None = None) -> Any:
+    """As the user shop."""
+    access, caller = access or access_control(RULES), plain_caller(SECRETS["shop"])
+    authorize(access, "ringhold.v1.KV/Batch", request, caller)
+    return await access.run_batch(METHODS["ringhold.v1.KV/Batch"], request, caller, 0, run)
 
 
 def ignore(_event: str, /, **_figures: object) -> None:
@@ -88,7 +87,6 @@ def access_control(
         rules=lambda: rules,
         are_rules_current=lambda: are_rules_current,
         cluster="c",
-        secrets=ClusterSecrets([b"secret"]),
         audit=audit,
         needs_users=needs_users,
         clock=BootClock(),
@@ -142,60 +140,61 @@ def access_control(
 def test_a_user_needs_the_right_of_each_method(method: str, request_: Message, is_allowed: bool) -> None:
     """The key or index of the request decides. The administrator may do everything, a stranger nothing."""
     access = access_control(RULES)
-    assert access.authorize(method, request_, Caller(SECRETS["root"])) is not None
+    assert authorize(access, method, request_, plain_caller(SECRETS["root"])) is not None
     with pytest.raises(AccessDenied) as stranger:
-        access.authorize(method, request_, Caller())
+        authorize(access, method, request_, plain_caller())
     assert stranger.value.reason == "UNAUTHENTICATED"
     if is_allowed:
-        assert access.authorize(method, request_, Caller(SECRETS["shop"])) == SHOP
+        assert authorize(access, method, request_, plain_caller(SECRETS["shop"])) == SHOP
     else:
         with pytest.raises(AccessDenied, match="user shop does not have the right") as refused:
-            access.authorize(method, request_, Caller(SECRETS["shop"]))
+            authorize(access, method, request_, plain_caller(SECRETS["shop"]))
         assert refused.value.reason == "PERMISSION_DENIED"
 
 
-@pytest.mark.parametrize("method", sorted(CHECKS))
+@pytest.mark.parametrize("method", sorted(POLICIES))
 def test_a_node_with_outdated_rules_serves_only_diagnostics(method: str) -> None:
     """An unknown token gets the same error, because it may be new, and the client then tries another node."""
     access = access_control(RULES, are_rules_current=False)
     if method in ("ringhold.v1.Cluster/Status", "ringhold.v1.Cluster/Topology", "/metrics"):
-        assert access.authenticate(method, Caller(SECRETS["root"])) is not None
+        assert authorize(access, method, None, plain_caller(SECRETS["root"])) is not None
         with pytest.raises(AccessDenied):
-            access.authenticate(method, Caller("new"))
+            authorize(access, method, None, plain_caller("new"))
         return
     for token in (SECRETS["root"], "new"):
         with pytest.raises(Unavailable) as refused:
-            access.authorize(method, kv_pb2.GetRequest(), Caller(token))
+            authorize(access, method, kv_pb2.GetRequest(), plain_caller(token))
         assert refused.value.reason == "RULES_OUTDATED"
 
 
 def test_a_certificate_names_the_user() -> None:
     """If there is no token. It must have been issued for a known user of this cluster."""
     access, request = access_control(RULES), kv_pb2.GetRequest(key=b"orders/1")
-    caller = Caller(certificate="ringhold://c/user/shop")
-    assert access.authorize("ringhold.v1.KV/Get", request, caller) == SHOP
-    caller.token = SECRETS["root"]
-    assert access.authorize("ringhold.v1.KV/Get", request, caller) != SHOP
+    caller = plain_caller(certificate="ringhold://c/user/shop")
+    assert authorize(access, "ringhold.v1.KV/Get", request, caller) == SHOP
+    caller = plain_caller(SECRETS["root"], certificate="ringhold://c/user/shop")
+    assert authorize(access, "ringhold.v1.KV/Get", request, caller) != SHOP
     for uri in ("ringhold://c/user/bob", "ringhold://other/user/shop", "ringhold://c/node/shop"):
         with pytest.raises(AccessDenied) as refused:
-            access.authorize("ringhold.v1.KV/Get", request, Caller(certificate=uri))
+            authorize(access, "ringhold.v1.KV/Get", request, plain_caller(certificate=uri))
         assert refused.value.reason == "UNAUTHENTICATED"
-    shop = Subject("c", "user", "shop")
     with pytest.raises(AccessDenied, match="user shop does not have the right metrics"):
-        access.authorize_http("/metrics", (), "10.0.0.1", shop)
+        authorize(access, "/metrics", None, plain_caller(certificate="ringhold://c/user/shop"))
 
 
 def test_a_method_without_a_rule_is_refused() -> None:
     """Forgetting the rule of a new method opens nothing, even for the administrator."""
-    with pytest.raises(KeyError):
-        access_control(RULES).authorize("ringhold.v1.KV/New", kv_pb2.GetRequest(), Caller(SECRETS["root"]))
+    with pytest.raises(TypeError, match="check"):
+        Method("ringhold.v1.KV/New", kv_pb2.GetRequest, lambda node: node.gateway.get)
 
 
 @pytest.mark.parametrize("header", ["Basic x", "Bearer", "Bearer ", "Bearer wrong", "Bearer \u00e4"])
 def test_a_wrong_token_is_refused(header: str) -> None:
     """The error does not repeat it."""
+    caller = plain_caller()
+    caller.headers = [("authorization", header.encode())]
     with pytest.raises(AccessDenied) as refused:
-        Authentication(rules=lambda: RULES).user_of([("authorization", header.encode())], lambda: None)
+        Authentication(cluster="c").identify(caller, RULES)
     assert refused.value.reason == "UNAUTHENTICATED"
     assert "wrong" not in str(refused.value)
 
@@ -204,12 +203,14 @@ def test_a_token_expires() -> None:
     """At the millisecond that it names."""
     rules = RULES.changed([Token(sha256(b"short").digest(), "shop", expires_at_ms=1_000)])
     now_ms = 999
-    authentication = Authentication(rules=lambda: rules, now_ms=lambda: now_ms)
-    headers = [("authorization", "bearer short")]
-    assert authentication.user_of(headers, lambda: None) == SHOP
+    authentication, caller = Authentication(cluster="c", now_ms=lambda: now_ms), plain_caller()
+    caller.headers = [("authorization", "bearer short")]
+    authentication.identify(caller, rules)
+    assert (caller.permissions, authentication.has_expired(caller)) == (SHOP, False)
     now_ms = 1_000
+    assert authentication.has_expired(caller)
     with pytest.raises(AccessDenied, match="the token of user shop has expired"):
-        authentication.user_of(headers, lambda: None)
+        authentication.identify(caller, rules)
 
 
 @pytest.mark.parametrize(
@@ -219,28 +220,28 @@ def test_a_token_expires() -> None:
 def test_the_first_user_is_created_on_the_machine_of_a_node(address: str, is_allowed: bool) -> None:
     """Until then everything else is allowed to everybody. A stranger must not become the administrator."""
     access = access_control(AccessRules())
-    assert access.authorize("ringhold.v1.KV/Get", kv_pb2.GetRequest(key=b"k"), Caller()) is None
+    assert authorize(access, "ringhold.v1.KV/Get", kv_pb2.GetRequest(key=b"k"), plain_caller()) is None
     change = auth_pb2.ChangeAccessRequest()
     if is_allowed:
-        assert access.authorize("ringhold.v1.Auth/ChangeAccess", change, Caller(address=address)) is None
+        assert authorize(access, "ringhold.v1.Auth/ChangeAccess", change, plain_caller(address=address)) is None
     else:
         with pytest.raises(Unavailable, match="on the machine of a node"):
-            access.authorize("ringhold.v1.Auth/ChangeAccess", change, Caller(address=address))
+            authorize(access, "ringhold.v1.Auth/ChangeAccess", change, plain_caller(address=address))
 
 
 def test_other_machines_wait_for_the_first_user() -> None:
     """On a node with TLS that asks for no certificates. Otherwise every stranger could read and change everything."""
     access, request = access_control(AccessRules(), needs_users=True), kv_pb2.GetRequest(key=b"orders/1")
-    assert access.authorize("ringhold.v1.KV/Get", request, Caller(address="ipv4:127.0.0.1:5000")) is None
+    assert authorize(access, "ringhold.v1.KV/Get", request, plain_caller(address="ipv4:127.0.0.1:5000")) is None
     for local in ("127.0.0.1", "::1"):
-        access.authorize_http("/metrics", (), local, None)
+        authorize(access, "/metrics", None, plain_caller(address=local))
     with pytest.raises(Unavailable, match="ringhold user create root"):
-        access.authorize("ringhold.v1.KV/Get", request, Caller())
+        authorize(access, "ringhold.v1.KV/Get", request, plain_caller())
     for other in ("10.0.0.1", "::1:5"):
         with pytest.raises(Unavailable, match="no users yet"):
-            access.authorize_http("/metrics", (), other, None)
+            authorize(access, "/metrics", None, plain_caller(address=other))
     with_users = access_control(RULES, needs_users=True)
-    assert with_users.authorize("ringhold.v1.KV/Get", request, Caller(SECRETS["shop"])) == SHOP
+    assert authorize(with_users, "ringhold.v1.KV/Get", request, plain_caller(SECRETS["shop"])) == SHOP
 
 
 @pytest.mark.parametrize(
@@ -253,15 +254,16 @@ async def test_the_audit_log_has_whole_changes_and_their_outcomes(reason: str | 
     roles = [{"put_role": {"name": f"role-{number}"}} for number in range(50)]
     change = auth_pb2.ChangeAccessRequest(operations=[*roles, {"put_token": {"user": "shop", "sha256": b"x" * 32}}])
 
-    async def run(author):
+    async def run(_request, _deadline, author):
         assert (author.user, author.token_id) == ("root", sha256(SECRETS["root"].encode()).hexdigest()[:12])
         if reason:
             raise error_for(reason, "no")
         return auth_pb2.ChangeAccessResponse(epoch=3)
 
-    method, caller = "ringhold.v1.Auth/ChangeAccess", Caller(SECRETS["root"])
+    method, caller = "ringhold.v1.Auth/ChangeAccess", plain_caller(SECRETS["root"])
+    authorize(access, method, change, caller)
     with suppress(RingholdError):
-        await access.run_change(method, access.authorize(method, change, caller), change, caller, run)
+        await access.run_change(METHODS[method], change, caller, 0, run)
     allowed, ended = (dict(events)[name] for name in ("request_allowed", "change_ended"))
     assert len(events) == 2
     assert 'put_token { user: "shop" }' in allowed["operation"]
@@ -273,12 +275,12 @@ async def test_the_audit_log_has_refusals_also_in_batches() -> None:
     """Repeated refusals are counted, not logged."""
     events: list[tuple[str, dict[str, Any]]] = []
     access = access_control(RULES, lambda event, /, **figures: events.append((event, figures)))
-    caller, batch = Caller(SECRETS["shop"]), kv_pb2.BatchRequest(operations=[{"get": {"key": b"users/1"}}] * 2)
-    access.authorize("ringhold.v1.KV/Get", kv_pb2.GetRequest(key=b"orders/1"), caller)
+    caller, batch = plain_caller(SECRETS["shop"]), kv_pb2.BatchRequest(operations=[{"get": {"key": b"users/1"}}] * 2)
+    authorize(access, "ringhold.v1.KV/Get", kv_pb2.GetRequest(key=b"orders/1"), caller)
     for _ in range(3):
         with pytest.raises(AccessDenied):
-            access.authorize("ringhold.v1.Auth/ChangeAccess", auth_pb2.ChangeAccessRequest(), caller)
-        await access.run_restricted("ringhold.v1.KV/Batch", SHOP, batch, caller, pytest.fail)
+            authorize(access, "ringhold.v1.Auth/ChangeAccess", auth_pb2.ChangeAccessRequest(), caller)
+        await run_batch(batch, pytest.fail, access)
     assert [(event, figures["user"], figures.get("operations")) for event, figures in events] == [
         ("request_refused", "shop", None),
         ("request_refused", "shop", 2),
@@ -290,7 +292,7 @@ async def test_operations_of_a_batch_are_refused_one_by_one() -> None:
     """Clients send the operations of several callers together. The others keep their order and the request_id."""
     sent: list[kv_pb2.BatchRequest] = []
 
-    async def run(request: kv_pb2.BatchRequest, _user) -> kv_pb2.BatchResponse:
+    async def run(request: kv_pb2.BatchRequest, _deadline, _user) -> kv_pb2.BatchResponse:
         sent.append(request)
         results = [kv_pb2.OperationResult(get=kv_pb2.GetResponse(value=each.get.key)) for each in request.operations]
         return kv_pb2.BatchResponse(results=results)
@@ -299,14 +301,14 @@ async def test_operations_of_a_batch_are_refused_one_by_one() -> None:
     request = kv_pb2.BatchRequest(
         operations=[kv_pb2.Operation(get=kv_pb2.GetRequest(key=key)) for key in keys], request_id=b"id"
     )
-    answer: Any = await run_batch(SHOP, request, run)
+    answer: Any = await run_batch(request, run)
     assert [result.get.value or result.error.reason for result in answer.results] == [
         "PERMISSION_DENIED", b"orders/1", "PERMISSION_DENIED", "PERMISSION_DENIED", b"orders/2",
     ]  # fmt: skip
     assert sent[0].request_id == b"id"
     del request.operations[:]
     request.operations.add().set.key = b"orders/1"
-    refused: Any = await run_batch(SHOP, request, run)
+    refused: Any = await run_batch(request, run)
     assert refused.results[0].error.message == "user shop does not have the right write 'orders/1'"
     assert len(sent) == 1
 
@@ -314,13 +316,13 @@ async def test_operations_of_a_batch_are_refused_one_by_one() -> None:
 async def test_an_increment_in_a_batch_needs_both_rights() -> None:
     """It returns the number, and changes it."""
 
-    async def run(request: kv_pb2.BatchRequest, _user) -> kv_pb2.BatchResponse:
+    async def run(request: kv_pb2.BatchRequest, _deadline, _user) -> kv_pb2.BatchResponse:
         results = [kv_pb2.OperationResult(increment=kv_pb2.IncrementResponse(number=1)) for _ in request.operations]
         return kv_pb2.BatchResponse(results=results)
 
     keys = [b"orders/1", b"orders/new/1", b"log/1"]
     operations = [kv_pb2.Operation(increment=kv_pb2.IncrementRequest(key=key)) for key in keys]
-    answer: Any = await run_batch(SHOP, kv_pb2.BatchRequest(operations=operations), run)
+    answer: Any = await run_batch(kv_pb2.BatchRequest(operations=operations), run)
     assert [result.error.message or result.increment.number for result in answer.results] == [
         "user shop does not have the right write 'orders/1'",
         1,
@@ -331,12 +333,13 @@ async def test_an_increment_in_a_batch_needs_both_rights() -> None:
 async def test_a_page_token_does_not_show_its_key() -> None:
     """It may be one that the user may not read. Any node that accepts the cluster secret continues the query."""
 
-    async def run(request: kv_pb2.GetByIndexRequest, _user) -> kv_pb2.GetByIndexResponse:
+    async def run(request: kv_pb2.GetByIndexRequest, _deadline, _user) -> kv_pb2.GetByIndexResponse:
         return kv_pb2.GetByIndexResponse(next_page_token={b"": b"users/1", b"users/1": b""}[request.page_token])
 
     async def next_token(token: bytes, *secrets: bytes) -> bytes:
         request = kv_pb2.GetByIndexRequest(index="city", page_token=token)
-        answer: Any = await run_query(SHOP, request, run, secrets=ClusterSecrets(secrets))
+        answer: Any = await with_encrypted_tokens(run, ClusterSecrets(secrets))(request, 0, SHOP)
+        assert request.page_token == token
         return bytes(answer.next_page_token)
 
     token = await next_token(b"", b"old")

@@ -7,8 +7,7 @@ from typing import Any, cast
 import grpc
 import pytest
 from aiohttp import web
-from google.protobuf.message import Message
-from support.call_server import CLUSTER_ID, SERVICE, call_server
+from support.call_server import CLUSTER_ID, SERVICE, call_server, dispatcher_of, plain_caller
 from support.polling import poll_until
 
 from ringhold.api.errors import CLUSTER_ID_KEY, InDoubt, InvalidRequest, KeyNotFound, Overloaded, Unavailable
@@ -17,9 +16,9 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.status import from_rpc_error
 from ringhold.node.config import GrpcImplementation
 from ringhold.node.node import RunningNode
-from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.server.calls import RESPONSE_MARGIN_S, GrpcCalls
+from ringhold.node.server.dispatcher import RESPONSE_MARGIN_S
 from ringhold.node.server.http import live, readiness
+from ringhold.node.server.methods import KV, METHODS
 from ringhold.node.storage.engine import EngineFailed
 
 
@@ -34,16 +33,6 @@ class StoppedClock:
 
     async def sleep(self, seconds: float) -> None:
         raise AssertionError(f"nothing waits {seconds} s here")
-
-
-class Caller:
-    """A context with the remaining time of the client."""
-
-    def __init__(self, timeout_s: float | None) -> None:
-        self._timeout_s = timeout_s
-
-    def time_remaining(self) -> float | None:
-        return self._timeout_s
 
 
 REQUEST = kv_pb2.GetRequest(key=b"k").SerializeToString()
@@ -165,19 +154,18 @@ async def test_requests_over_the_limit_are_rejected() -> None:
     ],
     ids=["the caller's", "a short one", "none given", "too long"],
 )
-def test_deadline_leaves_time_for_the_response(timeout_s: float | None, allowed_s: float, margin_s: float) -> None:
+async def test_deadline_leaves_time_for_the_response(
+    timeout_s: float | None, allowed_s: float, margin_s: float
+) -> None:
     """It is shortly before that of the client. There is a default and a maximum."""
-    now = 1_000.0
-    calls = GrpcCalls(
-        check_ready=lambda: None,
-        cluster_id=lambda: "",
-        limits=Limits(),
-        clock=StoppedClock(now),
-        supervisor=Supervisor(lambda _name, _error: None),
-        access=None,
-    )
-    context = cast("grpc.aio.ServicerContext[bytes, Message]", Caller(timeout_s))
-    assert calls._deadline(context) == pytest.approx(now + allowed_s - margin_s)
+    now, method = 1_000.0, METHODS[f"{KV}/Get"]
+
+    async def check_deadline(_request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
+        assert deadline == pytest.approx(now + allowed_s - margin_s)
+        return kv_pb2.GetResponse()
+
+    calls = dispatcher_of({method: check_deadline}, clock=StoppedClock(now))
+    assert await calls.call(method, REQUEST, plain_caller(), timeout_s) == b""
 
 
 @pytest.mark.parametrize(

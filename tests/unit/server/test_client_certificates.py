@@ -5,10 +5,17 @@ from typing import Any
 
 import grpc
 import pytest
+from support.call_server import dispatcher_of
 from support.grpc_servers import SERVERS, Context, MakeServer, add_service
 from support.node_certificates import certificates, tls_of
 
-from ringhold.node.server.access.client_certificates import certificate_user
+from ringhold.api.errors import AccessDenied
+from ringhold.node.server.access.authentication import Authentication
+from ringhold.node.server.grpc.services import GrpcMethod
+from ringhold.node.server.methods import KV, METHODS
+from ringhold.ring.access import AccessRules, User
+
+RULES = AccessRules().changed([User("alice", ("admin",)), User("n-1")])
 
 
 @pytest.mark.parametrize("make_server", SERVERS.values(), ids=SERVERS)
@@ -17,7 +24,12 @@ async def test_the_user_of_a_call(make_server: MakeServer, tmp_path: Path) -> No
     folder = certificates(tmp_path / "certs", "n-1", users=("alice",))
 
     async def who(cluster: bytes, context: Context) -> bytes:
-        return str(certificate_user(context, cluster.decode())).encode()
+        caller = GrpcMethod(dispatcher_of({}), METHODS[f"{KV}/Get"]).admit(context)
+        try:
+            Authentication(cluster=cluster.decode()).identify(caller, RULES)
+        except AccessDenied:
+            return b"None"
+        return caller.name.encode()
 
     server = make_server(())
     add_service(server, unary={"Who": who})

@@ -7,10 +7,15 @@ from hypothesis import strategies as st
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.server.grpc.field_count import has_more_fields
-from ringhold.node.server.request_limits import check_field_count
+from ringhold.node.server.field_count import check_field_count, has_more_fields
+from ringhold.node.server.methods import KV, METHODS
 
 EMPTY_ENTRIES = kv_pb2.SetRequest.FromString(b"\x1a\x00" * 100_000)
+
+
+def check(request):
+    method = METHODS[f"{KV}/{request.DESCRIPTOR.name.removesuffix('Request')}"]
+    check_field_count(request.SerializeToString(), request.DESCRIPTOR, method.long_list_reason, Limits())
 
 
 @pytest.mark.parametrize(
@@ -26,7 +31,7 @@ EMPTY_ENTRIES = kv_pb2.SetRequest.FromString(b"\x1a\x00" * 100_000)
 def test_long_lists_are_refused(request_, reason):
     """The reason is the one that the request would get after parsing."""
     with pytest.raises(InvalidRequest) as refusal:
-        check_field_count(request_.SerializeToString(), type(request_), Limits())
+        check(request_)
     assert refusal.value.reason == reason
 
 
@@ -35,9 +40,7 @@ def test_the_largest_valid_batch_passes():
     entries = [{"name": "n", "value": b"%d" % number} for number in range(32)]
     fields = {"request_id": b"r", "anchor": 1, "ttl_ms": 1, "condition": {"wrapped": {"version": 2**60}}}
     operation = {"set": {"key": b"k", "value": b"\x1a\x00" * 1_000, "indexes": entries, **fields}}
-    check_field_count(
-        kv_pb2.BatchRequest(operations=[operation] * 1_000).SerializeToString(), kv_pb2.BatchRequest, Limits()
-    )
+    check(kv_pb2.BatchRequest(operations=[operation] * 1_000))
 
 
 @given(st.binary(max_size=200))

@@ -3,10 +3,11 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from dataclasses import replace
 
 import grpc
 import pytest
-from support.call_server import CLUSTER_ID, always_ready
+from support.call_server import dispatcher_of
 from support.polling import poll_until
 from support.rest import rest_node
 
@@ -14,11 +15,10 @@ from ringhold.api.limits import KIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.status import from_rpc_error
 from ringhold.node.process.servers import make_grpc_server
-from ringhold.node.runtime.clock import BootClock
-from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.server.admission import Lane
-from ringhold.node.server.calls import GrpcCalls
-from ringhold.node.server.services import CLUSTER, KV
+from ringhold.node.server.dispatcher import Dispatcher
+from ringhold.node.server.grpc.services import client_services
+from ringhold.node.server.methods import CLUSTER, KV, METHODS
 
 TIMEOUT_S = 60
 
@@ -37,24 +37,17 @@ def stop_lane(lane: Lane, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @asynccontextmanager
-async def grpc_node(limits: Limits, served: list[bytes]) -> AsyncIterator[tuple[GrpcCalls, grpc.aio.Channel]]:
+async def grpc_node(limits: Limits, served: list[bytes]) -> AsyncIterator[tuple[Dispatcher, grpc.aio.Channel]]:
     """Set and Status note the keys of their requests."""
 
     async def answer(request: kv_pb2.SetRequest, deadline: float) -> kv_pb2.SetResponse:
         served.append(request.key)
         return kv_pb2.SetResponse()
 
-    calls = GrpcCalls(
-        check_ready=always_ready,
-        cluster_id=lambda: CLUSTER_ID,
-        limits=limits,
-        clock=BootClock(),
-        supervisor=Supervisor(lambda name, error: pytest.fail(f"{name}: {error!r}")),
-        access=None,
-    )
+    status = replace(METHODS[f"{CLUSTER}/Status"], request_type=kv_pb2.SetRequest)
+    calls = dispatcher_of({METHODS[f"{KV}/Set"]: answer, status: answer}, limits=limits)
     server = make_grpc_server(limits, "completion-queue")
-    method = (kv_pb2.SetRequest, answer)
-    server.add_generic_rpc_handlers((calls.service(KV, {"Set": method}), calls.service(CLUSTER, {"Status": method})))
+    server.add_generic_rpc_handlers(client_services(calls))
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:

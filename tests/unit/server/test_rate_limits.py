@@ -8,8 +8,9 @@ from support.ring_nodes import node_record
 from ringhold import Grant, RateLimited, Right, Role, User
 from ringhold.api.access import message_of, operation_of
 from ringhold.api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
-from ringhold.api.proto.ringhold.v1 import auth_pb2, kv_pb2
+from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.server.access.rate_limits import RateLimits, cost_of
+from ringhold.node.server.methods import KV, LEGACY, METHODS
 from ringhold.node.statemachine.topology import decode_change, encode_change
 from ringhold.ring.access import AccessRules, DeleteUser, InvalidAccessRules
 from ringhold.ring.changes import TopologyChange, change_access
@@ -19,6 +20,10 @@ from ringhold.ring.topology import InvalidTopology, Topology
 SLOW = Role("slow", (Grant(Right.READ),), requests_per_s_max=10, written_bytes_per_s_max=1000)
 RULES = AccessRules().changed([User("root", ("admin",)), SLOW, User("ann", ("slow",)), User("bob", ("slow",))])
 GET, SET = kv_pb2.GetRequest(key=b"k"), kv_pb2.SetRequest(key=b"k", value=bytes(2994))
+
+
+def method_of(request):
+    return next(method for method in METHODS.values() if isinstance(request, method.request_type))
 
 
 @dataclass
@@ -34,10 +39,10 @@ class Node:
     def now(self) -> float:
         return self.time
 
-    def wait_s(self, request, user: str = "ann", method: str = "ringhold.v1.KV/Any") -> float:
+    def wait_s(self, request, user: str = "ann") -> float:
         """0 if the request is admitted."""
         try:
-            self.limits.admit(self.rules.permissions()[user], method, request)
+            self.limits.admit(self.rules.permissions()[user], method_of(request), request)
         except RateLimited as error:
             return error.retry_after_s
         return 0
@@ -72,8 +77,9 @@ def test_watches_and_administration_are_not_limited() -> None:
     node = Node()
     node.wait_s(kv_pb2.BatchRequest(operations=[{"get": GET}] * 100))
     assert node.wait_s(GET) == 9.1
-    assert node.wait_s(kv_pb2.WatchRequest()) == 0
-    assert node.wait_s(auth_pb2.ChangeAccessRequest(), method="ringhold.v1.Auth/ChangeAccess") == 0
+    limited = {name for name, method in METHODS.items() if method.is_rate_limited}
+    records = {name for name in METHODS if name.startswith((KV, LEGACY))}
+    assert limited == {*records, "ringhold.v1.Cluster/Explain"} - {f"{KV}/Watch"}
 
 
 def test_a_debt_follows_the_rules() -> None:
@@ -100,7 +106,7 @@ def test_a_debt_follows_the_rules() -> None:
 )
 def test_the_cost_of_a_request(request_, cost: tuple[int, int]) -> None:
     """Each operation is a request, and only mutations have written bytes."""
-    assert cost_of(request_) == cost
+    assert cost_of(method_of(request_), request_) == cost
 
 
 def test_the_highest_limit_of_the_roles_that_have_one_holds() -> None:

@@ -12,7 +12,7 @@ from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 from support.grpc_servers import SERVERS
 
 from ringhold.node.server.grpc.standard_services import HealthService, add_standard_services
-from ringhold.node.server.services import SERVICES
+from ringhold.node.server.methods import SERVICES
 
 KV_FILE = "ringhold/api/proto/ringhold/v1/kv.proto"
 V1_FILE = "grpc/reflection/v1/reflection.proto"

@@ -2,10 +2,9 @@
 
 import asyncio
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
-from support.call_server import SERVICE, CallServer, call_server
+from support.call_server import SERVICE, CallServer, call_server, dispatcher_of, plain_caller
 from support.polling import poll_until
 from support.raw_http2 import UnreadingClient
 
@@ -14,7 +13,9 @@ from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.config import GrpcImplementation
 from ringhold.node.gateway.watch.selections import Selection
-from ringhold.node.server.grpc import queue_call, watch_call
+from ringhold.node.server import watch_call
+from ringhold.node.server.grpc import queue_call
+from ringhold.node.server.methods import KV, METHODS
 
 REQUEST = kv_pb2.GetRequest(key=b"k").SerializeToString()
 LIMITS = Limits(unread_answer_bytes_max=4 * MIB)
@@ -107,38 +108,23 @@ async def test_a_call_whose_answer_is_never_read_is_cancelled(monkeypatch: pytes
         await wait_for_requests(served, in_flight=0, overloaded=0)
 
 
-class Context:
-    """A call of a client at 10.0.0.1. Records the callbacks that wait until the answer has left."""
-
-    def __init__(self) -> None:
-        self.callbacks: list[Any] = []
-
-    def peer(self) -> str:
-        return "ipv4:10.0.0.1:4711"
-
-    def invocation_metadata(self) -> tuple[()]:
-        return ()
-
-    def time_remaining(self) -> None:
-        return None
-
-    def add_done_callback(self, callback: Any) -> None:
-        self.callbacks.append(callback)
-
-
 @pytest.mark.parametrize(("kind", "error"), [("get", Overloaded), ("delete", InDoubt)])
 async def test_a_batch_without_room_for_its_answer(kind: str, error: type[Exception]) -> None:
     """OVERLOADED means that nothing was applied, so it is no answer to a batch with mutations."""
-    async with call_server(LargeAnswers().answer, Limits(unread_answer_bytes_max=1)) as served:
-        counters, context = served.calls.counters, Context()
-        batch = kv_pb2.BatchRequest(operations=[kv_pb2.Operation(**{kind: {}})])
-        served.calls.check_room(batch, "somebody")
-        served.calls.hold(1, "somebody", context)
-        assert (counters.in_flight, counters.unread_answers.bytes) == (1, 1)
-        with pytest.raises(error):
-            served.calls.check_room(batch, "somebody")
-        context.callbacks.pop()(context)
-        assert (counters.in_flight, counters.unread_answers.bytes) == (0, 0)
+    caller, releases = plain_caller(), []
+
+    async def run_batch(_request: kv_pb2.BatchRequest, _deadline: float) -> kv_pb2.BatchResponse:
+        releases.append(calls.hold(1, caller))  # another response of this caller takes the room meanwhile
+        return kv_pb2.BatchResponse(results=[{"get": {"value": bytes(8 * KIB)}}])
+
+    method = METHODS[f"{KV}/Batch"]
+    calls = dispatcher_of({method: run_batch}, limits=Limits(unread_answer_bytes_max=1))
+    counters = calls.counters
+    with pytest.raises(error):
+        await calls.call(method, kv_pb2.BatchRequest(operations=[{kind: {}}]), caller, None)
+    assert (counters.in_flight, counters.unread_answers.bytes) == (1, 1)
+    releases.pop()()
+    assert (counters.in_flight, counters.unread_answers.bytes) == (0, 0)
 
 
 class EndlessWatch:

@@ -12,7 +12,7 @@ from ringhold.api.errors import CLASS_BY_REASON, error_for
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.server import http_connections
-from ringhold.node.server.access.rights import CHECKS
+from ringhold.node.server.methods import METHODS
 from ringhold.node.server.rest.problems import STATUS_BY_REASON, problem_json
 from ringhold.node.server.rest.routes import ROUTES
 from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User
@@ -31,7 +31,7 @@ def test_the_routes_cover_the_data_api() -> None:
     """Each method has a route, each route the rule of its method, and each reason a status."""
     methods = {method.name for method in kv_pb2.DESCRIPTOR.services_by_name["KV"].methods}
     assert {route.rpc for route in ROUTES if route.rpc} == methods
-    assert {f"ringhold.v1.KV/{method}" for method in methods} <= CHECKS.keys()
+    assert {f"ringhold.v1.KV/{method}" for method in methods} <= METHODS.keys()
     assert [route.path for route in ROUTES if not route.rpc] == ["/v1/openapi.json", "/"]
     assert STATUS_BY_REASON.keys() <= CLASS_BY_REASON.keys()
     assert all(problem_json(error_for(reason, "")).status >= 400 for reason in CLASS_BY_REASON)

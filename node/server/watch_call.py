@@ -2,16 +2,16 @@
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, TypeAlias
 
-from ....api.errors import AccessDenied, InvalidRequest, Overloaded, Reason
-from ....api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
-from ....ring.access import Permissions, Right
-from ...gateway.watch.streams import WatchStream
-from ...runtime.event_loop import next_slice
-from ..access.rights import keep_allowed
-from ..unread_answers import UnreadAnswers
+from ...api.errors import AccessDenied, InvalidRequest, Overloaded, Reason
+from ...api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
+from ...ring.access import Permissions, Right
+from ..gateway.watch.streams import WatchStream
+from ..runtime.event_loop import next_slice
+from .access.rights import keep_allowed
+from .unread_answers import UnreadAnswers
 
 WATCH_UNREAD_S_MAX = 30.0
 """A stream ends if its client accepts no message for this long. The client continues from its last tokens."""
@@ -23,14 +23,23 @@ Authorize: TypeAlias = Callable[[WatchRequest | None], Permissions | None]
 
 
 class WatchCall:
-    """`context` is that of gRPC. `caller` shares the limit of `unread`."""
+    """`parse` returns a request that is within the limits. `caller` shares the limit of `unread`."""
+
+    _write_to_front: Callable[[Any], Awaitable[None]]
+    _is_encoded: bool
 
     def __init__(
-        self, *, stream: WatchStream, authorize: Authorize, context: Any, unread: UnreadAnswers, caller: str
+        self,
+        *,
+        stream: WatchStream,
+        parse: Callable[[bytes | WatchRequest], WatchRequest],
+        authorize: Authorize,
+        unread: UnreadAnswers,
+        caller: str,
     ) -> None:
         self._stream = stream
+        self._parse = parse
         self._authorize = authorize
-        self._context = context
         self._unread = unread
         self._caller = caller
         self._admitted_with: list[Permissions | None] = []
@@ -38,22 +47,27 @@ class WatchCall:
         self._writing = asyncio.Lock()
         self._unsent: deque[Callable[[], None]] = deque()
 
-    async def run(self, requests: AsyncIterator[bytes], parse: Callable[[bytes], WatchRequest]) -> None:
-        """Returns when the client has sent its last request and no watch is left. Raises RingholdError."""
-        self._context.add_done_callback(self._forget_unsent)
-        await self._context.send_initial_metadata(())  # grpc.aio can't send a status while they wait with a message
+    async def run(
+        self, requests: AsyncIterator[bytes | WatchRequest], write: Callable[[Any], Awaitable[None]], *, encoded: bool
+    ) -> None:
+        """Returns when the client has sent its last request and no watch is left. Raises RingholdError.
+
+        `write` takes each response, as bytes if `encoded`, and returns when the one before it has left. The last ones
+        count as unread until the front calls `forget_unsent`.
+        """
+        self._write_to_front, self._is_encoded = write, encoded
         try:
             async with asyncio.TaskGroup() as tasks:
-                receiving = tasks.create_task(self._receive(requests, parse))
+                receiving = tasks.create_task(self._receive(requests))
                 while self._stream.watchers or not receiving.done():
                     await self._send(await self._stream.next_response(None if self._sees_all else self._hide))
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
 
-    async def _receive(self, requests: AsyncIterator[bytes], parse: Callable[[bytes], WatchRequest]) -> None:
+    async def _receive(self, requests: AsyncIterator[bytes | WatchRequest]) -> None:
         """No request is read while a refusal waits to be sent, so refusals need no queue."""
-        async for encoded in requests:
-            request = parse(encoded)
+        async for received in requests:
+            request = self._parse(received)
             try:
                 if request.cancel:
                     self._stream.remove(request.watch_id)
@@ -96,19 +110,20 @@ class WatchCall:
 
     async def _write(self, response: WatchResponse) -> None:
         """Raises Overloaded if the client does not read."""
-        message = response.SerializeToString()
+        message = response.SerializeToString() if self._is_encoded else response
+        size = len(message) if isinstance(message, bytes) else message.ByteSize()
         async with self._writing:
-            self._unread.check(lambda: self._caller)
-            self._unsent.append(self._unread.add(self._caller, len(message)))
+            self._unread.check(self._caller)
+            self._unsent.append(self._unread.add(self._caller, size))
             try:
                 async with asyncio.timeout(WATCH_UNREAD_S_MAX):
-                    await self._context.write(message)
+                    await self._write_to_front(message)
             except TimeoutError as error:
                 text = "the stream was not read in time; continue from the last token"
                 raise Overloaded(Reason.OVERLOADED, text, {"retry_after_ms": "0"}) from error
             if len(self._unsent) > 1:  # a write returns when the message before it has left
                 self._unsent.popleft()()
 
-    def _forget_unsent(self, _context: object) -> None:
+    def forget_unsent(self) -> None:
         while self._unsent:
             self._unsent.pop()()

@@ -9,7 +9,8 @@ from functools import cache
 
 from google.protobuf.descriptor import Descriptor
 
-from ....api.limits import Limits
+from ...api.errors import InvalidRequest, Reason
+from ...api.limits import Limits
 
 FIELD_BYTES_MIN = 2
 FIELDS_PER_OPERATION = 32
@@ -25,8 +26,12 @@ DEPTH_MAX = 100
 """That of the parser."""
 
 
-def fields_max(limits: Limits) -> int:
-    return max(FIELDS_MIN, limits.batch_operations_max * (limits.index_entries_max + FIELDS_PER_OPERATION))
+def check_field_count(encoded: bytes, descriptor: Descriptor, reason: Reason, limits: Limits) -> None:
+    """Raises InvalidRequest for a request that would be expensive to parse, and invalid afterwards."""
+    limit = max(FIELDS_MIN, limits.batch_operations_max * (limits.index_entries_max + FIELDS_PER_OPERATION))
+    if has_more_fields(encoded, descriptor, limit):
+        message = f"a list in the request is too long: the request has more than {limit} fields"
+        raise InvalidRequest(reason, message, {"limit": str(limit)})
 
 
 def has_more_fields(encoded: bytes, descriptor: Descriptor, count_max: int) -> bool:

@@ -1,0 +1,289 @@
+"""The way of a client's request through a node, whichever front has received it. See docs/protocols/errors.md.
+
+A front makes a `Caller`, and has it admitted before it receives the request. Then it passes the request to `call`,
+`stream` or `watch`, which apply the limits, the rights, the deadline, the audit log and the metrics.
+"""
+
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import aclosing, closing, contextmanager
+from dataclasses import dataclass, field
+from typing import Any, TypeAlias, cast, overload
+
+from google.protobuf.message import DecodeError, Message
+
+from ...api.errors import CLUSTER_ID_KEY, InvalidRequest, Overloaded, Reason, RingholdError, cluster_mismatch, error_for
+from ...api.limits import KIB, Limits, too_large
+from ...api.proto.ringhold.v1 import kv_pb2
+from ...ring.access import Permissions
+from ..runtime.clock import Clock
+from ..runtime.event_loop import idle_s
+from ..runtime.supervisor import Supervisor
+from .access.access_control import AccessControl
+from .access.caller import Caller
+from .admission import Admission
+from .fair_share import FairShare, overloaded
+from .field_count import check_field_count
+from .methods import Method
+from .unread_answers import SMALL_ANSWER_BYTES_MAX, UnreadAnswers
+from .watch_call import WatchCall
+
+RESPONSE_MARGIN_S = 0.1
+RESPONSE_MARGIN_RATIO = 0.1
+"""The response must be ready this share of the timeout before the deadline, but at most RESPONSE_MARGIN_S."""
+
+SMALL_REQUEST_BYTES_MAX = 16 * KIB
+"""The fields of a larger request are counted first: parsing can't be sliced, and takes up to 30 times its size."""
+
+Release: TypeAlias = Callable[..., None]
+"""Gives back a part of the limits. It ignores its arguments."""
+
+
+@dataclass(slots=True)
+class CallCounters:
+    """Finished requests by method and reason ("OK" for success), and the requests in flight."""
+
+    unread_answers: UnreadAnswers
+    finished: dict[tuple[str, str], int] = field(default_factory=dict)
+    in_flight: int = 0
+
+    def count(self, method: str, reason: str) -> None:
+        key = (method, reason)
+        self.finished[key] = self.finished.get(key, 0) + 1
+
+
+class Dispatcher:
+    """Serves the methods in `handlers`. `call`, `stream` and `watch` raise only RingholdError, which they count."""
+
+    def __init__(
+        self,
+        *,
+        handlers: Mapping[Method, Any],
+        access: AccessControl,
+        check_ready: Callable[[], None],
+        cluster_id: Callable[[], str],
+        limits: Limits,
+        clock: Clock,
+        supervisor: Supervisor,
+    ) -> None:
+        self.handlers = handlers
+        self.counters = CallCounters(UnreadAnswers(limits.unread_answer_bytes_max))
+        self.admission = Admission(bytes_max=limits.request_bytes_in_flight_max, clock=clock, idle_s=idle_s)
+        self._share = FairShare(limits.requests_in_flight_max)
+        self._access = access
+        self._check_ready = check_ready
+        self._cluster_id = cluster_id
+        self._accepted_cluster_id = ""
+        self._limits = limits
+        self._clock = clock
+        self._supervisor = supervisor
+
+    def admit(self, method: Method, caller: Caller) -> None:
+        """Identify a caller. Raises RingholdError, for the front to count, if every request of it would be refused."""
+        self._check_ready()
+        for key, value in caller.headers:
+            if key == CLUSTER_ID_KEY and value != self._accepted_cluster_id:
+                if value != (cluster_id := self._cluster_id()):  # P10
+                    raise cluster_mismatch(cluster_id, str(value))
+                self._accepted_cluster_id = cluster_id  # a node never changes its cluster
+        if self.counters.in_flight > self._share.hard_max:
+            raise overloaded(self._share.hard_max)
+        self._access.identify(method, caller)
+
+    @overload
+    async def call(self, method: Method, request: bytes, caller: Caller, timeout_s: float | None) -> bytes: ...
+    @overload
+    async def call(self, method: Method, request: Message, caller: Caller, timeout_s: float | None) -> Any: ...
+    async def call(  # noqa: C901, PLR0912, PLR0915 - all steps in their order; a further coroutine would cost each request
+        self, method: Method, request: bytes | Message, caller: Caller, timeout_s: float | None
+    ) -> Any:
+        """The response to the request of an admitted caller. It is encoded if the request is.
+
+        The front must `hold` a response of more than SMALL_ANSWER_BYTES_MAX, before any other task runs.
+        """
+        counters, unread, sharer, lane = self.counters, self.counters.unread_answers, "", None
+        size = len(request) if isinstance(request, bytes) else request.ByteSize()
+        counters.in_flight += 1
+        try:
+            now = self._clock.now()
+            deadline = now + self._time_allowed_s(timeout_s)
+            if counters.in_flight > self._share.counted_from:
+                sharer = self._take_share(method, caller)
+            if method.lane is not None:
+                wanted = self.admission.lanes[method.lane]
+                if has_waited := not wanted.try_start(size):
+                    # The request is not parsed until it has its turn, so that a refusal is cheap (P13).
+                    sharer = sharer or self._take_share(method, caller)
+                    await wanted.wait(size, sharer, deadline - now)
+                    now = self._clock.now()
+                lane = wanted
+                if has_waited and caller.has_gone():  # gRPC cancels the handler of such a client, REST does not
+                    raise error_for(Reason.TIMED_OUT, "the client has gone")
+                if now >= deadline:
+                    raise too_late()
+
+            # Time has passed since `admit`: the node may be stopping by now, and the rules may have changed.
+            self._check_ready()
+            self._access.identify(method, caller)
+            if unread.bytes:
+                unread.check(caller.name)
+            message = self._parse(method, request, size)
+            if (user := caller.permissions) is not None:
+                self._access.authorize(method, message, caller)
+
+            handler = self.handlers[method]
+            if method.kind == "change":
+                response = await self._access.run_change(method, message, caller, deadline, handler)
+            elif user is None or not method.takes_user:
+                response = await handler(message, deadline)
+            elif method.operation_checks is None:
+                response = await handler(message, deadline, user)
+            else:
+                response = await self._access.run_batch(method, message, caller, deadline, handler)
+
+            if message is not request:
+                response = response.SerializeToString()
+            if unread.bytes and size_of(response) > SMALL_ANSWER_BYTES_MAX:
+                self._check_room(method, message, caller)
+            counters.count(method.name, "OK")
+        except Exception as error:
+            raise self.count_error(method, error) from None
+        else:
+            return response
+        finally:
+            counters.in_flight -= 1
+            if sharer:
+                self._share.remove(sharer)
+            if lane is not None:
+                lane.finish(size, now)
+
+    async def stream(
+        self, method: Method, request: bytes | Message, caller: Caller, write: Callable[[Message], Awaitable[None]]
+    ) -> None:
+        """Pass each response for an admitted caller to `write`. The front cancels this if the client goes."""
+        self.counters.in_flight += 1
+        try:
+            self._check_ready()
+            self._access.identify(method, caller)
+            message = self._parse(method, request, size_of(request))
+            self._access.authorize(method, message, caller)
+            self._access.log_allowed(method, message, caller)
+            async with aclosing(self.handlers[method](message)) as responses:
+                async for response in responses:
+                    await write(response)
+            self.counters.count(method.name, "OK")
+        except Exception as error:
+            raise self.count_error(method, error) from None
+        finally:
+            self.counters.in_flight -= 1
+
+    @contextmanager
+    def watch(self, method: Method, caller: Caller) -> Iterator[WatchCall]:
+        """A stream of watches for an admitted caller, for the front to run."""
+
+        def parse(request: bytes | Message) -> Any:
+            if (size := size_of(request)) > SMALL_REQUEST_BYTES_MAX:  # not for a user who was deleted meanwhile
+                self._access.identify(method, caller)
+            return self._parse(method, request, size)
+
+        def authorize(request: Message | None) -> Permissions | None:
+            self._access.identify(method, caller)
+            if request is not None:
+                self._access.authorize(method, request, caller)
+            return caller.permissions
+
+        self.counters.in_flight += 1
+        sharer, unread = "", self.counters.unread_answers
+        try:
+            sharer = self._take_share(method, caller)
+            with closing(self.handlers[method].open(sharer)) as stream:
+                yield WatchCall(stream=stream, parse=parse, authorize=authorize, unread=unread, caller=sharer)
+            self.counters.count(method.name, "OK")
+        except Exception as error:
+            if not caller.has_gone():  # else a read or a write has failed because of that
+                raise self.count_error(method, error) from None
+        finally:
+            self.counters.in_flight -= 1
+            if sharer:
+                self._share.remove(sharer)
+
+    def hold(self, size: int, caller: Caller) -> Release:
+        """Count a request as in flight, and `size` bytes as unread, until the client has read the response."""
+        name = caller.name
+        remove = self.counters.unread_answers.add(name, size)
+        self.counters.in_flight += 1
+        self._share.add(name)
+
+        def release(*_: object) -> None:
+            self.counters.in_flight -= 1
+            self._share.remove(name)
+            remove()
+
+        return release
+
+    def hold_body(self, size: int, caller: Caller) -> Release:
+        """Count a request that is still arriving like one whose response is not read. Raises Overloaded."""
+        self.counters.unread_answers.check(name := caller.name)
+        self._share.admit(name, self.counters.in_flight + 1)
+        self._share.remove(name)
+        return self.hold(size, caller)
+
+    def count_error(self, method: Method, error: Exception) -> RingholdError:
+        """The error for the client. One that no handler expects is a bug, and must not stop the node (P11)."""
+        if not isinstance(error, RingholdError):
+            self._supervisor.report_request_error(method.name, error)
+            error = error_for(Reason.UNKNOWN, "the node failed to process the request; its log has the error")
+        self.counters.count(method.name, error.reason)
+        return error
+
+    def _time_allowed_s(self, timeout_s: float | None) -> float:
+        """The time until the response must be ready. It is less than the client's timeout, so that errors arrive."""
+        if timeout_s is None:
+            timeout_s = self._limits.deadline_default_s
+        elif timeout_s <= 0:  # for example after a long time in the queue of gRPC
+            raise too_late()
+        allowed_s = min(timeout_s, self._limits.deadline_max_s)
+        return allowed_s - min(RESPONSE_MARGIN_S, RESPONSE_MARGIN_RATIO * allowed_s)
+
+    def _take_share(self, method: Method, caller: Caller) -> str:
+        """Count a request that is in flight for its caller, whose name this returns. Raises Overloaded."""
+        share, in_flight = self._share, self.counters.in_flight
+        if in_flight > share.hard_max:
+            raise overloaded(share.hard_max)
+        share.admit(name := caller.name, in_flight - share.operator_headroom if method.is_for_operators else in_flight)
+        return name
+
+    def _parse(self, method: Method, request: bytes | Message, size: int) -> Any:
+        """The request as a message, if it is within the limits for a whole one. Raises InvalidRequest."""
+        limits, request_type = self._limits, method.request_type
+        if size > limits.message_bytes_max:
+            raise too_large(Reason.MESSAGE_TOO_LARGE, "the message", size, limits.message_bytes_max)
+        if isinstance(request, bytes):
+            if size > SMALL_REQUEST_BYTES_MAX:
+                check_field_count(request, cast("Any", request_type.DESCRIPTOR), method.long_list_reason, limits)
+            try:
+                request = request_type.FromString(request)
+            except DecodeError as error:
+                text = f"the message is not a valid {request_type.DESCRIPTOR.full_name}"
+                raise InvalidRequest(Reason.MESSAGE_MALFORMED, text) from error
+        if method.check_lists is not None:
+            method.check_lists(request, limits)
+        return request
+
+    def _check_room(self, method: Method, request: Message, caller: Caller) -> None:
+        """Raises RingholdError if there is no room for a large response."""
+        try:
+            self.counters.unread_answers.check(caller.name)
+        except Overloaded as error:
+            operations = request.operations if isinstance(request, kv_pb2.BatchRequest) else ()
+            if method.mutates or any(each.WhichOneof("kind") != "get" for each in operations):
+                # OVERLOADED would say that nothing was applied.
+                raise error_for(Reason.UNKNOWN, f"the request was processed, but {error}") from error
+            raise
+
+
+def size_of(message: bytes | Message) -> int:
+    return len(message) if isinstance(message, bytes) else message.ByteSize()
+
+
+def too_late() -> RingholdError:
+    return error_for(Reason.TIMED_OUT, "the deadline passed before the node could begin; nothing was applied")

@@ -1,0 +1,181 @@
+"""The table of all methods for clients. A method that is not in it can't be served, at any front.
+
+server/dispatcher.py does for each request what its row says. A test compares the table with the .proto files.
+"""
+
+from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass
+from functools import partial
+from typing import Any, Final, Literal
+
+from google.protobuf.message import Message
+
+from ...api.access import grant_messages
+from ...api.errors import Reason
+from ...api.limits import Limits
+from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
+from ...api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
+from ...gossip.cluster_secrets import ClusterSecrets
+from ...ring.access import Grant, Permissions, Right
+from ..admin.access_commands import AccessCommands
+from ..admin.explanation import KeyExplainer
+from ..admin.scrub_reports import ScrubReports
+from ..admin.status import ClusterStatusCollector
+from ..gateway.batches import check_batch
+from ..gateway.gateway import Gateway
+from ..gateway.queries.index_query import filters_of
+from ..gateway.transactions import check_transaction_size
+from ..rebalance.admin_commands import AdminCommands
+from . import deprecated
+from .access import rights
+from .access.rights import AccessPolicy, anybody, needs, needs_for_key, needs_for_range
+from .access.token_cipher import with_encrypted_tokens
+from .legacy import LegacyService
+from .request_limits import check_access_change, check_cluster_change
+
+KV = "ringhold.v1.KV"
+CLUSTER = "ringhold.v1.Cluster"
+AUTH = "ringhold.v1.Auth"
+LEGACY = "api.DistributedStorageEngine"
+SERVICES = (KV, CLUSTER, AUTH, LEGACY)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Backends:
+    """The parts of a node that have the handlers."""
+
+    gateway: Gateway
+    status: ClusterStatusCollector
+    explainer: KeyExplainer
+    admin: AdminCommands
+    access: AccessCommands
+    scrubs: ScrubReports
+    secrets: ClusterSecrets
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Method(AccessPolicy):
+    """One row. `handler` finds what serves the method, and `kind` says what that is:
+
+    * unary: `await handler(request, deadline)`. With `takes_user` it also gets the `Permissions`, if there are users.
+    * change: `await handler(request, deadline, author)`. The audit log gets the request and its outcome.
+    * stream: `handler(request)` yields responses, without a deadline. The audit log gets the request.
+    * watch: the `Watches` of the gateway.
+    """
+
+    request_type: type[Message]
+    handler: Callable[[Backends], Any]
+    _: KW_ONLY
+    kind: Literal["unary", "change", "stream", "watch"] = "unary"
+    takes_user: bool = False
+    """The outcome of a request is stored for its user, or the response depends on the user."""
+    batch_field: str = ""
+    """The field of an `Operation` that has this request in a batch or a transaction, where it needs the same right."""
+    lane: Literal["writes", "batches", "queries"] | None = None
+    """Without one a request never waits: a Get costs little more than its refusal, and operators must get through."""
+    is_for_operators: bool = False
+    """A request may use a part of the reserve even if its caller has used up the limit."""
+    check_lists: Callable[[Any, Limits], object] | None = None
+    """Raises InvalidRequest if a list is too long, without looping over it. Runs before `check`, which may do so."""
+    long_list_reason: Reason = Reason.MESSAGE_TOO_LARGE
+    """The reason for a list that is too long even to be parsed."""
+
+
+async def describe_user(_request: Message, _deadline: float, user: Permissions | None = None) -> Message:
+    if user is None:
+        return auth_pb2.WhoAmIResponse()
+    grants = [Grant(right, prefix) for right, prefixes in user.prefixes.items() for prefix in prefixes]
+    return auth_pb2.WhoAmIResponse(
+        user=user.user,
+        grants=grant_messages(grants),
+        requests_per_s_max=user.requests_per_s_max,
+        written_bytes_per_s_max=user.written_bytes_per_s_max,
+    )
+
+
+READS, WRITES = needs_for_key(Right.READ), needs_for_key(Right.WRITE)
+
+mutation = partial(Method, mutates=True, takes_user=True, lane="writes")
+administration = partial(Method, is_for_operators=True, is_rate_limited=False)
+"""No rate limit applies, because clients need the topology, and administrators must be able to undo a limit."""
+
+# fmt: off
+OPERATIONS: Final = (
+    Method(f"{KV}/Get", kv_pb2.GetRequest, lambda node: node.gateway.get, check=READS, batch_field="get"),
+    # Its list needs no check here: only `Limits.check_indexes` reads it, up to the limit.
+    mutation(f"{KV}/Set", kv_pb2.SetRequest, lambda node: node.gateway.mutate,
+             check=rights.check_write, batch_field="set", long_list_reason=Reason.TOO_MANY_INDEX_ENTRIES),
+    mutation(f"{KV}/Delete", kv_pb2.DeleteRequest, lambda node: node.gateway.mutate,
+             check=rights.check_write, batch_field="delete"),
+    mutation(f"{KV}/Increment", kv_pb2.IncrementRequest, lambda node: node.gateway.mutate,
+             check=needs_for_key(Right.READ, Right.WRITE), batch_field="increment"),
+    mutation(f"{KV}/Touch", kv_pb2.TouchRequest, lambda node: node.gateway.mutate, check=WRITES, batch_field="touch"),
+)
+"""The methods on one record, which can also be a part of a batch or a transaction."""
+
+OPERATION_CHECKS: Final = {method.batch_field: method.check for method in OPERATIONS}
+
+METHODS: Final = {method.name: method for method in (
+    *OPERATIONS,
+    Method(f"{KV}/Batch", kv_pb2.BatchRequest, lambda node: node.gateway.batch,
+           check=anybody, operation_checks=OPERATION_CHECKS, takes_user=True, lane="batches",
+           check_lists=check_batch, long_list_reason=Reason.BATCH_TOO_LARGE),
+    mutation(f"{KV}/Transact", kv_pb2.TransactRequest, lambda node: node.gateway.transact,
+             check=rights.needs_for_transaction(OPERATION_CHECKS),
+             check_lists=check_transaction_size, long_list_reason=Reason.TRANSACTION_INVALID),
+    Method(f"{KV}/Resolve", kv_pb2.ResolveRequest, lambda node: deprecated.resolve(node.gateway.resolve),
+           check=WRITES, takes_user=True, lane="writes"),
+    Method(f"{KV}/GetByIndex", kv_pb2.GetByIndexRequest,
+           lambda node: with_encrypted_tokens(node.gateway.get_by_index, node.secrets),
+           check=rights.check_query, takes_user=True, lane="queries",
+           check_lists=filters_of, long_list_reason=Reason.QUERY_INVALID),
+    Method(f"{KV}/Scan", kv_pb2.ScanRequest, lambda node: node.gateway.scan,
+           check=needs_for_range(Right.READ), lane="queries"),
+    # It needs the right to read because its tokens contain keys.
+    mutation(f"{KV}/DeleteRange", kv_pb2.DeleteRangeRequest, lambda node: node.gateway.delete_range,
+             check=needs_for_range(Right.READ, Right.WRITE), lane="queries"),
+    Method(f"{KV}/ListIndexes", kv_pb2.ListIndexesRequest,
+           lambda node: with_encrypted_tokens(lambda page, by, _: node.gateway.list_indexes(page, by), node.secrets),
+           check=needs(Right.CLUSTER_VIEW), takes_user=True, lane="queries"),
+    # A watch is checked again while it runs, and is limited by `watches_max`.
+    Method(f"{KV}/Watch", kv_pb2.WatchRequest, lambda node: node.gateway.watches,
+           kind="watch", check=rights.check_watch, is_rate_limited=False),
+
+    # Every client needs it to find the leader of a key.
+    administration(f"{CLUSTER}/Topology", cluster_pb2.TopologyRequest,
+                   lambda node: lambda _, deadline: node.status.topology(deadline), check=anybody, is_diagnostic=True),
+    administration(f"{CLUSTER}/Status", cluster_pb2.StatusRequest,
+                   lambda node: deprecated.status(lambda _, deadline: node.status.status(deadline)),
+                   check=needs(Right.CLUSTER_VIEW), is_diagnostic=True),
+    administration(f"{CLUSTER}/Explain", cluster_pb2.ExplainRequest,
+                   lambda node: lambda request, deadline: node.explainer.explain(request.key, deadline),
+                   check=READS, is_rate_limited=True),
+    administration(f"{CLUSTER}/Change", cluster_pb2.ChangeRequest, lambda node: deprecated.change(node.admin.execute),
+                   kind="change", check=needs(Right.CLUSTER_CHANGE),
+                   check_lists=check_cluster_change, long_list_reason=Reason.CHANGE_INVALID),
+    administration(f"{CLUSTER}/Scrub", cluster_pb2.ScrubRequest, lambda node: deprecated.scrub(node.scrubs.scrub),
+                   kind="stream", check=needs(Right.CLUSTER_CHANGE)),
+
+    administration(f"{AUTH}/WhoAmI", auth_pb2.WhoAmIRequest, lambda _: describe_user, check=anybody, takes_user=True),
+    administration(f"{AUTH}/ListAccess", auth_pb2.ListAccessRequest, lambda node: node.access.list_access,
+                   check=needs(Right.ADMIN)),
+    administration(f"{AUTH}/ChangeAccess", auth_pb2.ChangeAccessRequest, lambda node: node.access.change_access,
+                   kind="change", check=needs(Right.ADMIN), can_create_users=True,
+                   check_lists=check_access_change, long_list_reason=Reason.CHANGE_INVALID),
+
+    Method(f"{LEGACY}/Get", legacy_pb2.GetRequest, lambda node: LegacyService(node.gateway).get, check=READS),
+    mutation(f"{LEGACY}/Set", legacy_pb2.SetRequest, lambda node: LegacyService(node.gateway).set, check=WRITES),
+    mutation(f"{LEGACY}/Delete", legacy_pb2.DeleteRequest, lambda node: LegacyService(node.gateway).delete,
+             check=WRITES),
+    Method(f"{LEGACY}/GetByIndex", legacy_pb2.GetByIndexRequest, lambda node: LegacyService(node.gateway).get_by_index,
+           check=lambda user, request: rights.require(user, Right.QUERY, request.index.encode()),
+           takes_user=True, lane="queries"),
+)}
+# fmt: on
+
+METRICS: Final = AccessPolicy("/metrics", check=needs(Right.METRICS), is_rate_limited=False, is_diagnostic=True)
+"""A page of the HTTP port. It does not pass the dispatcher, because it must be served while the node is not ready."""
+
+
+def handlers_of(node: Backends) -> dict[Method, Any]:
+    return {method: method.handler(node) for method in METHODS.values()}
