@@ -390,6 +390,10 @@ class Replica(Generic[Pending]):
         """Whether a snapshot of this index helps, and is not older than the rows."""
         return index >= self.applied_index if not self.is_healthy else index > self.commit_index
 
+    def contradicts_committed(self, index: int, term: int) -> bool:
+        """Whether an accepted snapshot would remove committed entries that it lacks. No correct member sends one."""
+        return index < self.commit_index and self.log.term(index) != term
+
     def conflicting_entries(self, index: int, term: int) -> range:
         """Indexes of the stored entries that conflict with a snapshot (figure 5.3, step 7).
 

@@ -168,6 +168,10 @@ class ReplicaSet:
         """Whether a snapshot at `index` would help the local replica."""
         return self._replicas[group].accepts_snapshot(index)
 
+    def contradicts_committed(self, group: int, state: GroupState) -> bool:
+        """Whether installing a snapshot with this state would remove committed entries of the local replica."""
+        return self._replicas[group].contradicts_committed(state.applied_index, state.applied_term)
+
     def report_snapshot_progress(self, group: int, node_id: str, index: int) -> None:
         """Report that a snapshot at `index` is being sent from here to a node.
 

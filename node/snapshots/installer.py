@@ -260,6 +260,8 @@ class SnapshotInstaller:
         """Make the written rows those of the replica. Raises InstallAborted."""
         self._check_replica(installation)
         assert installation.state is not None
+        if self._replica_set.contradicts_committed(installation.group, installation.state):
+            raise InstallAborted("the snapshot contradicts committed entries")
         self._replica_set.finish_install(installation.group, installation.state)
 
     def _check_replica(self, installation: Installation) -> None:

@@ -25,6 +25,7 @@ from ringhold.node.snapshots.chunks import SNAPSHOT_KINDS
 from ringhold.node.snapshots.source import VIEW_KEEP_S
 from ringhold.node.statemachine.topology import TopologyStateMachine, encode_change
 from ringhold.node.storage import keyspace
+from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import Engine, EngineFailed, Row, WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
@@ -187,6 +188,32 @@ async def test_a_new_leader_sends_a_new_snapshot() -> None:
         assert_equal(nodes)
         nodes.restart("n1")
         await eventually(nodes.is_settled)
+        assert_equal(nodes)
+
+
+@virtual_time
+async def test_a_snapshot_that_contradicts_committed_entries_is_not_installed() -> None:
+    """Only a faulty member sends one. It would replace the log, and leave the commit index after its end (P11)."""
+    async with groups_cluster(1, config=CONFIG) as nodes:
+        replica = nodes["n3"].groups._replicas[1]
+        while replica.commit_index == replica.applied_index:  # a follower applies what is committed a little later
+            name = b"%d" % replica.log.last_index
+            await propose(nodes["n1"].groups, 1, set_of(name, b"v"), request_id=name)
+
+        def change_term(chunk: SnapshotChunk) -> SnapshotChunk:
+            if len(nodes.network.chunks) == 1:
+                state = chunks.group_state_of(chunk)
+                state.applied_index, state.applied_term = replica.applied_index, 0
+                chunk.state = add_checksum(state.SerializeToString())
+                chunk.checksum = chunks.checksum_of(chunk, 0)
+            return chunk
+
+        nodes.network.on_chunk = change_term
+        nodes["n3"].groups.replica_set.mark_damaged(1, "a row is damaged")
+        await eventually(lambda: nodes["n3"].installer.counts.completed)
+        await write(nodes, 3, b"after")
+        await eventually(nodes.is_settled)
+        assert nodes["n3"].installer.counts.aborted == 1
         assert_equal(nodes)
 
 
