@@ -84,6 +84,8 @@ def test_node_stops_when_its_parent_ends(tmp_path: Path) -> None:
     settings = tmp_path / "settings.toml"
     with held(settings, *ringhold("serve", "--stop-with-stdin", "--config", str(settings))) as node:
         assert node.stdin is not None
+        # The node signals itself only once, so it must be in its read already: see `signal_until_ended`.
+        wait_until(lambda: psutil.Process(node.pid).status() == psutil.STATUS_SLEEPING, "the read blocks")
         node.stdin.close()
         assert node.wait(10) == 0
 
