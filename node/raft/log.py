@@ -81,7 +81,9 @@ class Log:
         self._tail = list(tail)
         self._tail_bytes = sum(len(entry.encoded) for entry in self._tail)
         self._read_entries = read_entries
-        assert not self._tail or self._tail[-1].index == last_index
+        assert self.first_index <= last_index, "the log ends before it begins"
+        assert not self._tail or self._tail[-1].index == last_index, "the entries in memory are not the last ones"
+        assert not self._tail or self._tail[0].index == self._tail_start, "the entries in memory have a gap"
         known_sizes = sizes or [len(entry.encoded) for entry in self._tail]
         count = last_index + 1 - self.first_index
         self._sizes = array("I", [0] * (count - len(known_sizes)))

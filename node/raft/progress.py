@@ -109,6 +109,7 @@ class Progress:
         self.become_probe(self.next if self.is_probing else self.match + 1)
 
     def become_probe(self, next_index: int) -> None:
+        assert next_index > self.match, "the leader would forget what a member has acknowledged"
         self.is_probing = True
         self.is_paused = False
         self.sent_commit = 0

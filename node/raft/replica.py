@@ -185,6 +185,8 @@ class Replica(Generic[Pending]):
         self._ready: Ready[Pending] = Ready()
         self._reported_leader: tuple[str | None, int] | None = None
         self._hard_state_changed = False
+        self._written_vote = HardState(term=self.term, voted_for=self.voted_for)
+        """The term and the vote that storage has got last."""
         self._messages_after_sync: list[Outbound] = []
         """Messages that depend on changes that are not durable yet."""
 
@@ -304,11 +306,16 @@ class Replica(Generic[Pending]):
             self._replicate(state, now)  # before the own sync (section 10.2.1)
         log, messages = self.log, self._messages_after_sync
         self._messages_after_sync = []
+        assert log.first_index <= self.applied_index <= self.commit_index <= log.last_index, "indexes are out of order"
         if log.written_index == log.last_index and not self._hard_state_changed:
             self._ready.messages += messages  # everything that they depend on is durable already
             return self._take_ready()
-        hard_state = HardState(term=self.term, voted_for=self.voted_for) if self._hard_state_changed else None
-        self._hard_state_changed = False
+        hard_state = None
+        if self._hard_state_changed:
+            before, hard_state = self._written_vote, HardState(term=self.term, voted_for=self.voted_for)
+            assert self.term >= before.term, "the term went back"
+            assert self.term > before.term or before.voted_for in ("", self.voted_for), "a second vote in one term"
+            self._written_vote, self._hard_state_changed = hard_state, False
         entries, truncated = log.take_unwritten()
         self._ready.writes = Writes(entries, truncated, hard_state, messages, self.term, log.last_index, log.last_term)
         return self._take_ready()
@@ -348,12 +355,14 @@ class Replica(Generic[Pending]):
         if last <= self._taken_index or not self.is_healthy:
             return []
         entries = self.log.entries(self._taken_index + 1, last, ALL)
+        assert len(entries) == last - self._taken_index, "a committed entry that is not applied is not in memory"
         self._taken_index = last
         return [CommittedEntry(entry, self._appended.pop(entry.index, ())) for entry in entries]
 
     def applied(self, index: int, now: float) -> Ready[Pending] | None:
         """The state machine has applied all entries up to `index`."""
-        assert self.applied_index <= index <= self.commit_index, "an entry was applied that is not committed"
+        assert self.applied_index <= index, "the applied index went back"
+        assert index <= self._taken_index <= self.commit_index, "an entry was applied that is not committed and stored"
         self.applied_index = index
         self.configurations.apply(index)
         self.log.evict(index)
@@ -405,6 +414,7 @@ class Replica(Generic[Pending]):
     def snapshot_installed(self, snapshot: SnapshotMetadata, now: float) -> Ready[Pending] | None:
         """Continues from a snapshot. Its rows are written and the conflicting entries deleted, but not synced yet."""
         assert snapshot.index >= self.applied_index, "the snapshot is older than the rows"
+        assert not self.contradicts_committed(snapshot.index, snapshot.term), "a committed entry would be removed"
         if snapshot.term > self.term:
             self._become_follower(snapshot.term, None, now)
         keeps_later = self.log.restore(snapshot.index, snapshot.term)
@@ -626,6 +636,8 @@ class Replica(Generic[Pending]):
         self._campaign_at = None
 
     def _become_leader(self, now: float) -> None:
+        assert self.role is ReplicaRole.CANDIDATE, "a leader that was not elected in this term"
+        assert self.voted_for == self.node_id, "a leader that has voted for another node"
         self.role = ReplicaRole.LEADER
         self.leader = self.node_id
         self._log_clock.start(now)
@@ -642,6 +654,7 @@ class Replica(Generic[Pending]):
 
     def _become_follower(self, term: int, leader: str | None, now: float) -> None:
         """Follows `leader` (None if it is unknown) in `term`, which is the present one or a later one."""
+        assert term >= self.term, "the term would go back"
         state = self.leader_state
         if state is not None:
             for node, progress in state.progress.items():  # so that no member waits until its support expires
@@ -864,6 +877,7 @@ class Replica(Generic[Pending]):
 
     def _truncate(self, index: int) -> None:
         assert index > self.commit_index, "a committed entry would be removed"
+        assert self.leader_state is None, "a leader only appends to its log (figure 3.2)"
         self.log.truncate(index)
         self.configurations.truncate(index)
 
@@ -1336,11 +1350,13 @@ class Replica(Generic[Pending]):
 
     def _append_new(self, content: LogEntry, now: float) -> None:
         """Appends a new entry of this leader, with its term and log time."""
+        assert self.leader_state is not None, "only a leader creates entries"
         content.term = self.term
         content.log_time_ms = self._log_clock.at(now)
         self._append(new_entry(self.log.last_index + 1, content))
 
     def _append(self, entry: Entry) -> None:
+        assert entry.term <= self.term, "an entry of a term that has not begun here"
         self.log.append(entry)
         self._log_clock.observe(entry.content.log_time_ms)
         if entry.content.HasField("configuration"):

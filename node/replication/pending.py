@@ -175,6 +175,7 @@ class CommandAdmission:
             else:
                 future.set_result(outcome)
         if self.pending_commands == 0:
+            assert not self._pending, "a command waits, and is not counted"
             self.idle.set()
 
 

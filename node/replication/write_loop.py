@@ -219,6 +219,7 @@ class WriteLoop:
         applied, failed = self._applier.apply(to_apply, batch)
         stored, stored_bytes = self._stage_writes(to_store, batch)
         self._applier.compact_logs(to_store, batch, stored_bytes)
+        assert self._sync_task is None or not stored, "the running sync would not make these entries durable"
         if batch:
             self._engine.write(batch)
         self._complete(applied)
@@ -266,7 +267,9 @@ class WriteLoop:
                 self._admission.complete(command, Applied(outcome, replica.term, log_time_ms))
                 self._admission.record_applied(command, now)
         for group in dict.fromkeys(each.group for each in applied):
-            self._applier.state_machines[group].after_write()
+            state_machine = self._applier.state_machines[group]
+            assert state_machine.state.applied_index == self._replicas[group].applied_index, "rows and log disagree"
+            state_machine.after_write()
         for each in applied:
             entry = each.committed.entry
             if entry.content.HasField("configuration") and each.group in self._replicas:

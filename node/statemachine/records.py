@@ -105,7 +105,7 @@ class RecordStateMachine:
     def apply(self, index: int, entry: LogEntry, staged: StagedBatch) -> list[bytes] | None:
         """Return an encoded outcome (encoding.py) for each command; None after a pause. See `StateMachine`."""
         commands, state = self._commands(index, entry), self.state
-        term_before = state.applied_term
+        term_before, revision_before = state.applied_term, state.revision
         advance(state, index, entry)
         if state.HasField("unfinished"):
             self._progress.resume(state, entry)
@@ -117,6 +117,7 @@ class RecordStateMachine:
             if (outcome := None if staged.must_pause else self._run(command, staged)) is None:
                 break
             progress.outcomes.append(outcome)
+        assert state.revision >= revision_before, "a version would be used twice"
         is_finished = len(progress.outcomes) == len(commands) and (
             not state.history_until_ms or self.history.evict(progress.history_changes, staged)
         )
@@ -277,6 +278,7 @@ class RecordStateMachine:
         if old_expiry_ms:
             self.expiry_index.detach(key, row, old_expiry_ms, staged)
         if plain.kind is None:
+            assert row, "only a record that exists can keep its content"
             effect = encode_effect(EXPIRY_SET, version_of(row))
         else:
             expiries = Expiries(old_expiry_ms, expiry_ms)

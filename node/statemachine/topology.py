@@ -116,6 +116,7 @@ class TopologyStateMachine:
             self.topology = change.applied_to(self.topology)
         except InvalidTopology as error:
             return TopologyOutcome(TopologyVerdict.REFUSED, epoch, str(error))
+        assert self.topology.epoch == epoch + 1, "each change makes exactly one epoch"
         self.state.revision += 1
         return TopologyOutcome(TopologyVerdict.APPLIED, self.topology.epoch)
 
