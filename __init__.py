@@ -4,6 +4,7 @@ The client's names are loaded on first use, so that `python -m ringhold` pays on
 """
 
 from importlib import import_module
+from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 from .api import deprecated as _deprecated
@@ -11,234 +12,24 @@ from .api import deprecated as _deprecated
 __version__ = "0.2.0"
 
 if TYPE_CHECKING:
-    from .api.client import (
-        AccessChange,
-        AccessList,
-        AddNodes,
-        AsyncClient,
-        AsyncCounter,
-        AsyncElection,
-        AsyncLock,
-        AsyncMatches,
-        AsyncRateLimiter,
-        AsyncResults,
-        AsyncTransaction,
-        AsyncView,
-        AsyncViewTransaction,
-        AsyncWatch,
-        AuthenticatedUser,
-        Between,
-        Change,
-        ChangeKind,
-        Client,
-        ClientConfig,
-        ClusterChange,
-        ClusterOperation,
-        ClusterStatus,
-        ClusterTopology,
-        Codec,
-        Compare,
-        Consistency,
-        CordonNode,
-        Counter,
-        DecommissionNode,
-        Delete,
-        DeleteAllUsers,
-        DeleteRole,
-        DeleteUser,
-        Election,
-        Explanation,
-        Get,
-        Grant,
-        HealthProblem,
-        Holder,
-        Increment,
-        IndexSize,
-        Lock,
-        Match,
-        Matches,
-        Move,
-        MutationResult,
-        Node,
-        NodeLoad,
-        NodeStatus,
-        Operation,
-        OperationResult,
-        OutcomeTables,
-        Partition,
-        PlannedMove,
-        RaiseFeatureLevel,
-        RateLimiter,
-        RecommissionNode,
-        Record,
-        RecordMapping,
-        RemoveNode,
-        RequestOutcome,
-        Resolution,
-        Results,
-        RevokeToken,
-        Right,
-        Role,
-        Set,
-        SetReplicationFactor,
-        StartsWith,
-        Tls,
-        Token,
-        TokenDescription,
-        Touch,
-        Transaction,
-        TransactionResult,
-        UncordonNode,
-        UnhealthyReplica,
-        UnreachableNode,
-        User,
-        View,
-        ViewTransaction,
-        Watch,
-        WithPrevious,
-        decode_index_value,
-        encode_index_value,
-    )
-    from .api.deprecated import *  # noqa: F403
-    from .api.errors import (
-        AccessDenied,
-        ChangeRefused,
-        ClusterMismatch,
-        Compacted,
-        ConditionNotMet,
-        Conflict,
-        DataLoss,
-        Incomplete,
-        InDoubt,
-        InvalidRequest,
-        KeyNotFound,
-        Overloaded,
-        RateLimited,
-        Reason,
-        RingholdError,
-        TimedOut,
-        Unavailable,
-        Unsupported,
-    )
+    from .api.client import *  # noqa: F403
+    from .api.client.deprecated import *  # noqa: F403
+else:  # a type checker that saw `__getattr__` would accept every name
 
-__all__ = [
-    "AccessChange",
-    "AccessDenied",
-    "AccessList",
-    "AddNodes",
-    "AsyncClient",
-    "AsyncCounter",
-    "AsyncElection",
-    "AsyncLock",
-    "AsyncMatches",
-    "AsyncRateLimiter",
-    "AsyncResults",
-    "AsyncTransaction",
-    "AsyncView",
-    "AsyncViewTransaction",
-    "AsyncWatch",
-    "AuthenticatedUser",
-    "Between",
-    "Change",
-    "ChangeKind",
-    "ChangeRefused",
-    "Client",
-    "ClientConfig",
-    "ClusterChange",
-    "ClusterMismatch",
-    "ClusterOperation",
-    "ClusterStatus",
-    "ClusterTopology",
-    "Codec",
-    "Compacted",
-    "Compare",
-    "ConditionNotMet",
-    "Conflict",
-    "Consistency",
-    "CordonNode",
-    "Counter",
-    "DataLoss",
-    "DecommissionNode",
-    "Delete",
-    "DeleteAllUsers",
-    "DeleteRole",
-    "DeleteUser",
-    "Election",
-    "Explanation",
-    "Get",
-    "Grant",
-    "HealthProblem",
-    "Holder",
-    "InDoubt",
-    "Incomplete",
-    "Increment",
-    "IndexSize",
-    "InvalidRequest",
-    "KeyNotFound",
-    "Lock",
-    "Match",
-    "Matches",
-    "Move",
-    "MutationResult",
-    "Node",
-    "NodeLoad",
-    "NodeStatus",
-    "Operation",
-    "OperationResult",
-    "OutcomeTables",
-    "Overloaded",
-    "Partition",
-    "PlannedMove",
-    "RaiseFeatureLevel",
-    "RateLimited",
-    "RateLimiter",
-    "Reason",
-    "RecommissionNode",
-    "Record",
-    "RecordMapping",
-    "RemoveNode",
-    "RequestOutcome",
-    "Resolution",
-    "Results",
-    "RevokeToken",
-    "Right",
-    "RingholdError",
-    "Role",
-    "Set",
-    "SetReplicationFactor",
-    "StartsWith",
-    "TimedOut",
-    "Tls",
-    "Token",
-    "TokenDescription",
-    "Touch",
-    "Transaction",
-    "TransactionResult",
-    "Unavailable",
-    "UncordonNode",
-    "UnhealthyReplica",
-    "UnreachableNode",
-    "Unsupported",
-    "User",
-    "View",
-    "ViewTransaction",
-    "Watch",
-    "WithPrevious",
-    "decode_index_value",
-    "encode_index_value",
-]
-
-
-def __dir__() -> list[str]:
-    """The public names, whether they are loaded yet or not."""
-    return sorted({*__all__, *(name for name in globals() if name.startswith("__"))})
-
-
-def __getattr__(name: str) -> Any:
-    if name not in __all__:
+    def __getattr__(name: str) -> Any:
+        # `from . import node` asks for the attribute before it imports the package, and must not load the client.
+        if name == "__all__" or (name.isidentifier() and name[0] != "_" and not find_spec(f"{__name__}.{name}")):
+            errors = import_module(".api.errors", __name__)
+            found = vars(errors).get(name)
+            if isinstance(found, type) and issubclass(found, errors.RingholdError | errors.Reason):
+                return found
+            client = import_module(".api.client", __name__)
+            if name == "__all__" or name in client.__all__:
+                return getattr(client, name)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    errors = import_module(".api.errors", __name__)
-    return getattr(errors if hasattr(errors, name) else import_module(".api.client", __name__), name)
+
+    def __dir__() -> list[str]:
+        return sorted({*__getattr__("__all__"), *(name for name in globals() if name.startswith("__"))})
 
 
 _deprecated.add_to_package(__name__)

@@ -1,10 +1,8 @@
 """The old names of the Python API, each of which warns and leads to the present one. See docs/deprecated.md.
 
-A module that had other names calls its `add_to_…` function in its last line. This module imports none of them, so that
-`import ringhold` stays fast.
+A module that had other names calls its `add_to_…` function in its last line; that of the client is in
+client/deprecated.py. This module imports none of them, so that `import ringhold` stays fast.
 """
-
-# ruff: noqa: TC004
 
 import sys
 import warnings
@@ -12,33 +10,14 @@ from collections.abc import Callable
 from functools import update_wrapper
 from opcode import opname
 from types import ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import Any, Concatenate, ParamSpec, TypeVar, cast
 
-if TYPE_CHECKING:  # for `import *` in the modules that had these names
-    from .client import ClusterOperation as Order
-    from .client import ClusterTopology as Topology
-    from .client import OperationResult as Outcome
-    from .client import RecommissionNode as KeepNode
-    from .client import RequestOutcome as Fate
-
-    __all__ = ["Fate", "KeepNode", "Order", "Outcome", "Topology"]
+Parameters = ParamSpec("Parameters")
+Result = TypeVar("Result")
 
 RESULTS = {"Fate": "RequestOutcome", "Topology": "ClusterTopology"}
 OPERATIONS = {"KeepNode": "RecommissionNode", "Order": "ClusterOperation"}
 BATCHES = {"Outcome": "OperationResult"}
-
-MODULES = {
-    **{name: f"_core.{name}" for name in ("access", "cluster_operations", "config", "retry_groups", "value_codecs")},
-    "orders": "_core.cluster_operations",
-    "tls": "_transport.tls",
-    "unit": "_core.retry_groups",
-}
-"""The modules of the client in which a release defined public values. Its pickles name them."""
-
-METHODS_WITH_TIMEOUT_S = (
-    *("__init__", "get", "set", "delete", "batch", "find", "topology", "status", "explain", "change", "plan"),
-    *("decommission", "recommission", "remove_node", "cordon", "uncordon", "set_replication_factor"),
-)
 
 NAMING_INSTRUCTIONS = {"IMPORT_FROM", "LOAD_ATTR", "LOAD_METHOD"}
 """By these a program names an attribute. `import *`, `help` and `inspect` take every name, and are not warned."""
@@ -56,69 +35,6 @@ def add_to_errors(name: str) -> None:
 
 def add_to_cluster_messages(name: str) -> None:
     add_names(sys.modules[name], Change="ClusterOperation")
-
-
-def add_to_client(name: str) -> None:
-    client = sys.modules[name]
-    add_to_package(name)
-    for old, present in MODULES.items():
-        sys.modules[f"{name}.{old}"] = vars(client)[old] = sys.modules[f"{name}.{present}"]
-    add_names(client.results, **RESULTS)
-    add_names(client.cluster_operations, **OPERATIONS)
-    add_names(client.retry_groups, **BATCHES)
-    for kind in (client.Client, client.AsyncClient):
-        for method in METHODS_WITH_TIMEOUT_S:
-            add_keywords(kind, method, timeout_s="timeout")
-        add_keywords(kind, "resolve", timeout_s="timeout", doubt="error")
-        add_attributes(kind, keep="recommission")
-    add_fields(
-        client.ClientConfig,
-        avoidance_s_min="endpoint_backoff_s_min",
-        avoidance_s_max="endpoint_backoff_s_max",
-        coalesced_above="coalescing_threshold",
-    )
-    add_fields(client.NodeStatus, reluctant_for="leadership_blockers")
-    add_fields(client.Resolution, fate="outcome", changes="results")
-    add_resolved_changes(client)
-    client.Match.__init__.__defaults__ = (None, *client.Match.__init__.__defaults__)  # `record` may be left out
-
-
-def add_resolved_changes(client: ModuleType) -> None:
-    """`Change` is the name of two things: what a watch reports, and what `MutationResult` is today.
-
-    The arguments of the constructor tell them apart.
-    """
-    from dataclasses import dataclass
-
-    @dataclass(frozen=True)
-    class ResolvedFields:
-        version: int
-        existed: bool
-
-        def __eq__(self, other: object) -> bool:
-            is_result = isinstance(other, ResolvedFields | client.MutationResult)
-            return is_result and (self.version, self.existed) == (other.version, other.existed)  # type: ignore[attr-defined]
-
-        def __hash__(self) -> int:
-            return hash(client.MutationResult(self.version, self.existed))
-
-        def __reduce__(self) -> tuple[Any, ...]:
-            return client.MutationResult, (self.version, self.existed)
-
-    resolved = type("Change", (ResolvedFields, client.Change), {})
-
-    def create(kind: type, /, *arguments: Any, **keywords: Any) -> Any:
-        if len(arguments) + len(keywords) == 2 and kind is client.Change:
-            warn("Change(version, existed)", "MutationResult")
-            kind = resolved
-        return object.__new__(kind)
-
-    def changes(resolution: Any) -> tuple[Any, ...]:
-        warn("Resolution.changes", "results")
-        return tuple(resolved(each.version, each.existed) for each in resolution.results)
-
-    client.Change.__new__ = staticmethod(update_wrapper(create, client.Change.__init__))
-    client.Resolution.changes = property(changes)
 
 
 def warn(old: str, new: str) -> None:
@@ -194,3 +110,29 @@ def add_fields(kind: type, **names: str) -> None:
     """Adds old names of fields to a dataclass."""
     add_attributes(kind, **names)
     add_keywords(kind, "__init__", **names)
+
+
+def moved_to_admin(
+    method: Callable[Concatenate[Any, Parameters], Result], old: str = ""
+) -> Callable[Concatenate[Any, Parameters], Result]:
+    """The method of a client that warns and calls `method` of `client.admin`. It also accepts `timeout_s`."""
+    from inspect import iscoroutinefunction
+
+    new = method.__name__
+
+    def present(client: Any, keywords: dict[str, Any]) -> Any:
+        warnings.warn(f"client.{old or new} is deprecated: use client.admin.{new}", DeprecationWarning, stacklevel=3)
+        if "timeout_s" in keywords:
+            warnings.warn("timeout_s= is deprecated: use timeout=", DeprecationWarning, stacklevel=3)
+            keywords["timeout"] = keywords.pop("timeout_s")
+        return getattr(client.admin, new)
+
+    def call(client: Any, /, *arguments: Any, **keywords: Any) -> Any:
+        return present(client, keywords)(*arguments, **keywords)
+
+    async def call_and_await(client: Any, /, *arguments: Any, **keywords: Any) -> Any:
+        return await present(client, keywords)(*arguments, **keywords)
+
+    moved: Any = update_wrapper(call_and_await if iscoroutinefunction(method) else call, method)
+    moved.__doc__, moved.old_keywords = f"Deprecated: use `client.admin.{new}`.", {"timeout_s": "timeout"}
+    return cast("Callable[Concatenate[Any, Parameters], Result]", moved)

@@ -44,7 +44,7 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
         time.sleep(max(0, begin - span_s - time.monotonic()))
         rate_before, slowest_before = foreground(ringhold, begin)
         rate_during, slowest = foreground(ringhold, begin + span_s)
-        while sum(node.keys for node in client.status().nodes) > 3 * FIRST_KEY:
+        while sum(node.keys for node in client.admin.status().nodes) > 3 * FIRST_KEY:
             time.sleep(1)
         progress(f"all were removed {time.monotonic() - begin:.0f} s after the first expiry")
     report.figures += [

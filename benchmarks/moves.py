@@ -144,7 +144,7 @@ async def join(cluster: Cluster, client: AsyncClient, progress: Progress) -> Joi
 
 async def has_joined(client: AsyncClient, new_node: str) -> bool:
     try:
-        status = await client.status(timeout=2.0)
+        status = await client.admin.status(timeout=2.0)
     except RingholdError:  # the caller retries
         return False
     return status.is_settled and any(each.node.name == new_node for each in status.nodes)
@@ -217,7 +217,7 @@ async def join_under_load(
 
 async def is_moving(client: AsyncClient) -> bool:
     try:
-        return bool((await client.status(timeout=2.0)).moves)
+        return bool((await client.admin.status(timeout=2.0)).moves)
     except RingholdError:  # the caller retries
         return False
 

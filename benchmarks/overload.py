@@ -149,7 +149,7 @@ def successes_per_s(samples: Sequence[Sample], begin: float, end: float) -> floa
 
 async def sum_of_terms(admin: AsyncClient) -> int:
     """Each election raises it."""
-    return sum(partition.term for partition in (await admin.topology()).partitions)
+    return sum(partition.term for partition in (await admin.admin.topology()).partitions)
 
 
 async def overload(load: Load, baseline: Baseline, factor: float, seconds: float, admin: AsyncClient) -> OverloadRun:
@@ -228,7 +228,7 @@ def run(options: argparse.Namespace) -> Runs:
         with Client(cluster.addresses, timeout=60) as client:
             for number in range(KEYS // BATCH_SETS):
                 client.batch(batch_of(number))
-            token = client.create_user("root", roles=["admin"])
+            token = client.admin.create_user("root", roles=["admin"])
         gc.disable()  # a collection would count as latency
         stack.callback(gc.enable)
         with busy_core():

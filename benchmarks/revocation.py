@@ -33,7 +33,7 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
         cluster.wait_until_ready()
         with Client(cluster.addresses) as client:
             client.set(KEY, VALUE)
-            token = client.create_user("root", roles=["admin"])
+            token = client.admin.create_user("root", roles=["admin"])
         progress("deleting users under load")
         with Client(cluster.addresses, token=token) as admin:
             runs = [revoke(admin, cluster.addresses) for _ in range(CHANGES_PER_ROUND * plan.pace.rounds)]
@@ -48,13 +48,13 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
 
 def revoke(admin: Client, addresses: Sequence[str]) -> tuple[float, float]:
     """Seconds from the call that deletes a user until the last node refuses it, and the user's requests per second."""
-    token, callers = admin.create_user("reader", roles=["admin"]), [*addresses] * CALLERS_PER_NODE
+    token, callers = admin.admin.create_user("reader", roles=["admin"]), [*addresses] * CALLERS_PER_NODE
     with ThreadPoolExecutor(len(callers)) as pool:
         began = time.perf_counter()
         reading = [pool.submit(read_until_refused, address, token) for address in callers]
         time.sleep(LOAD_BEFORE_S)
         changed_at = time.perf_counter()
-        admin.change_access(DeleteUser("reader"))
+        admin.admin.change_access(DeleteUser("reader"))
     results = [each.result() for each in reading]
     ended = max(refused_at for refused_at, _ in results)
     return ended - changed_at, sum(count for _, count in results) / (ended - began)

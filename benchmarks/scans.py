@@ -40,7 +40,7 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
 
 def scan_segments(client: Client) -> int:
     """Read each partition on its own, several at a time. Returns the number of records."""
-    total = len(client.topology().partitions)
+    total = len(client.admin.topology().partitions)
     scans = [client.scan(segment=(number, total), page_size=PAGE_SIZE) for number in range(total)]
     with ThreadPoolExecutor(SEGMENTS_AT_ONCE) as threads:
         return sum(threads.map(lambda scan: sum(1 for _ in scan), scans))

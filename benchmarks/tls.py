@@ -102,10 +102,10 @@ def create_certificates(folder: Path) -> Path:
 def create_user(cluster: Cluster) -> str:
     """The token of a user who may read and write the keys of the benchmark."""
     with Client(cluster.addresses) as client:
-        root = client.create_user("root", roles=["admin"])
+        root = client.admin.create_user("root", roles=["admin"])
     with Client(cluster.addresses, token=root) as admin:
-        admin.change_access(Role("keys", (Grant(Right.READ, b"key-"), Grant(Right.WRITE, b"key-"))))
-        return admin.create_user("user", roles=["keys"])
+        admin.admin.change_access(Role("keys", (Grant(Right.READ, b"key-"), Grant(Right.WRITE, b"key-"))))
+        return admin.admin.create_user("user", roles=["keys"])
 
 
 def comparisons(targets: Mapping[str, Target]) -> Iterator[Comparison]:

@@ -14,7 +14,10 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 CLIENT = ROOT / "api" / "client"
 SOURCE = CLIENT / "_async" / "client.py"
-SOURCES = (SOURCE, *(SOURCE.with_stem(name) for name in ("recipes", "view", "waiter", "watch")))
+BY_HAND = ("__init__", "connections", "shared_calls")
+"""The modules of _async/ that have no blocking form, or one that is written by hand."""
+
+SOURCES = sorted(path for path in SOURCE.parent.glob("*.py") if path.stem not in BY_HAND)
 HEADER = "# Written by `make client` from _async/{}: change that module instead.\n"
 
 MAPPING = '''def mapping(self, prefix: Text = b"", codec: Codec[Any] | CodecName = "bytes") -> RecordMapping[Any]:
@@ -22,26 +25,27 @@ MAPPING = '''def mapping(self, prefix: Text = b"", codec: Codec[Any] | CodecName
         return RecordMapping(self.namespace(prefix).with_codec(codec))'''
 
 PHRASES = {
-    "The client for asyncio. After a change run `make client`, which writes _blocking/client.py from this module.": (
-        "The client for programs with threads."
-    ),
     "A client for asyncio. The tasks of an event loop can": "A client for programs with threads. Threads can",
     "# `make client` adds `mapping` here. The methods of a dictionary can only block.": MAPPING,
-    "from .connections import": "from .mapping import RecordMapping\nfrom .connections import",
+    "from .view import": "from .mapping import RecordMapping\nfrom .view import",
 }
 """Text of SOURCE that differs by more than a name. Each phrase must occur."""
 
 AWAITABLE = re.compile(r"Awaitable\[((?:[^][]|\[\w+\])*)\]")
 
 CLASSES = (
+    "Admin",
+    "BaseClient",
     "Client",
     "Counter",
     "Election",
     "Iterator",
     "Lock",
     "Matches",
+    "OldAdminMethods",
     "RateLimiter",
     "Results",
+    "Run",
     "Transaction",
     "View",
     "ViewTransaction",

@@ -146,8 +146,8 @@ class Demo:
 
     def _show_locations(self, client: Client, keys: Sequence[str]) -> None:
         self._step("The hash of a key determines its partition (#), and the partition its leader")
-        topology = client.topology()
-        locations = {key: client.explain(key) for key in keys}
+        topology = client.admin.topology()
+        locations = {key: client.admin.explain(key) for key in keys}
         for node in self._nodes:
             led = sum(partition.leader == node.name for partition in topology.partitions)
             own = sorted(key for key, place in locations.items() if place.leader == node.name)

@@ -123,7 +123,7 @@ class ClusterObserver:
     async def _sample(self, wanted: int = 0) -> bool:
         """Take a sample. Returns whether the cluster is settled with `wanted` nodes."""
         try:
-            status = await self._client.status(timeout=3.0)
+            status = await self._client.admin.status(timeout=3.0)
         except RingholdError:
             return False
         nodes = sum(each.node.state != "REMOVED" for each in status.nodes)

@@ -26,17 +26,14 @@ GENERATED = ROOT / "api" / "proto"
 FUNCTION_LINES_MAX = 70
 PARAMETERS_MAX = 7
 ONE_PARAMETER_PER_CONDITION = {
-    "api/client/_async/client.py: find",
-    "api/client/_async/client.py: increment",
-    "api/client/_async/client.py: scan",
-    "api/client/_async/client.py: set",
-    "api/client/_blocking/client.py: find",
-    "api/client/_blocking/client.py: increment",
-    "api/client/_blocking/client.py: scan",
-    "api/client/_blocking/client.py: set",
-    "api/client/_core/client_core.py: find",
-    "api/client/_core/client_core.py: scan",
-    "api/client/_core/client_core.py: set",
+    "api/client/_async/base_client.py: find",
+    "api/client/_async/base_client.py: increment",
+    "api/client/_async/base_client.py: scan",
+    "api/client/_async/base_client.py: set",
+    "api/client/_blocking/base_client.py: find",
+    "api/client/_blocking/base_client.py: increment",
+    "api/client/_blocking/base_client.py: scan",
+    "api/client/_blocking/base_client.py: set",
     "api/cli/commands/bench.py: run_bench",
     "api/cli/commands/importing.py: import_file",
     "api/cli/commands/queries.py: count_records",
@@ -49,8 +46,8 @@ ONE_PARAMETER_PER_CONDITION = {
 }
 """Queries and mutations, whose callers give any of the conditions by name. Typer makes an option of each parameter."""
 POSITIONAL_CONSTRUCTORS = {
-    "api/client/_async/client.py: AsyncClient",
-    "api/client/_blocking/client.py: Client",
+    "api/client/_async/base_client.py: AsyncBaseClient",
+    "api/client/_blocking/base_client.py: BaseClient",
     "api/client/_core/batch.py: BatchCall",
     "api/client/_core/calls.py: Call",
     "api/client/_core/calls.py: MutationCall",

@@ -111,7 +111,7 @@ class ImportRun:
 
     def __init__(self, *, client: Client, file: str, source: BinaryIO, layout: FileLayout, bad_lines_max: int) -> None:
         """Raises RingholdError."""
-        topology = client.topology()
+        topology = client.admin.topology()
         self._client = client
         self._source = source
         self._layout = layout

@@ -53,7 +53,7 @@ def statuses_until_settled(client: "Client") -> "Iterator[ClusterStatus]":
 def poll_status(client: "Client") -> "Iterator[ClusterStatus]":
     """Yield a status every POLL_INTERVAL_S, without end."""
     while True:
-        yield client.status()
+        yield client.admin.status()
         time.sleep(POLL_INTERVAL_S)
 
 

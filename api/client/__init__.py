@@ -1,15 +1,42 @@
-"""The Python client: `Client` for threads, `AsyncClient` for asyncio. See docs/client.md."""
+"""The Python client: `Client` for threads, `AsyncClient` for asyncio. See docs/client.md.
+
+`__all__` is the one list of public names, and `ringhold` offers the same. The modules below this one are private.
+"""
 
 from typing import TYPE_CHECKING
 
 from ...ring.access import DeleteAllUsers, DeleteRole, DeleteUser, Grant, RevokeToken, Right, Role, Token, User
-from .. import deprecated
+from ..errors import (
+    AccessDenied,
+    ChangeRefused,
+    ClusterMismatch,
+    Compacted,
+    ConditionNotMet,
+    Conflict,
+    DataLoss,
+    Incomplete,
+    InDoubt,
+    InvalidRequest,
+    KeyNotFound,
+    Overloaded,
+    RateLimited,
+    Reason,
+    RingholdError,
+    TimedOut,
+    Unavailable,
+    Unsupported,
+)
 from ..index_values import decode_index_value, encode_index_value
-from ._async.client import AsyncClient, AsyncMatches, AsyncResults, AsyncTransaction
+from . import deprecated
+from ._async.admin import AsyncAdmin
+from ._async.base_client import AsyncMatches, AsyncResults, AsyncTransaction
+from ._async.client import AsyncClient
 from ._async.recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
 from ._async.view import AsyncView, AsyncViewTransaction
 from ._async.watch import AsyncWatch
-from ._blocking.client import Client, Matches, Results, Transaction
+from ._blocking.admin import Admin
+from ._blocking.base_client import Matches, Results, Transaction
+from ._blocking.client import Client
 from ._blocking.mapping import RecordMapping
 from ._blocking.recipes import Counter, Election, Lock, RateLimiter
 from ._blocking.view import View, ViewTransaction
@@ -60,12 +87,15 @@ from .results import (
 )
 
 if TYPE_CHECKING:
-    from ..deprecated import *  # noqa: F403
+    from .deprecated import *  # noqa: F403
 
 __all__ = [
     "AccessChange",
+    "AccessDenied",
     "AccessList",
     "AddNodes",
+    "Admin",
+    "AsyncAdmin",
     "AsyncClient",
     "AsyncCounter",
     "AsyncElection",
@@ -81,17 +111,23 @@ __all__ = [
     "Between",
     "Change",
     "ChangeKind",
+    "ChangeRefused",
     "Client",
     "ClientConfig",
     "ClusterChange",
+    "ClusterMismatch",
     "ClusterOperation",
     "ClusterStatus",
     "ClusterTopology",
     "Codec",
+    "Compacted",
     "Compare",
+    "ConditionNotMet",
+    "Conflict",
     "Consistency",
     "CordonNode",
     "Counter",
+    "DataLoss",
     "DecommissionNode",
     "Delete",
     "DeleteAllUsers",
@@ -103,8 +139,12 @@ __all__ = [
     "Grant",
     "HealthProblem",
     "Holder",
+    "InDoubt",
+    "Incomplete",
     "Increment",
     "IndexSize",
+    "InvalidRequest",
+    "KeyNotFound",
     "Lock",
     "Match",
     "Matches",
@@ -116,10 +156,13 @@ __all__ = [
     "Operation",
     "OperationResult",
     "OutcomeTables",
+    "Overloaded",
     "Partition",
     "PlannedMove",
     "RaiseFeatureLevel",
+    "RateLimited",
     "RateLimiter",
+    "Reason",
     "RecommissionNode",
     "Record",
     "RecordMapping",
@@ -129,19 +172,23 @@ __all__ = [
     "Results",
     "RevokeToken",
     "Right",
+    "RingholdError",
     "Role",
     "Set",
     "SetReplicationFactor",
     "StartsWith",
+    "TimedOut",
     "Tls",
     "Token",
     "TokenDescription",
     "Touch",
     "Transaction",
     "TransactionResult",
+    "Unavailable",
     "UncordonNode",
     "UnhealthyReplica",
     "UnreachableNode",
+    "Unsupported",
     "User",
     "View",
     "ViewTransaction",

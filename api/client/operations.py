@@ -1,19 +1,31 @@
-"""The operations of `Client.batch` and `Client.transact`, and the types of arguments.
+"""The operations on records, each with its wire form, and the types of arguments.
 
-A mutation with `if_absent`, `if_present` or `if_version` takes effect only if there is no record, if there is one, or
-if it has this version. Otherwise its result is ConditionNotMet.
-
-Keys and values are bytes, or str, which is encoded as UTF-8. Index values can have more types: see index_values.py.
+An operation names its protobuf request in `request_type` and writes it in `fill`, for a call of its own as for a batch
+or a transaction. Pickles of programs name this module, so it keeps its path.
 """
 
 from collections.abc import Iterable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
-from typing import Generic, Literal, TypeAlias, TypedDict
+from typing import Any, ClassVar, Generic, Literal, TypeAlias, TypedDict
 
+from google.protobuf.message import Message
 from typing_extensions import TypeVar
 
-from ..arguments import Duration, Text
-from ..index_values import IndexValue
+from ..arguments import (
+    Duration,
+    Text,
+    check_anchor,
+    check_bool,
+    check_index_name,
+    check_int,
+    check_request_id,
+    to_bytes,
+    to_ttl_ms,
+    wrong_type,
+)
+from ..errors import InvalidRequest, Reason
+from ..index_values import INDEX_VALUE, INDEX_VALUE_TYPES, IndexValue, encode_index_value
+from ..proto.ringhold.v1 import kv_pb2
 
 Indexes: TypeAlias = Mapping[str, IndexValue | Iterable[IndexValue]]
 
@@ -24,31 +36,41 @@ Consistency: TypeAlias = Literal["linearizable", "stale"]
 """Which writes a read must include: every write acknowledged before the call, or those that any one replica has."""
 
 
+CONSISTENCIES: Mapping[str, kv_pb2.Consistency] = {
+    "linearizable": kv_pb2.CONSISTENCY_UNSPECIFIED,
+    "stale": kv_pb2.CONSISTENCY_STALE,
+}
+
+NUMBER_MIN, NUMBER_MAX = -(2**63), 2**63 - 1
+"""The numbers that a record can count."""
+
+VERSION_MAX = 2**64 - 1
+
+
 @dataclass(frozen=True, slots=True)
 class Get:
-    """Reads a record. The result is a `Record`."""
+    """Reads a record in a batch or a transaction. The result is a `Record`."""
+
+    request_type: ClassVar = kv_pb2.GetRequest
 
     key: Text
     consistency: Consistency = "linearizable"
 
+    def fill(self, request: kv_pb2.GetRequest) -> None:
+        request.key = to_bytes("key", self.key)
+        request.consistency = consistency_of(self.consistency)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Conditional:
-    """The condition of a mutation. At most one of the three may be given."""
+    """The condition of a mutation: at most one of the three. If it is not met, the result is ConditionNotMet."""
 
     if_absent: bool = False
+    """Takes effect only if there is no record."""
     if_present: bool = False
+    """Takes effect only if there is a record."""
     if_version: int | None = None
-
-
-UNCONDITIONAL = Conditional()
-
-
-def condition_of(if_absent: bool, if_present: bool, if_version: int | None) -> Conditional:
-    """The condition of a mutation. Most have none, and need no new object."""
-    if if_version is None and if_absent is False and if_present is False:
-        return UNCONDITIONAL
-    return Conditional(if_absent=if_absent, if_present=if_present, if_version=if_version)
+    """Takes effect only if the record has this version."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,8 +78,10 @@ class Set(Conditional, Generic[Written_co]):
     """Creates a record, or replaces its value and all index entries. The result is the new version.
 
     `request_id` and `anchor` are needed only to retry a mutation that failed with InDoubt. Without them the mutation
-    uses the request_id of the batch. See `Client.set` for `ttl` and `keep_ttl`.
+    uses the request_id of the batch. See `Client.set` for the conditions, `ttl` and `keep_ttl`.
     """
+
+    request_type: ClassVar = kv_pb2.SetRequest
 
     key: Text
     value: Written_co
@@ -67,19 +91,29 @@ class Set(Conditional, Generic[Written_co]):
     ttl: Duration | None = None
     keep_ttl: bool = field(default=False, kw_only=True)
 
+    def fill(self: "Set", request: kv_pb2.SetRequest) -> None:
+        fill_set(request, self.key, self.value, self.indexes, self.ttl, self.keep_ttl)
+
 
 @dataclass(frozen=True, slots=True)
 class Delete(Conditional):
-    """Removes a key. The result is the version of the removal, 0 if the key did not exist."""
+    """Removes a key. The result is the version of the removal, 0 if the key did not exist. See `Set` for the rest."""
+
+    request_type: ClassVar = kv_pb2.DeleteRequest
 
     key: Text
     request_id: bytes | None = None
     anchor: int | None = None
 
+    def fill(self, request: kv_pb2.DeleteRequest) -> None:
+        request.key = to_bytes("key", self.key)
+
 
 @dataclass(frozen=True, slots=True)
 class Increment(Conditional):
     """Adds `by` to the number in a record. The result is the new number. See `Client.increment`."""
+
+    request_type: ClassVar = kv_pb2.IncrementRequest
 
     key: Text
     by: int = 1
@@ -87,20 +121,35 @@ class Increment(Conditional):
     anchor: int | None = None
     ttl: Duration | None = field(default=None, kw_only=True)
 
+    def fill(self, request: kv_pb2.IncrementRequest) -> None:
+        request.key = to_bytes("key", self.key)
+        if not NUMBER_MIN <= check_int("by", self.by) <= NUMBER_MAX:
+            raise InvalidRequest(Reason.ARGUMENT_INVALID, f"by is {self.by}, it must fit into 64 bits")
+        request.delta = self.by
+        if self.ttl is not None:
+            request.ttl_ms = to_ttl_ms(self.ttl)
+            request.condition.wrapped.SetInParent()  # a node that would ignore the TTL rejects this
+
 
 @dataclass(frozen=True, slots=True)
 class Touch(Conditional):
     """Replaces the TTL of a record, or removes it if `ttl` is None. The result is its version. See `Client.touch`."""
+
+    request_type: ClassVar = kv_pb2.TouchRequest
 
     key: Text
     ttl: Duration | None
     request_id: bytes | None = None
     anchor: int | None = None
 
+    def fill(self, request: kv_pb2.TouchRequest) -> None:
+        request.key = to_bytes("key", self.key)
+        request.ttl_ms = 0 if self.ttl is None else to_ttl_ms(self.ttl)
+
 
 @dataclass(frozen=True, slots=True)
 class Compare(Generic[Written_co]):
-    """What a transaction expects of a record: whether it `exists`, or its `version`, or its `value`."""
+    """What a transaction expects of a record: exactly one of whether it `exists`, its `version` and its `value`."""
 
     key: Text
     _: KW_ONLY
@@ -111,6 +160,126 @@ class Compare(Generic[Written_co]):
 
 Mutation: TypeAlias = Set | Delete | Increment | Touch
 Operation: TypeAlias = Get | Mutation
+"""What a batch or a branch of a transaction consists of."""
+
+OPERATIONS = (Set, Get, Delete, Increment, Touch)
+"""The types of `Operation`, for isinstance."""
+
+MutationRequest: TypeAlias = kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest | kv_pb2.TouchRequest
+OperationRequest: TypeAlias = kv_pb2.GetRequest | MutationRequest
+
+OPERATION_KINDS: Mapping[type[Message], str] = {
+    type(getattr(kv_pb2.Operation(), kind.name)): kind.name
+    for kind in kv_pb2.Operation.DESCRIPTOR.oneofs_by_name["kind"].fields
+}
+"""The field names of the requests in `Operation`, and of their responses in `OperationResult`."""
+
+
+def add_operation(batch: kv_pb2.BatchRequest, operation: Operation) -> OperationRequest:
+    """Adds an operation to a batch and returns its request, which is a part of the batch. The anchor is set later."""
+    if not isinstance(operation, OPERATIONS):
+        raise TypeError(f"an operation is a Get, Set, Delete, Increment or Touch, not {type(operation).__name__}")
+    # Filled in place, which costs less than creating a message and copying it.
+    request: Any = getattr(batch.operations.add(), OPERATION_KINDS[operation.request_type])
+    operation.fill(request)
+    if isinstance(operation, Conditional):
+        fill_condition(request, operation.if_absent, operation.if_present, operation.if_version)
+        if operation.request_id is not None:
+            request.request_id = check_request_id(operation.request_id)
+        check_anchor(operation.anchor)
+    return request  # type: ignore[no-any-return]
+
+
+def check_operations(operations: Iterable[Operation]) -> list[Operation]:
+    if not isinstance(operations, Iterable):
+        raise wrong_type("operations", "a list of Get, Set, Delete, Increment and Touch", operations)
+    return list(operations)
+
+
+def branch_of(operations: Iterable[Operation]) -> Iterable[kv_pb2.Operation]:
+    """The operations of one branch of a transaction."""
+    batch = kv_pb2.BatchRequest()
+    for operation in operations:
+        add_operation(batch, operation)
+    return batch.operations
+
+
+def comparison_of(compare: Compare) -> kv_pb2.Comparison:
+    """Raises InvalidRequest unless it expects exactly one thing."""
+    if not isinstance(compare, Compare):
+        raise wrong_type("a comparison", "a Compare", compare)
+    exists = None if compare.exists is None else check_bool("exists", compare.exists)
+    if (exists, compare.version, compare.value).count(None) != 2:
+        raise InvalidRequest(Reason.CONDITION_INVALID, "Compare takes exactly one of exists, version and value")
+    comparison = kv_pb2.Comparison(key=to_bytes("key", compare.key))
+    if compare.value is not None:
+        comparison.value = to_bytes("value", compare.value)
+    fill_condition(comparison, exists is False, exists is True, compare.version)
+    return comparison
+
+
+def fill_condition(
+    request: MutationRequest | kv_pb2.Comparison, if_absent: bool, if_present: bool, version: int | None
+) -> None:
+    """Follows the `fill` of a mutation. Raises InvalidRequest if it has several conditions, or an invalid version."""
+    if version is None and if_absent is False and if_present is False:
+        return
+    if check_bool("if_absent", if_absent) + check_bool("if_present", if_present) + (version is not None) > 1:
+        message = "a mutation takes only one of if_absent, if_present and if_version"
+        raise InvalidRequest(Reason.CONDITION_INVALID, message)
+    target = request.condition.wrapped if request.condition.HasField("wrapped") else request.condition
+    if if_absent:
+        target.absent = True
+    elif if_present:
+        target.present = True
+    elif version is not None and 0 < check_int("if_version", version) <= VERSION_MAX:
+        target.version = version
+    else:
+        raise InvalidRequest(Reason.CONDITION_INVALID, f"if_version is {version}, which no record has (see if_absent)")
+
+
+def fill_set(
+    request: kv_pb2.SetRequest, key: Text, value: Text, indexes: Indexes | None, ttl: Duration | None, keep_ttl: bool
+) -> None:
+    request.key = to_bytes("key", key)
+    request.value = to_bytes("value", value)
+    if ttl is not None:
+        request.ttl_ms = to_ttl_ms(ttl)
+    if keep_ttl is not False:
+        request.keep_ttl = check_bool("keep_ttl", keep_ttl)
+        request.condition.wrapped.SetInParent()  # a node that would ignore the option rejects this
+    if indexes is None:
+        return
+    if type(indexes) is not dict and not isinstance(indexes, Mapping):  # the second test is slow
+        raise wrong_type("indexes", 'a mapping like {"city": "Paris"}', indexes)
+    for name, values in indexes.items():
+        for each in values if type(values) is list else index_values(name, values):
+            entry = request.indexes.add()
+            entry.name = check_index_name(name)
+            if isinstance(each, bytes):  # the most frequent types first
+                entry.value = each
+            elif isinstance(each, str):
+                entry.value = to_bytes(f"indexes[{name!r}]", each)
+            else:
+                entry.value = encode_index_value(each, f"indexes[{name!r}]")
+
+
+def index_values(name: str, values: IndexValue | Iterable[IndexValue]) -> Iterable[IndexValue]:
+    """Returns the values of an index, given one value or several."""
+    if isinstance(values, INDEX_VALUE):
+        return (values,)
+    if isinstance(values, Mapping | bytearray | memoryview) or not isinstance(values, Iterable):
+        raise wrong_type(f"indexes[{name!r}]", f"{INDEX_VALUE_TYPES}, or a list of them", values)
+    return values
+
+
+def consistency_of(consistency: Consistency) -> kv_pb2.Consistency:
+    """Raises InvalidRequest if the consistency is unknown."""
+    if isinstance(consistency, str) and consistency in CONSISTENCIES:
+        return CONSISTENCIES[consistency]
+    if not isinstance(consistency, str | None):
+        raise wrong_type("consistency", '"linearizable" or "stale"', consistency)
+    raise InvalidRequest(Reason.CONSISTENCY_INVALID, f'consistency is "linearizable" or "stale", not {consistency!r}')
 
 
 @dataclass(frozen=True, slots=True)

@@ -113,7 +113,7 @@ def create_certificates(folder: Path, hosts: Sequence[Host]) -> Path:
 def wait_for_preferred_leaders(endpoint: str, tls: Tls | bool) -> None:
     with Client([endpoint], tls=tls) as client:
         wait_until(
-            lambda: all(each.leader == each.replicas[0] for each in client.topology().partitions),
+            lambda: all(each.leader == each.replicas[0] for each in client.admin.topology().partitions),
             "all partitions have their preferred leaders",
         )
 

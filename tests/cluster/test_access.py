@@ -37,8 +37,8 @@ def root(nodes: Sequence[NodeProcess]) -> str:
     with Client([node.grpc for node in nodes]) as client:
         assert client.whoami().user == ""
         with pytest.raises(ChangeRefused, match="at least one user must have the role admin"):
-            client.create_user("shop")
-        return client.create_user("root", roles=["admin"])
+            client.admin.create_user("shop")
+        return client.admin.create_user("root", roles=["admin"])
 
 
 def test_each_served_method_has_a_rule(nodes: Sequence[NodeProcess]) -> None:
@@ -55,15 +55,15 @@ def test_each_served_method_has_a_rule(nodes: Sequence[NodeProcess]) -> None:
 def test_rules_hold_on_every_node_when_the_change_returns(nodes: Sequence[NodeProcess], root: str) -> None:
     """A new token works at once through any node, and a revoked one nowhere."""
     with Client([nodes[0].grpc], token=root) as admin:
-        admin.change_access(Role("shop", (Grant(Right.READ, b"orders/"), Grant(Right.WRITE, b"orders/"))))
+        admin.admin.change_access(Role("shop", (Grant(Right.READ, b"orders/"), Grant(Right.WRITE, b"orders/"))))
         for number in range(5):
-            token = admin.create_user(f"shop-{number}", roles=["shop"])
+            token = admin.admin.create_user(f"shop-{number}", roles=["shop"])
             clients = [Client([node.grpc], token=token) for node in nodes]
             for client in clients:
                 client.set("orders/1", "x")
                 with pytest.raises(AccessDenied, match="does not have the right read 'users/1'"):
                     client.get("users/1")
-            changed = admin.change_access(DeleteUser(f"shop-{number}"))
+            changed = admin.admin.change_access(DeleteUser(f"shop-{number}"))
             assert changed.unconfirmed_nodes == ()
             for client in clients:
                 with pytest.raises(AccessDenied, match="the token is not valid"):
@@ -76,8 +76,8 @@ def test_operations_of_a_batch_fail_on_their_own(nodes: Sequence[NodeProcess], r
     with Client([nodes[1].grpc], token=root) as admin:
         admin.set("a/1", "x", {"city": "Paris"})
         admin.set("b/1", "x", {"city": "Paris"})
-        admin.change_access(Role("a", (Grant(Right.READ, b"a/"), Grant(Right.QUERY, b"city"))))
-        token = admin.create_user("reader", roles=["a"])
+        admin.admin.change_access(Role("a", (Grant(Right.READ, b"a/"), Grant(Right.QUERY, b"city"))))
+        token = admin.admin.create_user("reader", roles=["a"])
     with Client([nodes[1].grpc], token=token) as client:
         allowed, other, write = client.batch([Get("a/1"), Get("b/1"), Set("a/1", "y")])
         assert not isinstance(allowed, Exception)
@@ -101,9 +101,9 @@ def test_metrics_need_a_right(nodes: Sequence[NodeProcess], root: str) -> None:
             return error.code
 
     with Client([nodes[0].grpc], token=root) as admin:
-        prometheus = admin.create_user("prometheus")
+        prometheus = admin.admin.create_user("prometheus")
         assert status("/metrics", prometheus) == 403
-        admin.change_access(Role("metrics", (Grant(Right.METRICS),)), User("prometheus", ("metrics",)))
+        admin.admin.change_access(Role("metrics", (Grant(Right.METRICS),)), User("prometheus", ("metrics",)))
     assert status("/metrics", prometheus) == 200
     assert status("/metrics", None) == 401
     assert status("/health/ready", None) == 200
@@ -113,15 +113,15 @@ def test_the_rules_survive_a_restart(tmp_path: Path) -> None:
     """Of all nodes. The token's id is in the list, its text is not."""
     with running_nodes(node_processes(tmp_path, 1)) as (node,):
         with Client([node.grpc]) as client:
-            token = client.create_user("root", roles=["admin"])
+            token = client.admin.create_user("root", roles=["admin"])
         assert node.terminate() == 0
         node.start()
         node.wait_until_ready()
         with Client([node.grpc]) as client, pytest.raises(AccessDenied, match="has no token"):
             client.get("k")
         with Client([node.grpc], token=token) as client:
-            (known,) = client.list_access().tokens
+            (known,) = client.admin.list_access().tokens
             assert token not in repr(client)
-            client.change_access(RevokeToken(known.id), User("other", ("admin",)))
+            client.admin.change_access(RevokeToken(known.id), User("other", ("admin",)))
             with pytest.raises(AccessDenied):
-                client.status()
+                client.admin.status()

@@ -30,7 +30,7 @@ def test_mistakes_change_nothing(tmp_path):
             return run_ringhold(*line.split(), "--endpoints", node.grpc, "--token-file", str(file))
 
         with Client([node.grpc], token=token) as client:
-            before = client.list_access()
+            before = client.admin.list_access()
             for line, message in {
                 "user delete nobody": "there is no user nobody",
                 "role delete nothing": "there is no role nothing",
@@ -40,7 +40,7 @@ def test_mistakes_change_nothing(tmp_path):
                 refused = ringhold(line)
                 assert refused.returncode != 0
                 assert message in refused.stderr
-            assert client.list_access() == before
+            assert client.admin.list_access() == before
         assert ringhold("role set slow read --requests-per-s-max 5 --written-bytes-per-s-max 70").returncode == 0
         assert "slow\tread\t5 requests/s, 70 written bytes/s" in ringhold("role list -o plain").stdout
         assert ringhold(f"{revoke} --force").returncode == 0

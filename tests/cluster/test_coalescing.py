@@ -157,8 +157,8 @@ async def test_a_read_returns_the_last_completed_write(coalescing: AsyncClient, 
 
 async def test_concurrent_requests_with_one_id_are_applied_once(coalescing: AsyncClient) -> None:
     """Concurrent requests with the same request id, shared and separate, all get the same version."""
-    partition = (await coalescing.explain("one")).partition
-    anchor = (await coalescing.topology()).partitions[partition].log_time_ms or 1
+    partition = (await coalescing.admin.explain("one")).partition
+    anchor = (await coalescing.admin.topology()).partitions[partition].log_time_ms or 1
     noise = [coalescing.set(b"noise:%d" % number, b"") for number in range(100)]
     same = [coalescing.set("one", b"v", request_id=b"the same", anchor=anchor) for _ in range(100)]
     mixed = [call for pair in zip(noise, same, strict=True) for call in pair]

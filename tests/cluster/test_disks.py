@@ -201,7 +201,7 @@ def test_a_node_without_its_engine_rejoins_without_replicas(three: Sequence[Node
     assert "initial_replicas=0" in node.output
     with Client([other.grpc for other in others]) as client:
         assert client.get(b"7").value == b"v"
-        assert len(client.topology().nodes) == 3
+        assert len(client.admin.topology().nodes) == 3
 
 
 def test_a_single_node_without_its_engine_does_not_start(tmp_path: Path) -> None:

@@ -18,7 +18,9 @@ KEYS = [b"key-%d" % number for number in range(8)]
 
 def serve_through_a_crash(nodes: Sequence[NodeProcess], tls: Tls) -> None:
     with running_nodes(nodes), Client([node.grpc for node in nodes], tls=tls, timeout=60) as client:
-        wait_until(lambda: all(each.leader for each in client.topology().partitions), "all partitions have leaders")
+        wait_until(
+            lambda: all(each.leader for each in client.admin.topology().partitions), "all partitions have leaders"
+        )
         versions = client.batch([Set(key, b"far", {"distance": "far"}) for key in KEYS])
         nodes[0].kill()
         assert [(each.key, each.version) for each in client.scan()] == list(zip(KEYS, versions, strict=True))

@@ -103,7 +103,7 @@ class FailureTest:
 
     def _is_healthy(self) -> bool:
         try:
-            status, topology = self._watcher.status(), self._watcher.topology()
+            status, topology = self._watcher.admin.status(), self._watcher.admin.topology()
         except RingholdError:
             return False
         everybody = all(node.reachable for node in status.nodes) and not status.unavailable_partitions

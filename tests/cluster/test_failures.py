@@ -107,7 +107,7 @@ def test_without_a_quorum_only_stale_reads_succeed(three: Sequence[NodeProcess])
         # A node that still believes to be the leader would accept commands, whose outcome stays unknown.
         leaderless = f"ringhold_replicas_leaderless {PARTITIONS_DEFAULT + 1}.0"
         wait_until(lambda: leaderless in metrics_of(three[0]), "the remaining node knows no leader")
-        assert len(client.status().unavailable_partitions) == PARTITIONS_DEFAULT
+        assert len(client.admin.status().unavailable_partitions) == PARTITIONS_DEFAULT
         for refused in (
             lambda: client.set(b"key:1", b"new", timeout=3.0),
             lambda: client.get(b"key:2", timeout=3.0),
@@ -205,7 +205,7 @@ def test_clusters_of_the_same_name_do_not_merge(tmp_path: Path) -> None:
     second.arguments = ["--seeds", f"{first.http},{second.http}"]
     with running_nodes([first, second]), client_of([second]) as client:
         wait_until(lambda: "other_cluster_found" in second.output, "the seed of the other cluster is reported")
-        assert len(client.topology().nodes) == 1
+        assert len(client.admin.topology().nodes) == 1
 
 
 def test_a_joining_node_is_a_gateway_at_once(three: Sequence[NodeProcess], tmp_path: Path) -> None:
@@ -219,8 +219,8 @@ def test_a_joining_node_is_a_gateway_at_once(three: Sequence[NodeProcess], tmp_p
         assert {key: newcomer.get(key).value for key in stored} == stored
         for asked in (client, newcomer):
             # The node is JOINING in epoch 2, but a slow test may only see it when it is NORMAL.
-            wait_until(lambda: len(asked.topology().nodes) == 4, "the fourth node has joined")  # noqa: B023
-            states = {node.name: node.state for node in asked.topology().nodes}
+            wait_until(lambda: len(asked.admin.topology().nodes) == 4, "the fourth node has joined")  # noqa: B023
+            states = {node.name: node.state for node in asked.admin.topology().nodes}
             assert states.pop("node-4") in {"JOINING", "NORMAL"}
             assert set(states.values()) == {"NORMAL"}
 
@@ -272,7 +272,7 @@ def test_below_the_disk_reserve_only_sets_are_refused(tmp_path: Path) -> None:
             assert client.get(b"a").value == b"1"
             assert client.delete(b"b") > 0
             assert "ringhold_disk_full 1.0" in metrics_of(node)
-            assert client.status().nodes[0].leadership_blockers == ("disk full",)
+            assert client.admin.status().nodes[0].leadership_blockers == ("disk full",)
             ballast.unlink()
             wait_until(lambda: "disk_space_recovered" in node.output, "the node reports more space")
             client.set(b"c", b"3")
@@ -300,7 +300,7 @@ def test_a_node_starts_on_a_full_disk(tmp_path: Path, engine: str) -> None:
             with pytest.raises(Overloaded):
                 client.set(b"new", b"")
             other.unlink()
-            wait_until(lambda: not client.status().nodes[0].leadership_blockers, "the node has space")
+            wait_until(lambda: not client.admin.status().nodes[0].leadership_blockers, "the node has space")
             client.set(b"new", b"")
 
 
@@ -331,7 +331,7 @@ def test_a_node_with_a_full_disk_transfers_its_leaderships(tmp_path: Path) -> No
 
 
 def partitions_led_by(client: Client, name: str) -> set[int]:
-    topology = client.topology()
+    topology = client.admin.topology()
     return {number for number, partition in enumerate(topology.partitions) if partition.leader == name}
 
 

@@ -33,7 +33,7 @@ def miss_first_user(nodes: list[NodeProcess], relays: list[Relay]) -> None:
         with Client([each.grpc for each in others], timeout=60) as client:
             client.set("k", "secret")
             late.kill()
-            client.create_user("root", roles=["admin"])
+            client.admin.create_user("root", roles=["admin"])
         for relay in relays:
             relay.is_silent = True
         late.start()

@@ -59,8 +59,8 @@ def test_deletions_work_with_the_default_reserve_of_a_small_disk(tmp_path: Path,
 
             fill()
             kept = sum(map(len, keys.values()))
-            assert client.status().nodes[0].keys > kept, "the records have expired too early"
-            wait_until(lambda: not node.is_running or client.status().nodes[0].keys == kept, "the records expire")
+            assert client.admin.status().nodes[0].keys > kept, "the records have expired too early"
+            wait_until(lambda: not node.is_running or client.admin.status().nodes[0].keys == kept, "the records expire")
             fill()
             assert client.delete_range(prefix="range/") == len(keys["range"])
             fill()

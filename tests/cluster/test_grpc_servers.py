@@ -19,7 +19,7 @@ def test_both_grpc_servers_in_one_cluster(tmp_path: Path) -> None:
             assert clients[(number + 1) % 3].get(f"k{number}").value == b"v"
         for client in clients:
             assert len(list(client.find("parity", "0"))) == 15
-            assert all(node.reachable for node in client.status().nodes)
+            assert all(node.reachable for node in client.admin.status().nodes)
             client.close()
         for node in nodes:
             assert node.terminate() == 0

@@ -115,7 +115,7 @@ def names(nodes: Sequence[NodeProcess]) -> list[str]:
 
 def states_of(client: Client) -> dict[str, str]:
     """The states of all members, by name."""
-    return {node.name: node.state for node in client.topology().nodes if node.state != "REMOVED"}
+    return {node.name: node.state for node in client.admin.topology().nodes if node.state != "REMOVED"}
 
 
 def read_identity(node: NodeProcess) -> dict[str, str]:
@@ -207,7 +207,7 @@ def test_a_node_that_was_removed_while_down_exits(four: Sequence[NodeProcess]) -
     node.kill()
     with Client([each.grpc for each in rest]) as client:
         wait_until(lambda: is_removed(client, "node-4"), "the leader sees the node as dead")
-        client.remove_node("node-4")
+        client.admin.remove_node("node-4")
         wait_until(lambda: states_of(client).keys() == set(names(rest)), "it is removed")
     check_node_exits(node)
 
@@ -219,7 +219,7 @@ def test_a_node_that_a_partition_needs_is_not_replaced(tmp_path: Path) -> None:
         with Client([each.grpc for each in nodes], timeout=60) as client:
             keys = [b"%d" % number for number in range(30)]
             client.batch([Set(key, "v") for key in keys])
-            holders = Counter(name for partition in client.topology().partitions for name in partition.replicas)
+            holders = Counter(name for partition in client.admin.topology().partitions for name in partition.replicas)
         # It has no replica of the system group.
         lost = next(node for node in nodes if f"\nringhold_replicas {holders[node.name]}" in metrics_of(node))
         others = [node for node in nodes if node is not lost]
@@ -235,7 +235,7 @@ def test_a_node_that_a_partition_needs_is_not_replaced(tmp_path: Path) -> None:
             namesake.kill()
         with Client([each.grpc for each in others], timeout=60) as client:
             with pytest.raises(ChangeRefused, match="would never have a majority again"):
-                client.change(RemoveNode(lost.name), dry_run=True)
+                client.admin.change(RemoveNode(lost.name), dry_run=True)
             lost.start()
             lost.wait_until_ready()
             assert all(client.get(key).value == b"v" for key in keys)
@@ -245,7 +245,7 @@ def test_a_decommissioned_node_exits(four: Sequence[NodeProcess]) -> None:
     """When its last replica has moved, the node exits with 0 without a signal."""
     node = four[3]
     with Client([four[0].grpc]) as client:
-        client.decommission("node-4")
+        client.admin.decommission("node-4")
     assert node.wait(LEAVE_S) == 0
     assert identity_of(node).left
 
@@ -253,7 +253,7 @@ def test_a_decommissioned_node_exits(four: Sequence[NodeProcess]) -> None:
 def is_removed(client: Client, name: str) -> bool:
     """Whether the node could be removed. This is refused while it may be alive."""
     try:
-        client.remove_node(name)
+        client.admin.remove_node(name)
     except ChangeRefused:
         return False
     return True

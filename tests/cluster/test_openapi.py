@@ -26,7 +26,7 @@ def test_schemathesis_finds_nothing(tmp_path: Path, pytestconfig: pytest.Config)
     """With all checks, on the document that the node serves."""
     with running_nodes(node_processes(tmp_path, 1, ["--partitions", "4"])) as (node,):
         with Client(node.grpc) as client:
-            token = client.create_user("root", roles=["admin"])
+            token = client.admin.create_user("root", roles=["admin"])
         with node.open_http("/v1/openapi.json", 60) as answer:
             cluster_id, document = answer.headers["Ringhold-Cluster-Id"], json.load(answer, object_hook=free_if_pinned)
         (tmp_path / "openapi.json").write_text(json.dumps(document))

@@ -31,7 +31,7 @@ def test_endpoints_of_two_clusters_are_refused(clusters: Sequence[NodeProcess]) 
     ids = []
     for node in clusters:
         with Client([node.grpc]) as client:
-            ids.append(client.topology().cluster_id)
+            ids.append(client.admin.topology().cluster_id)
     for _ in range(5):
         with Client([node.grpc for node in clusters]) as client:
             for _ in range(3):

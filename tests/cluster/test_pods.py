@@ -124,7 +124,7 @@ def test_two_clusters_in_one_namespace(namespace: Namespace) -> None:
         endpoints = namespace.behind_the_load_balancer(name)
         assert len(endpoints) == len(pods)
         with Client(endpoints[:1]) as client:  # outside of the namespace, where pod names can't be resolved
-            assert {node.name for node in client.topology().nodes} == {pod.name for pod in pods}
+            assert {node.name for node in client.admin.topology().nodes} == {pod.name for pod in pods}
             for key in KEYS:
                 client.set(key, name)
     for name in namespace.sets:

@@ -105,7 +105,7 @@ def refused_when_back(dead: NodeProcess, survivor: NodeProcess) -> None:
         lambda: "not in the one with id" in dead.output.rpartition("other_cluster_found")[2], "the lost node is refused"
     )
     with Client([survivor.grpc], timeout=10.0) as client:
-        states = {each.node.name: each.node.state for each in client.status().nodes}
+        states = {each.node.name: each.node.state for each in client.admin.status().nodes}
     assert states[dead.name] == "REMOVED"
     assert states[survivor.name] == "NORMAL"
     assert dead.http_status("/health/ready") == 503
@@ -267,7 +267,7 @@ def test_a_single_node_without_an_engine_can_not_be_recovered(tmp_path: Path) ->
 def keys_on(node: NodeProcess) -> set[bytes]:
     """The keys of the partitions that the node leads."""
     with Client([node.grpc], timeout=10.0) as client:
-        led = {each.number for each in client.topology().partitions if each.leader == node.name}
+        led = {each.number for each in client.admin.topology().partitions if each.leader == node.name}
     return {key for key in KEYS if partition_of(key, 8) in led}
 
 

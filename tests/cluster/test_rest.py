@@ -70,7 +70,9 @@ def test_a_certificate_names_the_user(tmp_path: Path) -> None:
     context.load_cert_chain(folder / "alice.crt", folder / "alice.key")
     with running_nodes([node]):
         with Client(node.grpc, tls=Tls(folder / "ca.crt", folder / "alice.crt", folder / "alice.key")) as client:
-            client.change_access(User("root", ("admin",)), Role("a", (Grant(Right.READ, b"a"),)), User("alice", ("a",)))
+            client.admin.change_access(
+                User("root", ("admin",)), Role("a", (Grant(Right.READ, b"a"),)), User("alice", ("a",))
+            )
         allowed = Request(f"https://{node.http}/v1/scan?prefix=a", headers={"Origin": "https://app.example.com"})
         with urlopen(allowed, context=context) as answer:
             assert answer.headers["Access-Control-Allow-Origin"] == "https://app.example.com"

@@ -112,7 +112,7 @@ def test_a_leader_of_the_earlier_release_confirms_the_access_rules(tmp_path):
         node.release = FORMAT_2
     with running_nodes(nodes):
         with Client([nodes[0].grpc]) as client:
-            token = client.create_user("root", roles=["admin"])
+            token = client.admin.create_user("root", roles=["admin"])
         for node in nodes:  # at least two of them are not the preferred leader of the system group
             for release in (None, FORMAT_2):
                 assert node.terminate() == 0
@@ -120,5 +120,5 @@ def test_a_leader_of_the_earlier_release_confirms_the_access_rules(tmp_path):
                 node.start()
                 node.wait_until_ready()
                 with Client([node.grpc], token=token, timeout=60) as client:
-                    client.change_access(Role(f"{node.name}-{release is None}"))
+                    client.admin.change_access(Role(f"{node.name}-{release is None}"))
                     assert client.whoami().user == "root"

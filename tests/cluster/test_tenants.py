@@ -23,20 +23,20 @@ def clients(node: NodeProcess) -> Iterator[dict[str, Client]]:
     """By user: root, and ann and bob, who have their own keys, the keys shared/, and all indexes."""
     with ExitStack() as stack:
         with Client([node.grpc]) as nobody:
-            clients = {"root": Client([node.grpc], token=nobody.create_user("root", roles=["admin"]))}
+            clients = {"root": Client([node.grpc], token=nobody.admin.create_user("root", roles=["admin"]))}
         root = stack.enter_context(clients["root"])
         for name in ("ann", "bob"):
             prefixes, rights = (f"{name}/".encode(), b"shared/"), (Right.READ, Right.WRITE, Right.WATCH)
             grants = [Grant(right, prefix) for right in rights for prefix in prefixes]
-            root.change_access(Role(name, (*grants, Grant(Right.QUERY))))
-            clients[name] = stack.enter_context(Client([node.grpc], token=root.create_user(name, roles=[name])))
-        clients["ann again"] = stack.enter_context(Client([node.grpc], token=root.create_token("ann")))
+            root.admin.change_access(Role(name, (*grants, Grant(Right.QUERY))))
+            clients[name] = stack.enter_context(Client([node.grpc], token=root.admin.create_user(name, roles=[name])))
+        clients["ann again"] = stack.enter_context(Client([node.grpc], token=root.admin.create_token("ann")))
         yield clients
 
 
 def anchor_of(client: Client, key: str) -> int:
-    partition = client.explain(key).partition
-    return max(1, client.topology().partitions[partition].log_time_ms)
+    partition = client.admin.explain(key).partition
+    return max(1, client.admin.topology().partitions[partition].log_time_ms)
 
 
 CALLS = {
@@ -69,13 +69,12 @@ def test_the_status_shows_who_fills_a_table_of_outcomes(clients: dict[str, Clien
     ann.set(key, bytes(1_000_000))
     for _ in range(3):
         ann.transact().then(Get(key), Get(key)).commit()
-    assert 0 < clients["root"].status().nodes[0].outcomes.bytes < 100_000
+    assert 0 < clients["root"].admin.status().nodes[0].outcomes.bytes < 100_000
     for _ in range(34):
         ann.transact().then(Get(key), Get(key), Touch(key, ttl=1000)).commit()
-    status = clients["root"].status()
-    expected = (
-        f"partition {ann.explain(key).partition}: 25% of the room for outcomes of requests is used, mostly by user ann"
-    )
+    status = clients["root"].admin.status()
+    partition = ann.admin.explain(key).partition
+    expected = f"partition {partition}: 25% of the room for outcomes of requests is used, mostly by user ann"
     assert [str(line) for line in outcome_lines(status)] == [expected]
 
 
@@ -93,9 +92,9 @@ def test_queries_and_watches_have_only_the_keys_of_their_user(clients: dict[str,
 def test_a_limited_user_is_told_when_to_retry(clients: dict[str, Client], node: NodeProcess) -> None:
     """By the client and by REST, and the metrics count it. Reads go on."""
     root, role = clients["root"], Role("slow", (Grant(Right.READ), Grant(Right.WRITE), Grant(Right.METRICS)), 10_000, 1)
-    root.change_access(role)
-    assert role in root.list_access().roles
-    token = root.create_user("slow", roles=["slow"])
+    root.admin.change_access(role)
+    assert role in root.admin.list_access().roles
+    token = root.admin.create_user("slow", roles=["slow"])
 
     def http(path: str, **named):
         headers = {"Authorization": f"Bearer {token}"}

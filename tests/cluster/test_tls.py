@@ -202,7 +202,9 @@ def test_a_certificate_is_replaced_under_load(three_with_tls: Sequence[NodeProce
             each.result()
     assert "ringhold_certificate_expires_in_seconds 3.1" in metrics_of(three_with_tls[0])
     with Client(endpoints, tls=tls) as client:
-        assert [round((each.certificate_expires_in_s or 0) / 86_400) for each in client.status().nodes] == [365] * 3
+        assert [round((each.certificate_expires_in_s or 0) / 86_400) for each in client.admin.status().nodes] == [
+            365
+        ] * 3
 
 
 def test_pem_files_as_windows_saves_them(three_with_tls: Sequence[NodeProcess], tmp_path: Path) -> None:

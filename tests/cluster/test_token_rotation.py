@@ -19,7 +19,7 @@ class Rotation:
         self._admin = admin
         self._number = 0
         self.fetches = 0
-        self.token = admin.create_user("user-0", roles=["admin"])
+        self.token = admin.admin.create_user("user-0", roles=["admin"])
 
     def fetch(self) -> str:
         self.fetches += 1
@@ -27,16 +27,16 @@ class Rotation:
 
     def rotate(self, file: Path | None = None) -> None:
         self._number += 1
-        self.token = self._admin.create_user(f"user-{self._number}", roles=["admin"])
+        self.token = self._admin.admin.create_user(f"user-{self._number}", roles=["admin"])
         if file is not None:
             file.write_text(f"{self.token}\n")
-        self._admin.change_access(DeleteUser(f"user-{self._number - 1}"))
+        self._admin.admin.change_access(DeleteUser(f"user-{self._number - 1}"))
 
 
 @pytest.fixture(scope="module")
 def admin(shared_one: NodeProcess) -> Iterator[Client]:
     with Client(shared_one.grpc, timeout=60) as first:
-        token = first.create_user("root", roles=["admin"])
+        token = first.admin.create_user("root", roles=["admin"])
     with Client(shared_one.grpc, token=token, timeout=60) as admin:
         yield admin
 
@@ -78,14 +78,14 @@ def test_an_old_token_is_replaced_or_kept(
 ) -> None:
     """If the function fails, the last token is used until it is refused. Then the error has the failure."""
     monkeypatch.setattr(tokens, "TOKEN_AGE_S_MAX", 0)
-    vault = {"token": admin.create_user("ann", roles=["admin"])}
+    vault = {"token": admin.admin.create_user("ann", roles=["admin"])}
     with Client(shared_one.grpc, token=lambda: vault["token"], timeout=60) as client:
         assert client.whoami().user == "ann"
-        vault["token"] = admin.create_user("bob", roles=["admin"])
+        vault["token"] = admin.admin.create_user("bob", roles=["admin"])
         assert client.whoami().user == "bob"
         vault.clear()
         assert client.whoami().user == "bob"
-        admin.change_access(DeleteUser("bob"))
+        admin.admin.change_access(DeleteUser("bob"))
         with pytest.raises(AccessDenied, match="fetching one has failed: KeyError") as caught:
             client.whoami()
         assert isinstance(caught.value.__cause__, KeyError)

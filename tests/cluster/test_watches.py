@@ -22,12 +22,12 @@ def test_a_stream_ends_with_its_right_or_its_node(server: str, tmp_path: Path) -
     """Until then it reports changes and progress. Of the watches of a client, only those end that have lost a right."""
     with running_nodes(node_processes(tmp_path, 1, ["--grpc-server", server])) as (node,):
         with Client(node.grpc) as first:
-            root = first.create_user("root", roles=["admin"])
+            root = first.admin.create_user("root", roles=["admin"])
         with Client(node.grpc, token=root) as admin, open_channel(node.grpc) as channel:
             kept = Grant(Right.WATCH, b"b"), Grant(Right.QUERY, b"i")
-            admin.change_access(Role("r", (Grant(Right.WATCH, b"a"), *kept)))
+            admin.admin.change_access(Role("r", (Grant(Right.WATCH, b"a"), *kept)))
             stub, request = kv_pb2_grpc.KVStub(channel), kv_pb2.WatchRequest(prefix=b"a")
-            tokens = admin.create_user("u", roles=["r"]), root
+            tokens = admin.admin.create_user("u", roles=["r"]), root
             streams = [stub.Watch(iter([request]), metadata=(("authorization", f"Bearer {each}"),)) for each in tokens]
             assert all(each.token for stream in streams for each in islice(stream, 2))
             admin.set("a1", "v")
@@ -36,7 +36,7 @@ def test_a_stream_ends_with_its_right_or_its_node(server: str, tmp_path: Path) -
                 revoked, filtered = user.watch(prefix="a"), user.watch(index=("i", "x"))
                 with pytest.raises(AccessDenied):
                     user.watch("c")
-                admin.change_access(Role("r", kept))
+                admin.admin.change_access(Role("r", kept))
                 for key in ("a2", "b"):
                     admin.set(f"{key}{{tag}}", "v", {"i": "x"})
                 with pytest.raises(AccessDenied):

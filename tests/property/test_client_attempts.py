@@ -20,6 +20,7 @@ from ringhold.api.client._core.calls import (
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.cluster_operations import DecommissionNode
 from ringhold.api.client._core.config import ClientConfig
+from ringhold.api.client._core.wire import resolve_request
 from ringhold.api.client.operations import Delete, Get, Increment, Set
 from ringhold.api.errors import CLASS_BY_REASON, InDoubt, RingholdError, Unavailable, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
@@ -128,7 +129,7 @@ scripts = st.lists(attempts, max_size=30)
 @given(key=keys, timeout_s=deadlines, script=scripts, seed=st.integers(0, 9))
 def test_retries_have_one_request_id_and_one_anchor(key: bytes, timeout_s: float, script: list[Any], seed: int) -> None:
     """The anchor can change once, before the first attempt that may have reached a leader."""
-    run = Run(new_core(seed).set(key, "v", timeout=timeout_s), script)
+    run = Run(new_core(seed).mutate(Set(key, "v"), timeout_s), script)
     sent = run.mutations()
     assert len({request.request_id for request, _ in sent}) <= 1
     assert len({request.anchor for request, _ in sent}) <= 2, "an expired anchor is replaced once"
@@ -150,7 +151,7 @@ def test_an_unknown_outcome_is_never_reported_as_known(
     key: bytes, timeout_s: float, script: list[Any], seed: int
 ) -> None:
     """After such an attempt the call ends with a result, an outcome from the log, or InDoubt."""
-    run = Run(new_core(seed).increment(key, 1, None, None, timeout_s), script)
+    run = Run(new_core(seed).mutate(Increment(key, 1), timeout_s), script)
     may_be_applied = any(isinstance(error, InDoubt) for _, error in run.mutations())
     if isinstance(run.end, Fail):
         refusals = {"CONDITION_NOT_MET", "NOT_A_NUMBER", "NUMBER_OUT_OF_RANGE"}
@@ -164,8 +165,12 @@ def test_an_unknown_outcome_is_never_reported_as_known(
 def test_a_call_ends_within_its_deadline(key: bytes, timeout_s: float, script: list[Any], seed: int) -> None:
     """The timeout of an attempt doubles only after attempts that ran out of time."""
     core = new_core(seed)
-    calls: list[Call[Any]] = [core.get(key, timeout_s), core.set(key, b"", timeout=timeout_s)]
-    for call in (*calls, core.resolve(None, b"id", 1, key, timeout_s), core.status(timeout_s)):
+    calls: list[Call[Any]] = [core.get(key, timeout_s), core.mutate(Set(key, b""), timeout_s)]
+    for call in (
+        *calls,
+        core.resolve(resolve_request(None, b"id", 1, key), timeout_s),
+        core.bulk_read(cluster_pb2.StatusRequest(), timeout_s),
+    ):
         run = Run(call, script)
         assert run.now <= 100.0 + timeout_s + 1e-6
         timeout_s_max = ClientConfig().bulk_attempt_timeout_s
@@ -178,7 +183,7 @@ def test_a_call_ends_within_its_deadline(key: bytes, timeout_s: float, script: l
 def test_reads_and_resolve_never_raise_in_doubt(key: bytes, script: list[Any], seed: int) -> None:
     """A read has no effect, and resolve is idempotent."""
     core = new_core(seed)
-    for call in (core.get(key, 10.0), core.resolve(None, b"id", 1, key, 10.0)):
+    for call in (core.get(key, 10.0), core.resolve(resolve_request(None, b"id", 1, key), 10.0)):
         run = Run(call, script)
         assert not (isinstance(run.end, Fail) and isinstance(run.end.error, InDoubt))
 

@@ -103,8 +103,8 @@ def test_a_missing_node_joins_again_and_gets_its_data(tmp_path):
     assert upgrade("--yes", tmp_path) == 0
     with running_nodes(cluster.nodes(3)) as nodes, cluster.client(nodes) as client:
         for name in ("node-1", "node-2"):
-            wait_until(lambda: not client.status().moves, "the replicas have moved")
-            client.decommission(name)
+            wait_until(lambda: not client.admin.status().moves, "the replicas have moved")
+            client.admin.decommission(name)
         assert [node.wait() for node in nodes[:2]] == [0, 0]
         cluster.assert_is_served(nodes[2:])
 

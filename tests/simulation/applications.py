@@ -7,7 +7,7 @@ import asyncio
 import random
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain
 from typing import Any
@@ -25,12 +25,13 @@ from ringhold import (
     Operation,
     RingholdError,
     Set,
+    Touch,
     WithPrevious,
 )
 from ringhold.api.client._core.calls import AttemptFailed, Call, ResponseReceived, SendRequest
-from ringhold.api.client._core.client_core import Pages
-from ringhold.api.client._core.wire import branch_of, comparison_of, set_request
-from ringhold.api.client.operations import Conditional
+from ringhold.api.client._core.pages import Pages
+from ringhold.api.client._core.wire import query_request, scan_request
+from ringhold.api.client.operations import branch_of, comparison_of
 from ringhold.api.client.results import Record, TransactionResult
 from ringhold.api.errors import TRANSIENT_ERRORS
 from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest, TransactRequest, WatchRequest
@@ -152,7 +153,7 @@ class ApplicationClient(WorkloadClient):
         """A result is new, above all earlier ones, and no more than the increments that may have been applied."""
         seen, before = self._seen, max(self._seen.counted, default=0)
         seen.uncounted += 1
-        number = await self._call(COUNTER, self._core.increment(COUNTER, 1, None, None, TIMEOUT_S))
+        number = await self._call(COUNTER, self._core.mutate(Increment(COUNTER, 1), TIMEOUT_S))
         if isinstance(number, int):
             most = len(seen.counted) + seen.uncounted
             self.require(before < number <= most and number not in seen.counted, f"count {number} after {before}")
@@ -163,9 +164,7 @@ class ApplicationClient(WorkloadClient):
         """Take a lock if it is free, and perhaps renew it. It is never released, so it must expire."""
         key, ttl_s = self._rng.choice((BUSY_LOCK, IDLE_LOCK)), self._rng.choice(TTLS_S)
         lock, began = self._seen.locks[key], self._call_clock()
-        take = self._core.set(
-            key, self.name, {"lock": key}, timeout=TIMEOUT_S, condition=Conditional(if_absent=True), ttl=ttl_s
-        )
+        take = self._core.mutate(Set(key, self.name, {"lock": key}, ttl=ttl_s, if_absent=True), TIMEOUT_S)
         version = await self._call(key, take)
         while isinstance(version, int):
             self._trace.count("lock renewed" if version in lock.held_until else "lock taken")
@@ -176,8 +175,8 @@ class ApplicationClient(WorkloadClient):
                     await self._look_at_expiry(ttl_s)
                 return
             await asyncio.sleep(self._rng.uniform(0, ttl_s))
-            began, condition = self._call_clock(), Conditional(if_version=version)
-            version = await self._call(key, self._core.touch(key, ttl_s, None, None, TIMEOUT_S, condition))
+            began = self._call_clock()
+            version = await self._call(key, self._core.mutate(Touch(key, ttl_s, if_version=version), TIMEOUT_S))
 
     async def _look_at_expiry(self, ttl_s: float) -> None:
         """A write advances the log time of the partition, so the lock has expired but is probably not removed yet."""
@@ -192,7 +191,11 @@ class ApplicationClient(WorkloadClient):
 
     def _ways_to(self, key: bytes) -> list[Pages | None]:
         """None stands for a Get."""
-        return [None, self._core.find("lock", key, page_size=10), self._core.scan(prefix=key, page_size=10)]
+        return [
+            None,
+            Pages(query=query_request("lock", key, None, None, None), page_size=10, with_records=True),
+            Pages(query=scan_request(key, None, None), page_size=10),
+        ]
 
     async def _look(self, key: bytes, pages: Pages | None) -> None:
         """By Get, query or scan. Once one of them has missed a version of a lock, none sees it again."""
@@ -210,19 +213,20 @@ class ApplicationClient(WorkloadClient):
         seen, value = self._seen, self._history.new_value(0)
         newest = seen.register_version
         expected = self._rng.choice([newest, newest, max(0, newest - 1)])
-        condition = Conditional(if_version=expected) if expected else Conditional(if_absent=True)
-        request = set_request(REGISTER, value, None)
-        outcome = await self._call(REGISTER, self._core.mutate_with_previous(request, None, None, TIMEOUT_S, condition))
+        swap = Set(REGISTER, value, if_version=expected or None, if_absent=not expected)
+        call = self._core.mutate(swap, TIMEOUT_S, return_previous=True)
+        outcome = await self._call(REGISTER, call)
         if isinstance(outcome, WithPrevious):
             found = outcome.previous.version if outcome.previous else 0
-            self.require(newest <= found == expected < outcome.result, f"{outcome} for {condition} after {newest}")
+            self.require(newest <= found == expected < outcome.result, f"{outcome} for {swap} after {newest}")
             seen.swaps[value], seen.register_version = outcome, max(seen.register_version, outcome.result)
         elif isinstance(outcome, ConditionNotMet):
             found = outcome.current_version
-            self.require(newest <= found != expected, f"{outcome} for {condition} after {newest}")
+            self.require(newest <= found != expected, f"{outcome} for {swap} after {newest}")
             seen.register_version = max(seen.register_version, found)
             await asyncio.sleep(self._rng.uniform(0, 0.5))
-            retry = self._core.mutate_with_previous(request, request.request_id, request.anchor, TIMEOUT_S, condition)
+            same = replace(swap, request_id=call._request.request_id, anchor=call._request.anchor)
+            retry = self._core.mutate(same, TIMEOUT_S, return_previous=True)
             again = await self._outcome(REGISTER, retry)
             self.require(getattr(again, "current_version", found) == found, f"a retry of {outcome!r} got {again!r}")
 
@@ -231,15 +235,15 @@ class ApplicationClient(WorkloadClient):
             key = self._range + self._history.new_value(0)
             self._history.other_keys.add(key)
             entries = {"range": self._range, "odd": bytes([key[-1] % 2])}
-            outcome = await self._call(key, self._core.set(key, b"", entries, timeout=TIMEOUT_S))
+            outcome = await self._call(key, self._core.mutate(Set(key, b"", entries), TIMEOUT_S))
             if isinstance(outcome, int | InDoubt):
                 (self._present if isinstance(outcome, int) else self._unknown).add(key)
 
     async def _read_range(self) -> None:
         """The pages of a scan, or of a query with a condition, have each key once and in order (P4)."""
-        pages, expected = self._core.scan(prefix=self._range, page_size=3), self._present
+        pages, expected = Pages(query=scan_request(self._range, None, None), page_size=3), self._present
         if self._rng.random() < 0.5:
-            pages = self._core.find("range", self._range, with_records=False, page_size=3, where={"odd": b"\1"})
+            pages = Pages(query=query_request("range", self._range, None, None, None, {"odd": b"\1"}), page_size=3)
             expected = {key for key in expected if key[-1] % 2}
         keys: list[bytes] = []
         while call := self._core.page(pages, TIMEOUT_S):
@@ -252,7 +256,7 @@ class ApplicationClient(WorkloadClient):
         """Repeat each page until it is answered. The numbers count each record once."""
         request, count = DeleteRangeRequest(prefix=self._range), 0
         while True:
-            page = await self._outcome(self._range, self._core.plain_page(request, TIMEOUT_S))
+            page = await self._outcome(self._range, self._core.bulk_read(request, TIMEOUT_S))
             if has_reason(page, "REQUEST_EXPIRED"):  # a suspended machine has advanced the log time
                 self._unknown, self._present = self._unknown | self._present, set()
                 return
@@ -264,7 +268,7 @@ class ApplicationClient(WorkloadClient):
                 break
             if self._rng.random() < 0.2:
                 other = DeleteRangeRequest(prefix=b"nothing", page_token=request.page_token)
-                refused = await self._outcome(b"nothing", self._core.plain_page(other, TIMEOUT_S))
+                refused = await self._outcome(b"nothing", self._core.bulk_read(other, TIMEOUT_S))
                 self.require(isinstance(refused, RingholdError), "the token of another range was accepted")
         self.require(
             0 <= count - len(self._present) <= len(self._unknown), f"deleted {count} of {sorted(self._present)}"

@@ -14,7 +14,9 @@ from typing import Any
 from ringhold.api.client._core.calls import Call
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.config import ClientConfig
+from ringhold.api.client._core.pages import Pages
 from ringhold.api.client._core.watch_stream import WatchState
+from ringhold.api.client._core.wire import scan_request
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
 
 from .applications import ApplicationClient, Observations
@@ -134,7 +136,8 @@ class TimedClient(ApplicationClient):
         await self.run(SETTINGS, has_ended)
 
     async def _scan(self) -> None:
-        await self._call(b"scan", self._core.page(self._core.scan(page_size=len(KEYS)), SETTINGS.timeout_s))
+        pages = Pages(query=scan_request(None, None, None), page_size=len(KEYS))
+        await self._call(b"scan", self._core.page(pages, SETTINGS.timeout_s))
 
     async def _watch_everything(self, has_ended: Callable[[], bool]) -> None:
         self.watcher = Watcher(WatchRequest(prefix=b""), lambda _: True, 0.01)

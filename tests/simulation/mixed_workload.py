@@ -26,9 +26,9 @@ from ringhold import (
     Touch,
     WithPrevious,
 )
-from ringhold.api.client._core import wire
 from ringhold.api.client._core.calls import Call
-from ringhold.api.client.operations import Conditional, Mutation, condition_of
+from ringhold.api.client._core.wire import resolve_request
+from ringhold.api.client.operations import Conditional, Mutation, branch_of, comparison_of
 from ringhold.api.client.results import Record, TransactionResult
 from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest, TransactRequest
 
@@ -67,18 +67,6 @@ ROUNDING_S = 0.002
 KeyHistories: TypeAlias = dict[bytes, list[KeyOperation]]
 MakeCall: TypeAlias = Callable[[bytes | None, int | None], Call[Any]]
 """Makes the call of a mutation, given its request_id and anchor."""
-
-
-def request_of(operation: Mutation) -> wire.MutationRequest:
-    match operation:
-        case Set():
-            return wire.set_request(operation.key, operation.value, None, operation.ttl, operation.keep_ttl)
-        case Delete():
-            return wire.delete_request(operation.key)
-        case Increment():
-            return wire.increment_request(operation.key, operation.by, operation.ttl)
-        case Touch():
-            return wire.touch_request(operation.key, operation.ttl)
 
 
 def found(record: Record | None) -> Found:
@@ -192,8 +180,7 @@ class MixedClient(WorkloadClient):
         condition = rng.choice([*conditions, *[{"if_absent": True}] * isinstance(operation, Set | Increment)])
         operation = replace(operation, **condition)
         returns_previous = not isinstance(operation, Touch) and rng.random() < 0.3
-        make = self._core.mutate_with_previous if returns_previous else self._core._mutation_call
-        outcome = await self._settle(key, partial(self._call, make, operation))
+        outcome = await self._settle(key, partial(self._call, operation, returns_previous))
         if isinstance(outcome, InDoubt):
             self._record(key, steps_of(operation, outcome, invoked), invoked, certain=False)
         elif not isinstance(outcome, RingholdError):
@@ -205,10 +192,9 @@ class MixedClient(WorkloadClient):
             self._check_failure(outcome)
 
     def _call(
-        self, make: Callable[..., Call[Any]], operation: Mutation, request_id: bytes | None, anchor: int | None
+        self, operation: Mutation, returns_previous: bool, request_id: bytes | None, anchor: int | None
     ) -> Call[Any]:
-        condition = condition_of(operation.if_absent, operation.if_present, operation.if_version)
-        return make(request_of(operation), request_id, anchor, TIMEOUT_S, condition)
+        return self._core.mutate(replace(operation, request_id=request_id, anchor=anchor), TIMEOUT_S, returns_previous)
 
     async def _settle(self, subject: bytes, make: MakeCall) -> Any:
         """The outcome of a mutation. If it is InDoubt, the mutation was applied by now or never will be.
@@ -223,7 +209,9 @@ class MixedClient(WorkloadClient):
             if not isinstance(again, RingholdError) or isinstance(again, ConditionNotMet | KeyNotFound):
                 return again
         while True:
-            answer = await self._outcome(subject, self._core.resolve(doubt, None, None, None, TIMEOUT_S))
+            answer = await self._outcome(
+                subject, self._core.resolve(resolve_request(doubt, None, None, None), TIMEOUT_S)
+            )
             if not isinstance(answer, RingholdError):
                 return doubt
             self._check_failure(answer)
@@ -242,9 +230,7 @@ class MixedClient(WorkloadClient):
             [Get(each) if rng.random() < 0.3 else self._new_operation(each) for each in rng.choices(KEYS, k=count)]
             for count in (3, 2)
         )
-        parts = TransactRequest(
-            when=[wire.comparison_of(compare)], then=wire.branch_of(then), otherwise=wire.branch_of(otherwise)
-        )
+        parts = TransactRequest(when=[comparison_of(compare)], then=branch_of(then), otherwise=branch_of(otherwise))
         outcome = await self._settle(key, lambda id_, anchor: self._core.transact(parts, id_, anchor, TIMEOUT_S))
         for each in KEYS:
             met, failed = (checked(compare), not_met(compare)) if each == key else ([], [])
@@ -262,7 +248,7 @@ class MixedClient(WorkloadClient):
         start, invoked, count = self._rng.choice(KEYS), self._call_clock(), 0
         request = DeleteRangeRequest(range={"start": start, "end": PREFIX + b"9"})
         while True:
-            page = await self._outcome(start, self._core.plain_page(request, TIMEOUT_S))
+            page = await self._outcome(start, self._core.bulk_read(request, TIMEOUT_S))
             if has_reason(page, "REQUEST_EXPIRED"):  # a suspended machine has advanced the log time
                 break
             if isinstance(page, RingholdError):

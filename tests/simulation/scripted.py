@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 from itertools import count, islice
 from typing import Any
 
+from ringhold import Set
 from ringhold.api.errors import RingholdError
 from ringhold.node.snapshots.installer import Installation
 from ringhold.ring.hashing import partition_of
@@ -74,7 +75,7 @@ class ScriptedClient(WorkloadClient):
         """Set a record with an index entry."""
         entries = frozenset([(INDEXES[0], b"Oslo")])
         mutation = self._history.invoke(key, self._history.new_value(padding), entries, self._now)
-        call = self._core.set(key, mutation.value, indexes_of(mutation), timeout=self._settings.timeout_s)
+        call = self._core.mutate(Set(key, mutation.value, indexes_of(mutation)), self._settings.timeout_s)
         await self._mutate(mutation, call)
         return mutation
 

@@ -21,6 +21,7 @@ from ringhold.api.client._core.calls import (
 )
 from ringhold.api.client._core.client_core import ClientCore, Pages
 from ringhold.api.client._core.config import ClientConfig
+from ringhold.api.client._core.wire import query_request, resolve_request
 from ringhold.api.client.operations import Consistency, Delete, Get, Operation, Set
 from ringhold.api.client.results import Match, Record, Resolution
 from ringhold.api.client.results import RequestOutcome as Resolved
@@ -126,10 +127,10 @@ class WorkloadClient:
         key = self._rng.choice(KEYS)
         if self._rng.random() < 0.25:
             mutation = self._history.invoke(key, None, frozenset(), self._now)
-            call = self._core.delete(key, None, None, self._settings.timeout_s)
+            call = self._core.mutate(Delete(key), self._settings.timeout_s)
         else:
             mutation = self._new_set(key)
-            call = self._core.set(key, mutation.value or b"", indexes_of(mutation), timeout=self._settings.timeout_s)
+            call = self._core.mutate(Set(key, mutation.value or b"", indexes_of(mutation)), self._settings.timeout_s)
         await self._mutate(mutation, call)
 
     async def _mutate(self, mutation: Mutation, call: Call[int]) -> None:
@@ -224,7 +225,7 @@ class WorkloadClient:
     async def _resolve_unknown(self, mutation: Mutation, outcome: object, place: int = 0) -> None:
         """Resolve most mutations of unknown outcome at once, while attempts may still be in transit."""
         if isinstance(outcome, InDoubt) and outcome.anchor and self._rng.random() < RESOLVE_CHANCE:
-            call = self._core.resolve(outcome, None, None, None, self._settings.timeout_s)
+            call = self._core.resolve(resolve_request(outcome, None, None, None), self._settings.timeout_s)
             resolution = await self._outcome(mutation.key, call)
             self._record_resolution(mutation, resolution, place)
 
@@ -270,22 +271,17 @@ class WorkloadClient:
             await self._send_again(mutation)
 
     async def _resolve_late(self, mutation: Mutation) -> None:
-        asked = (mutation.request_id, mutation.anchor, mutation.key, self._settings.timeout_s)
-        resolution = await self._outcome(mutation.key, self._core.resolve(None, *asked))
+        asked = resolve_request(None, mutation.request_id, mutation.anchor, mutation.key)
+        resolution = await self._outcome(mutation.key, self._core.resolve(asked, self._settings.timeout_s))
         self._record_resolution(mutation, resolution, 0)
 
     async def _send_again(self, mutation: Mutation) -> None:
         request_id, anchor, timeout_s = mutation.request_id, mutation.anchor, self._settings.timeout_s
         if mutation.value is None:
-            call = self._core.delete(mutation.key, request_id, anchor, timeout_s)
+            call = self._core.mutate(Delete(mutation.key, request_id, anchor), timeout_s)
         else:
-            call = self._core.set(
-                mutation.key,
-                mutation.value,
-                indexes_of(mutation),
-                request_id=request_id,
-                anchor=anchor,
-                timeout=timeout_s,
+            call = self._core.mutate(
+                Set(mutation.key, mutation.value, indexes_of(mutation), request_id=request_id, anchor=anchor), timeout_s
             )
         outcome = await self._outcome(mutation.key, call)
         if isinstance(outcome, int):
@@ -312,10 +308,8 @@ class WorkloadClient:
     async def _read_pages(self, query: Query, consistency: Consistency = "linearizable") -> None:
         """Read all pages of a query, with random pauses."""
         partial = self._settings.may_fail and self._rng.random() < 0.15
-        pages = self._core.find(
-            query.index,
-            start=query.start,
-            end=query.end,
+        pages = Pages(
+            query=query_request(query.index, None, None, query.start, query.end),
             descending=query.descending,
             with_records=query.with_records,
             allow_partial=partial,

@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
 
+from ringhold import Set
 from ringhold.api.client._core.calls import AttemptFailed, Call, Fail, ResponseReceived, SendRequest, Sleep, SleepEnded
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.errors import RingholdError, error_for
@@ -74,7 +75,7 @@ class BusyNode:
 
     async def set_through(self, core: ClientCore, size: int = 0) -> None:
         """A Set with all attempts that the client makes. Raises its error."""
-        call: Call[Any] = core.set(b"k", b"v")
+        call: Call[Any] = core.mutate(Set(b"k", b"v"))
         effect = call.start(now())
         while isinstance(effect, SendRequest | Sleep):
             if isinstance(effect, Sleep):

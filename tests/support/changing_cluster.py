@@ -155,7 +155,7 @@ class ChangingCluster:
 
     def check_balance(self) -> None:
         """Check that the numbers of replicas differ by at most one between the nodes."""
-        held = Counter(name for each in self._watcher.topology().partitions for name in each.replicas)
+        held = Counter(name for each in self._watcher.admin.topology().partitions for name in each.replicas)
         counts = [held[node.name] for node in self.nodes]
         assert held.total() == sum(counts), held
         assert max(counts) - min(counts) <= 1, held
@@ -183,7 +183,7 @@ class ChangingCluster:
 
     def _is_moving(self) -> bool:
         try:
-            return bool(self._watcher.status().moves)
+            return bool(self._watcher.admin.status().moves)
         except RingholdError:
             return False
 
@@ -193,7 +193,7 @@ class ChangingCluster:
         if not all(node.is_ready() for node in self.nodes):
             return False
         try:
-            status, topology = self._watcher.status(), self._watcher.topology()
+            status, topology = self._watcher.admin.status(), self._watcher.admin.topology()
         except RingholdError:
             return False
         present = [each.node for each in status.nodes if each.node.state != "REMOVED"]
@@ -208,7 +208,7 @@ class ChangingCluster:
     def _state_of(self, name: str) -> tuple[str, str]:
         """The id and the state of the current node of this name; empty if there is none."""
         try:
-            nodes = self._watcher.topology().nodes
+            nodes = self._watcher.admin.topology().nodes
         except RingholdError:
             return "", ""
         bearers = [(each.id, each.state) for each in nodes if each.name == name and each.state != "REMOVED"]

@@ -3,6 +3,7 @@
 import random
 from typing import Any
 
+from ringhold import Set
 from ringhold.api.client._core.batch import BatchCall
 from ringhold.api.client._core.calls import (
     AttemptFailed,
@@ -45,7 +46,7 @@ def new_core(config: ClientConfig | None = None) -> ClientCore:
 def core_with_topology(now: float = 0.0, log_time_ms: int = 7_000) -> ClientCore:
     """A core that has received the topology."""
     core = new_core()
-    call = core.topology(None)
+    call = core.bulk_read(cluster_pb2.TopologyRequest(), None)
     assert isinstance(call.start(now), SendRequest)
     assert isinstance(call.handle(ResponseReceived(topology(log_time_ms=log_time_ms)), now), Finish)
     return core
@@ -121,3 +122,10 @@ def batch_results(request: Any, failing: dict[bytes, RingholdError]) -> kv_pb2.B
 
 def keys_of(request: Any) -> list[bytes]:
     return [getattr(op, str(op.WhichOneof("kind"))).key for op in request.operations]
+
+
+def set_request(key: str | bytes, value: str | bytes, indexes: Any) -> kv_pb2.SetRequest:
+    """The request that the client sends for a Set."""
+    request = kv_pb2.SetRequest()
+    Set(key, value, indexes).fill(request)
+    return request

@@ -73,7 +73,8 @@ STABLE_VALUES = {"fate", "outcome", "state", "liveness", "kind", "existed", "exi
 def output_surface(endpoint, folder):
     """The exit code, the keys of JSON output and the columns of plain output of each command."""
     with Client(endpoint) as client:
-        anchor = max(1, client.topology().partitions[client.explain("r").partition].log_time_ms)
+        admin = getattr(client, "admin", client)  # this also runs with the libraries of the releases
+        anchor = max(1, admin.topology().partitions[admin.explain("r").partition].log_time_ms)
         token = first_token(client)
         client.set("r", "v", request_id=b"\x01", anchor=anchor)
     surface, options = {}, ["--endpoints", endpoint]

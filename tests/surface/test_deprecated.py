@@ -101,6 +101,18 @@ async def test_timeout_s_is_the_timeout(node):
             await client.get("k", timeout_s=0)
 
 
+async def test_methods_that_moved_to_admin_stay_on_the_client(node):
+    """They warn at the line of the program, pass their arguments on, and accept `timeout_s`."""
+    with Client(node.grpc) as blocking, warns_once("client.explain is deprecated: use client.admin.explain"):
+        assert blocking.explain("k", timeout=5) == blocking.admin.explain("k")
+    async with AsyncClient(node.grpc) as client:
+        with warns_once("client.keep is deprecated: use client.admin.recommission"):
+            assert (await client.keep("node-1")).moves == ()
+        with pytest.warns(DeprecationWarning, match="is deprecated") as caught, pytest.raises(ringhold.TimedOut):
+            await client.status(timeout_s=0)
+    assert [each.filename for each in caught] == [__file__, __file__]
+
+
 def test_methods_look_as_they_are_written():
     """Mocks, decorators and `help` see a coroutine function with the present parameters."""
     assert inspect.iscoroutinefunction(AsyncClient.get)
@@ -168,7 +180,7 @@ def test_local_nodes_form_a_cluster_without_a_given_secret(tmp_path):
         for at, arguments in enumerate([[*joining, "--expect", "2"]] * 2 + [joining])
     )
     with running_nodes([first, second]), running_nodes([third]), Client(third.grpc) as client:
-        assert len(client.topology().nodes) == 3
+        assert len(client.admin.topology().nodes) == 3
     (secret,) = (tmp_path / "state" / "ringhold" / "secrets").iterdir()
     events = [json.loads(line) for line in first.output.splitlines()]
     assert [event["reason"] for event in events if event["event"] == "setting_deprecated"] == [

@@ -65,9 +65,9 @@ def create_user(options: ClientOptions, name: UserName, role: Roles = None) -> N
     needs a token. The token can't be shown again.
     """
     with options.connect() as client:
-        if any(user.name == name for user in client.list_access().users):
+        if any(user.name == name for user in client.admin.list_access().users):
             raise CommandFailed(f"user {name} exists; `ringhold user set` changes its roles")
-        created = client.create_user(name, roles=role or ())
+        created = client.admin.create_user(name, roles=role or ())
     show_token(options, f"user {name} created", created)
 
 
@@ -111,7 +111,7 @@ def list_users(options: ClientOptions) -> None:
     from ..views.access import users_view
 
     with options.connect() as client:
-        options.show(users_view(client.list_access()))
+        options.show(users_view(client.admin.list_access()))
 
 
 @role.command(
@@ -169,7 +169,7 @@ def list_roles(options: ClientOptions) -> None:
     from ..views.access import roles_view
 
     with options.connect() as client:
-        options.show(roles_view(client.list_access()))
+        options.show(roles_view(client.admin.list_access()))
 
 
 @token.command("create", epilog=examples("ringhold token create shop --expires-in 90d -o plain > token"))
@@ -185,7 +185,7 @@ def create_token(
     """Create another token for a user and print it. It can't be shown again."""
     expires_in_s = None if expires_in is None else parse_duration(expires_in).total_seconds()
     with options.connect() as client:
-        created = client.create_token(name, expires_in_s=expires_in_s, description=description)
+        created = client.admin.create_token(name, expires_in_s=expires_in_s, description=description)
     show_token(options, f"token for user {name} created", created)
 
 
@@ -210,7 +210,7 @@ def list_tokens(options: ClientOptions) -> None:
     from ..views.access import tokens_view
 
     with options.connect() as client:
-        options.show(tokens_view(client.list_access()))
+        options.show(tokens_view(client.admin.list_access()))
 
 
 @app.command("whoami", rich_help_panel=PANEL, epilog=examples("ringhold whoami"))
@@ -228,7 +228,7 @@ def change(options: ClientOptions, what: str, *operations: "AccessOperation") ->
     from ..views.access import access_change_view
 
     with options.connect() as client:
-        changed = client.change_access(*operations)
+        changed = client.admin.change_access(*operations)
     options.show(access_change_view(what, changed))
     if changed.unconfirmed_nodes:
         late = ", ".join(changed.unconfirmed_nodes)
@@ -243,7 +243,7 @@ def check_change(options: ClientOptions, operation: "AccessOperation", *, force:
     from ....ring.access import ADMIN_ROLE, DeleteRole, DeleteUser, RevokeToken, User
 
     with options.connect() as client:
-        access = client.list_access()
+        access = client.admin.list_access()
     match operation:
         case User(name) | DeleteUser(name) if all(user.name != name for user in access.users):
             raise CommandFailed(f"there is no user {name}")

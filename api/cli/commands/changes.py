@@ -55,7 +55,7 @@ def decommission_node(
     from ..views.changes import change_view
 
     with options.connect() as client:
-        change = client.decommission(name)
+        change = client.admin.decommission(name)
         options.show(change_view(f"{name} is being decommissioned", change))
         if not wait:
             return
@@ -158,7 +158,7 @@ def apply_changes(options: ClientOptions, what: str, *operations: "ClusterOperat
     from ..views.changes import change_view
 
     with options.connect() as client:
-        change = client.change(*operations)
+        change = client.admin.change(*operations)
     options.show(change_view(what, change))
 
 
@@ -172,7 +172,7 @@ def get_settings(options: ClientOptions) -> None:
     from ..views.cluster import settings_view
 
     with options.connect() as client:
-        status = client.status()
+        status = client.admin.status()
     options.show(settings_view(status))
 
 
@@ -191,9 +191,9 @@ def upgrade_cluster(
     from ..views.changes import upgrade_view
 
     with options.connect() as client:
-        level = client.status().feature_level or 1  # only the releases of level 1 don't report it
+        level = client.admin.status().feature_level or 1  # only the releases of level 1 don't report it
         try:
-            change = client.change(RaiseFeatureLevel(), dry_run=dry_run)
+            change = client.admin.change(RaiseFeatureLevel(), dry_run=dry_run)
         except InvalidRequest as error:
             if error.reason != Reason.CHANGE_INVALID:
                 raise
@@ -237,5 +237,5 @@ def show_plan(
     if not operations:
         raise CommandFailed("give at least one of --add, --remove, --decommission and --rf", ExitCode.USAGE)
     with options.connect() as client:
-        plan = client.change(*operations, dry_run=True)
+        plan = client.admin.change(*operations, dry_run=True)
     options.show(plan_view(plan))

@@ -56,7 +56,7 @@ def status_or_outage(options: ClientOptions) -> "ClusterStatus":
 
     try:
         with options.connect() as client:
-            return client.status()
+            return client.admin.status()
     except InvalidRequest:
         raise
     except RingholdError as error:
@@ -92,7 +92,7 @@ def show_status(
 
             watch_cluster(client, options.output, wide)
         else:
-            options.show(status_view(client.status(), wide))
+            options.show(status_view(client.admin.status(), wide))
 
 
 @app.command(
@@ -106,7 +106,7 @@ def show_ring(options: ClientOptions) -> None:
     from ..views.cluster import ring_view
 
     with options.connect() as client:
-        topology = client.topology()
+        topology = client.admin.topology()
     options.show(ring_view(topology))
 
 
@@ -124,5 +124,5 @@ def explain_key(
     from ..views.cluster import explanation_view
 
     with options.connect() as client:
-        explanation = client.explain(as_bytes(key))
+        explanation = client.admin.explain(as_bytes(key))
     options.show(explanation_view(explanation))

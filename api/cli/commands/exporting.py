@@ -95,7 +95,7 @@ def export_to_stream(options: ClientOptions, task: ExportTask) -> None:
         if task.form is Format.PARQUET and stream.isatty():
             raise CommandFailed("Parquet is not for a terminal: name a file, or use a pipe", ExitCode.USAGE)
         with options.connect() as client:
-            position = ExportPosition(len(client.topology().partitions))
+            position = ExportPosition(len(client.admin.topology().partitions))
             pages = segment_pages(client, task.start, task.end, position)
             with closing(pages if stream.isatty() else export_progress(pages, position)) as shown:
                 write_stream(shown, encoding_of(task.form, task.file), stream)
@@ -110,7 +110,7 @@ def export_to_file(options: ClientOptions, task: ExportTask, *, resume: bool) ->
 
     path = Path(task.file).resolve()
     with options.connect() as client:
-        topology = client.topology()
+        topology = client.admin.topology()
         checkpoint = CheckpointFile(
             path=path.with_name(path.name + CHECKPOINT_SUFFIX),
             task={"the cluster": topology.cluster_id, "the format": task.form, "the selection": repr(task[2:])},

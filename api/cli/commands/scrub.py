@@ -80,7 +80,7 @@ def scrub_targets(options: ClientOptions, node: str | None, all_nodes: bool) -> 
     with options.connect() as client:
         if node is None and not all_nodes:
             return [(options.connection().endpoints.split(",", maxsplit=1)[0].strip(), "")]
-        known = [each for each in client.topology().nodes if each.state != "REMOVED"]
+        known = [each for each in client.admin.topology().nodes if each.state != "REMOVED"]
     named = [(each.grpc_address, each.name) for each in known if all_nodes or each.name == node]
     if not named:
         names = ", ".join(each.name for each in known)

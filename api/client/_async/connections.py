@@ -20,12 +20,12 @@ from .._core.calls import AttemptFailed, Call, Effect, Event, ResponseReceived, 
 from .._core.config import ClientConfig
 from .._core.routing import Metadata
 from .._core.watch_stream import WatchMultiplexer, silent_stream
-from .._core.wire import OPERATION_KINDS
 from .._transport.channel_pool import ChannelPool
 from .._transport.channels import Stubs, channel_options, now_s, stubs_on
 from .._transport.lifetime import CANCELLATION_S, ENDING, FORKS, check_same_process
 from .._transport.tls import ClientTls
 from .._transport.tokens import TokenSupply
+from ..operations import OPERATION_KINDS
 from .shared_calls import Coalescer
 
 Result = TypeVar("Result")

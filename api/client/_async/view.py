@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 from copy import deepcopy
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, Unpack, cast, overload
+from typing import Any, Generic, Self, TypeVar, Unpack, cast, overload
 
 from ...arguments import Duration, NoDefault, Text, check_keys, check_updated, selector, to_bytes
 from ...errors import InvalidRequest, Reason, RingholdError, format_key
@@ -33,10 +33,8 @@ from ..operations import (
     WatchOptions,
 )
 from ..results import Change, Match, Record, TransactionResult
+from .base_client import AsyncBaseClient, AsyncMatches, AsyncResults
 from .watch import AsyncWatch
-
-if TYPE_CHECKING:
-    from .client import AsyncClient, AsyncMatches, AsyncResults
 
 Other = TypeVar("Other")
 
@@ -47,7 +45,7 @@ class AsyncView(Generic[Decoded]):
     Keys in arguments and results are without the prefix. Errors have the whole key, which `resolve` needs.
     """
 
-    def __init__(self, *, client: "AsyncClient", prefix: bytes, codec: Codec[Decoded]) -> None:
+    def __init__(self, *, client: AsyncBaseClient, prefix: bytes, codec: Codec[Decoded]) -> None:
         self.client = client
         self.prefix = prefix
         self.codec = codec
@@ -170,11 +168,11 @@ class AsyncView(Generic[Decoded]):
         """The hash tag may be in the prefix, or in the keys."""
         return AsyncViewTransaction(self, self._record)
 
-    def scan(self, **options: Unpack[ScanOptions]) -> "AsyncResults[Record[Decoded]]":
+    def scan(self, **options: Unpack[ScanOptions]) -> AsyncResults[Record[Decoded]]:
         self._select(options)
         return self.client.scan(keys_only=False, **options).converted(self._record)
 
-    def keys(self, **options: Unpack[ScanOptions]) -> "AsyncResults[bytes]":
+    def keys(self, **options: Unpack[ScanOptions]) -> AsyncResults[bytes]:
         """A scan that returns only the keys."""
         self._select(options)
         return self.client.scan(keys_only=True, **options).converted(lambda key: key.removeprefix(self.prefix))
@@ -191,7 +189,7 @@ class AsyncView(Generic[Decoded]):
 
     def find(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[FindOptions]
-    ) -> "AsyncMatches[Record[Decoded]]":
+    ) -> AsyncMatches[Record[Decoded]]:
         """All namespaces share the indexes. The matches of others are fetched, too, and are left out here."""
         token = options.pop("page_token", None)
         return self.client.find(name, value, with_records=True, **options).within(self.prefix, token, self._match)

@@ -4,7 +4,7 @@
 from collections.abc import Callable, Iterable
 from copy import deepcopy
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, Unpack, cast, overload
+from typing import Any, Generic, Self, TypeVar, Unpack, cast, overload
 
 from ...arguments import Duration, NoDefault, Text, check_keys, check_updated, selector, to_bytes
 from ...errors import InvalidRequest, Reason, RingholdError, format_key
@@ -34,10 +34,8 @@ from ..operations import (
     WatchOptions,
 )
 from ..results import Change, Match, Record, TransactionResult
+from .base_client import BaseClient, Matches, Results
 from .watch import Watch
-
-if TYPE_CHECKING:
-    from .client import Client, Matches, Results
 
 Other = TypeVar("Other")
 
@@ -48,7 +46,7 @@ class View(Generic[Decoded]):
     Keys in arguments and results are without the prefix. Errors have the whole key, which `resolve` needs.
     """
 
-    def __init__(self, *, client: "Client", prefix: bytes, codec: Codec[Decoded]) -> None:
+    def __init__(self, *, client: BaseClient, prefix: bytes, codec: Codec[Decoded]) -> None:
         self.client = client
         self.prefix = prefix
         self.codec = codec
@@ -169,11 +167,11 @@ class View(Generic[Decoded]):
         """The hash tag may be in the prefix, or in the keys."""
         return ViewTransaction(self, self._record)
 
-    def scan(self, **options: Unpack[ScanOptions]) -> "Results[Record[Decoded]]":
+    def scan(self, **options: Unpack[ScanOptions]) -> Results[Record[Decoded]]:
         self._select(options)
         return self.client.scan(keys_only=False, **options).converted(self._record)
 
-    def keys(self, **options: Unpack[ScanOptions]) -> "Results[bytes]":
+    def keys(self, **options: Unpack[ScanOptions]) -> Results[bytes]:
         """A scan that returns only the keys."""
         self._select(options)
         return self.client.scan(keys_only=True, **options).converted(lambda key: key.removeprefix(self.prefix))
@@ -190,7 +188,7 @@ class View(Generic[Decoded]):
 
     def find(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[FindOptions]
-    ) -> "Matches[Record[Decoded]]":
+    ) -> Matches[Record[Decoded]]:
         """All namespaces share the indexes. The matches of others are fetched, too, and are left out here."""
         token = options.pop("page_token", None)
         return self.client.find(name, value, with_records=True, **options).within(self.prefix, token, self._match)

@@ -7,11 +7,11 @@ from collections.abc import Mapping, Sequence
 
 from ...errors import KeyNotFound, Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import kv_pb2
-from ..operations import Operation
+from ..operations import OPERATION_KINDS, Operation, add_operation
 from .calls import ENDPOINT_FAILURES, Call, CallContext, Effect, Fail, Finish
 from .retry_groups import OperationResult, RetryGroup, group_operations
 from .retry_state import MutationRetryState, ReadRetryState, log_time_in
-from .wire import OPERATION_KINDS, add_operation, error_in, explained, record_of
+from .wire import error_in, explained, record_of
 
 
 class BatchCall(Call[list[OperationResult]]):

@@ -16,11 +16,12 @@ from ...backoff import longest_pause_s
 from ...errors import ClusterMismatch, KeyNotFound, Reason, RingholdError, error_for, number_in
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest, TopologyResponse
 from ...proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, ScanRequest, TransactRequest
+from ..operations import MutationRequest
 from .config import ClientConfig
 from .retry_budget import RetryBudget
 from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_time_in, without_doubt
 from .routing import Routing
-from .wire import MutationRequest, explained
+from .wire import explained
 
 Result = TypeVar("Result")
 
@@ -357,7 +358,7 @@ class ReadCall(Call[Result]):
         key: bytes | None,
         timeout_s: float,
         request: Message,
-        parse: Callable[[Any, float], Result],
+        parse: Callable[[Any], Result],
         *,
         attempt_timeout_s: float | None = None,
         retries: RetryState | None = None,
@@ -384,7 +385,7 @@ class ReadCall(Call[Result]):
                 self._context.routing.update_topology(response, self._address, now)
             except ClusterMismatch as error:
                 return self._leave_other_cluster(error, now)
-        return Finish(self._parse(response, now))
+        return Finish(self._parse(response))
 
     def _handle_preparation_error(self, error: RingholdError, now: float) -> Effect[Result]:
         final = self._retries.record_error(without_doubt(error))

@@ -21,9 +21,10 @@ from google.protobuf.message import Message
 
 from ...errors import Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import kv_pb2
+from ..operations import OPERATION_KINDS
 from .calls import ATTEMPT_S_MIN, AttemptFailed, Event, ResponseReceived
 from .config import ClientConfig
-from .wire import OPERATION_KINDS, error_in
+from .wire import error_in
 
 WAITING_SHARE_MAX = 0.1
 """The share of an attempt's timeout that an operation may spend in the queue. The rest is for the response."""

@@ -8,17 +8,17 @@ first result that it has not got. The page is fetched again, and what lies befor
 results would not do: records may have come or gone since. See docs/guide/queries-and-ranges.md.
 """
 
-from collections.abc import Callable
 from copy import copy
 from itertools import dropwhile
 from typing import Any, TypeAlias
 
 from xxhash import xxh32_digest
 
-from ...arguments import check_str
+from ...arguments import check_bool, check_int, check_str
 from ...errors import InvalidRequest, Reason
 from ...json_forms import parse_token, token_text
 from ...proto.ringhold.v1 import kv_pb2
+from ..operations import Consistency, consistency_of
 from ..results import Match, Record
 from . import wire
 
@@ -28,6 +28,9 @@ Position: TypeAlias = tuple[bytes, bytes]
 FORMAT = b"\x02"
 """The tokens of nodes begin with 1."""
 
+PAGE_SIZE_MAX = 2**32 - 1
+"""The largest value of the `limit` field. Nodes accept less, and their error names the limit."""
+
 NUMBER_BYTES = 4
 SELECTING_FIELDS = frozenset({"index", "equals", "prefix", "range", "where", "descending", "segment"})
 """The other fields of a query may differ from page to page."""
@@ -36,20 +39,28 @@ SELECTING_FIELDS = frozenset({"index", "equals", "prefix", "range", "where", "de
 class Pages:
     """The state of one query: the next page token, the number of items left, and the missing partitions.
 
-    `items_of` returns the items of a page: matches, records or keys. `behind_ms` is the maximum
-    over the pages so far. It is None if it is unknown for one of them.
+    `flags` are set in the query, such as `descending`. `behind_ms` is the maximum over the pages so far. It is None if
+    it is unknown for one of them.
     """
 
     def __init__(
         self,
         *,
         query: wire.PageRequest,
-        items_of: Callable[[Any], list[Any]],
+        page_size: int,
         limit: int | None = None,
-        page_size: int = 0,
+        consistency: Consistency = "linearizable",
+        **flags: bool,
     ) -> None:
+        if limit is not None and check_int("limit", limit) < 0:
+            raise InvalidRequest(Reason.QUERY_INVALID, f"limit is {limit}, it must not be negative")
+        if not 1 <= check_int("page_size", page_size) <= PAGE_SIZE_MAX:
+            message = f"page_size is {page_size}, it must be from 1 to {PAGE_SIZE_MAX}"
+            raise InvalidRequest(Reason.QUERY_INVALID, message)
+        for name, is_set in flags.items():
+            setattr(query, name, check_bool(name, is_set))
+        query.consistency = consistency_of(consistency)
         self._query = query
-        self._items_of = items_of
         self._left = limit
         self._page_size = page_size
         self._key_prefix = b""
@@ -91,7 +102,7 @@ class Pages:
 
     def accept(self, page: wire.PageResponse) -> list[Any]:
         """Records a page and returns its items."""
-        items = self._wanted(self._items_of(page))
+        items = self._wanted(wire.items_of(self._query, page))
         self._last_page_token = self._query.page_token
         if self._left is not None and len(items) > self._left:
             self._first, items = position_of(items[self._left]), items[: self._left]

@@ -1,4 +1,4 @@
-"""Converts the arguments of client methods to protobuf requests, and responses to results."""
+"""Converts the arguments of queries, watches and changes to protobuf requests, and all responses to results."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import fields
@@ -8,7 +8,6 @@ from google.protobuf.message import Message
 
 from ....ring.hashing import PARTITIONS_MAX
 from ...arguments import (
-    Duration,
     Text,
     check_anchor,
     check_bool,
@@ -17,31 +16,14 @@ from ...arguments import (
     check_request_id,
     check_str,
     to_bytes,
-    to_ttl_ms,
     wrong_type,
 )
 from ...changes import check_added_nodes, check_change, check_node_name, check_replication_factor
 from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, Unsupported, error_for
-from ...index_values import INDEX_VALUE, INDEX_VALUE_TYPES, IndexValue, encode_index_range, encode_index_value
+from ...index_values import IndexValue, encode_index_range, encode_index_value
 from ...proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ...status import from_operation_error
-from ..operations import (
-    Between,
-    Compare,
-    Conditional,
-    Consistency,
-    Delete,
-    Get,
-    Increment,
-    Indexes,
-    IndexSelection,
-    Operation,
-    Set,
-    StartsWith,
-    Touch,
-    Where,
-    condition_of,
-)
+from ..operations import Between, IndexSelection, OperationRequest, StartsWith, Where
 from ..results import (
     Change,
     ChangeKind,
@@ -69,33 +51,9 @@ from .cluster_operations import AddNodes, ClusterOperation, NodeOperation, Raise
 
 Result = TypeVar("Result")
 
-MutationRequest: TypeAlias = kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest | kv_pb2.TouchRequest
-MutationResponse: TypeAlias = (
-    kv_pb2.SetResponse | kv_pb2.DeleteResponse | kv_pb2.IncrementResponse | kv_pb2.TouchResponse
-)
-OperationRequest: TypeAlias = kv_pb2.GetRequest | MutationRequest
-
 PageRequest: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest
 PageResponse: TypeAlias = kv_pb2.GetByIndexResponse | kv_pb2.ScanResponse
 
-OPERATION_KINDS: Mapping[type[Message], str] = {
-    kv_pb2.GetRequest: "get",
-    kv_pb2.SetRequest: "set",
-    kv_pb2.DeleteRequest: "delete",
-    kv_pb2.IncrementRequest: "increment",
-    kv_pb2.TouchRequest: "touch",
-}
-"""The field names of the requests in `Operation`, and of their responses in `OperationResult`."""
-
-NUMBER_MIN, NUMBER_MAX = -(2**63), 2**63 - 1
-"""The numbers that a record can count."""
-
-VERSION_MAX = 2**64 - 1
-
-CONSISTENCIES: Mapping[str, kv_pb2.Consistency] = {
-    "linearizable": kv_pb2.CONSISTENCY_UNSPECIFIED,
-    "stale": kv_pb2.CONSISTENCY_STALE,
-}
 CHANGE_KINDS: Mapping[int, ChangeKind] = {
     kv_pb2.ChangeKind.Value(f"CHANGE_KIND_{each.name}"): each for each in ChangeKind
 }
@@ -106,94 +64,6 @@ OUTCOMES: Mapping[int, RequestOutcome] = {
 }
 
 
-def fill_set(
-    request: kv_pb2.SetRequest, key: Text, value: Text, indexes: Indexes | None, ttl: Duration | None, keep_ttl: bool
-) -> None:
-    """Sets the fields of an empty request in place, which costs less than creating nested messages."""
-    request.key = to_bytes("key", key)
-    request.value = to_bytes("value", value)
-    if ttl is not None:
-        request.ttl_ms = to_ttl_ms(ttl)
-    if keep_ttl is not False:
-        request.keep_ttl = check_bool("keep_ttl", keep_ttl)
-        request.condition.wrapped.SetInParent()
-    if indexes is None:
-        return
-    if type(indexes) is not dict and not isinstance(indexes, Mapping):  # the second test is slow
-        raise wrong_type("indexes", 'a mapping like {"city": "Paris"}', indexes)
-    for name, values in indexes.items():
-        for each in values if type(values) is list else index_values(name, values):
-            entry = request.indexes.add()
-            entry.name = check_index_name(name)
-            if isinstance(each, bytes):  # the most frequent types first
-                entry.value = each
-            elif isinstance(each, str):
-                entry.value = to_bytes(f"indexes[{name!r}]", each)
-            else:
-                entry.value = encode_index_value(each, f"indexes[{name!r}]")
-
-
-def index_values(name: str, values: IndexValue | Iterable[IndexValue]) -> Iterable[IndexValue]:
-    """Returns the values of an index, given one value or several."""
-    if isinstance(values, INDEX_VALUE):
-        return (values,)
-    if isinstance(values, Mapping | bytearray | memoryview) or not isinstance(values, Iterable):
-        raise wrong_type(f"indexes[{name!r}]", f"{INDEX_VALUE_TYPES}, or a list of them", values)
-    return values
-
-
-def set_request(
-    key: Text, value: Text, indexes: Indexes | None, ttl: Duration | None = None, keep_ttl: bool = False
-) -> kv_pb2.SetRequest:
-    request = kv_pb2.SetRequest()
-    fill_set(request, key, value, indexes, ttl, keep_ttl)
-    return request
-
-
-def fill_increment(request: kv_pb2.IncrementRequest, key: Text, by: int, ttl: Duration | None) -> None:
-    """As `fill_set`. Raises InvalidRequest if `by` is not a number of 64 bits."""
-    request.key = to_bytes("key", key)
-    if not NUMBER_MIN <= check_int("by", by) <= NUMBER_MAX:
-        raise InvalidRequest(Reason.ARGUMENT_INVALID, f"by is {by}, it must fit into 64 bits")
-    request.delta = by
-    if ttl is not None:
-        request.ttl_ms = to_ttl_ms(ttl)
-        request.condition.wrapped.SetInParent()
-
-
-def increment_request(key: Text, by: int, ttl: Duration | None = None) -> kv_pb2.IncrementRequest:
-    request = kv_pb2.IncrementRequest()
-    fill_increment(request, key, by, ttl)
-    return request
-
-
-def touch_request(key: Text, ttl: Duration | None) -> kv_pb2.TouchRequest:
-    return kv_pb2.TouchRequest(key=to_bytes("key", key), ttl_ms=0 if ttl is None else to_ttl_ms(ttl))
-
-
-def comparison_of(compare: Compare) -> kv_pb2.Comparison:
-    """Raises InvalidRequest unless it expects exactly one thing."""
-    if not isinstance(compare, Compare):
-        raise wrong_type("a comparison", "a Compare", compare)
-    exists = None if compare.exists is None else check_bool("exists", compare.exists)
-    if (exists, compare.version, compare.value).count(None) != 2:
-        raise InvalidRequest(Reason.CONDITION_INVALID, "Compare takes exactly one of exists, version and value")
-    comparison = kv_pb2.Comparison(key=to_bytes("key", compare.key))
-    if compare.value is not None:
-        comparison.value = to_bytes("value", compare.value)
-    else:
-        add_condition(comparison, condition_of(exists is False, exists is True, compare.version))
-    return comparison
-
-
-def branch_of(operations: Iterable[Operation]) -> Iterable[kv_pb2.Operation]:
-    """The operations of one branch of a transaction."""
-    batch = kv_pb2.BatchRequest()
-    for operation in operations:
-        add_operation(batch, operation)
-    return batch.operations
-
-
 def transaction_result_of(request: kv_pb2.TransactRequest, answer: kv_pb2.TransactResponse) -> TransactionResult:
     results: list[Record | int | None] = []
     for operation, result in zip(request.then if answer.succeeded else request.otherwise, answer.results, strict=True):
@@ -202,26 +72,6 @@ def transaction_result_of(request: kv_pb2.TransactRequest, answer: kv_pb2.Transa
         else:
             results.append(version_or_number(getattr(result, str(operation.WhichOneof("kind")))))
     return TransactionResult(answer.succeeded, tuple(results))
-
-
-def add_condition(request: MutationRequest | kv_pb2.Comparison, condition: Conditional) -> None:
-    """Raises InvalidRequest unless exactly one condition is given, or if its version is not one."""
-    version = condition.if_version
-    is_absent = check_bool("if_absent", condition.if_absent)
-    is_present = check_bool("if_present", condition.if_present)
-    if is_absent + is_present + (version is not None) > 1:
-        raise InvalidRequest(
-            Reason.CONDITION_INVALID, "a mutation takes only one of if_absent, if_present and if_version"
-        )
-    target = request.condition.wrapped if request.condition.HasField("wrapped") else request.condition
-    if is_absent:
-        target.absent = True
-    elif is_present:
-        target.present = True
-    elif version is not None and 0 < check_int("if_version", version) <= VERSION_MAX:
-        target.version = version
-    else:
-        raise InvalidRequest(Reason.CONDITION_INVALID, f"if_version is {version}, which no record has (see if_absent)")
 
 
 def explained(error: RingholdError, request: OperationRequest | kv_pb2.TransactRequest) -> RingholdError:
@@ -240,32 +90,14 @@ def has_wrapped_condition(request: OperationRequest | kv_pb2.TransactRequest) ->
     return not isinstance(request, kv_pb2.GetRequest) and request.condition.HasField("wrapped")
 
 
-def version_or_number(response: MutationResponse) -> int:
+def version_or_number(response: Any) -> int:
     """What a mutation returns: the new number of an Increment, the version of all others."""
-    return response.number if isinstance(response, kv_pb2.IncrementResponse) else response.version
+    result: int = response.number if isinstance(response, kv_pb2.IncrementResponse) else response.version
+    return result
 
 
 def with_previous(response: kv_pb2.SetResponse | kv_pb2.DeleteResponse | kv_pb2.IncrementResponse) -> WithPrevious:
     return WithPrevious(version_or_number(response), optional_record(response.previous))
-
-
-def get_request(key: Text, consistency: Consistency) -> kv_pb2.GetRequest:
-    return kv_pb2.GetRequest(key=to_bytes("key", key), consistency=consistency_of(consistency))
-
-
-def consistency_of(consistency: Consistency) -> kv_pb2.Consistency:
-    """Raises InvalidRequest if the consistency is unknown."""
-    if not isinstance(consistency, str | None):
-        raise wrong_type("consistency", '"linearizable" or "stale"', consistency)
-    if consistency not in CONSISTENCIES:
-        raise InvalidRequest(
-            Reason.CONSISTENCY_INVALID, f'consistency is "linearizable" or "stale", not {consistency!r}'
-        )
-    return CONSISTENCIES[consistency]
-
-
-def delete_request(key: Text) -> kv_pb2.DeleteRequest:
-    return kv_pb2.DeleteRequest(key=to_bytes("key", key))
 
 
 def resolve_request(
@@ -317,38 +149,7 @@ def operation_of(operation: ClusterOperation) -> cluster_pb2.ClusterOperation:
             raise TypeError(f"a change takes operations such as CordonNode, not {type(operation).__name__}")
 
 
-def add_operation(batch: kv_pb2.BatchRequest, operation: Operation) -> OperationRequest:
-    """Adds an operation to a batch and returns its request, which is a part of the batch. The anchor is set later."""
-    added = batch.operations.add()
-    request: MutationRequest
-    match operation:
-        case Get():
-            added.get.key = to_bytes("key", operation.key)
-            added.get.consistency = consistency_of(operation.consistency)
-            return added.get
-        case Set():
-            request = added.set
-            fill_set(added.set, operation.key, operation.value, operation.indexes, operation.ttl, operation.keep_ttl)
-        case Delete():
-            request = added.delete
-            request.key = to_bytes("key", operation.key)
-        case Increment():
-            request = added.increment
-            fill_increment(added.increment, operation.key, operation.by, operation.ttl)
-        case Touch():
-            request = added.touch
-            added.touch.CopyFrom(touch_request(operation.key, operation.ttl))
-        case _:
-            raise TypeError(f"an operation is a Get, Set, Delete, Increment or Touch, not {type(operation).__name__}")
-    if operation.if_version is not None or operation.if_absent is not False or operation.if_present is not False:
-        add_condition(request, operation)
-    if operation.request_id is not None:
-        request.request_id = check_request_id(operation.request_id)
-    check_anchor(operation.anchor)
-    return request
-
-
-def error_in(result: kv_pb2.OperationResult) -> RingholdError:
+def error_in(result: kv_pb2.OperationResult | kv_pb2.MutationResult) -> RingholdError:
     """The error of an operation whose result does not have the kind of the operation."""
     if result.HasField("error"):
         return from_operation_error(result.error)
@@ -435,23 +236,23 @@ def optional_record(field: kv_pb2.Record) -> Record | None:
     return found_record(field, False, 0) if field.version else None
 
 
-def scan_request(prefix: Text | None, start: Text | None, end: Text | None) -> kv_pb2.ScanRequest:
+def scan_request(
+    prefix: Text | None, start: Text | None, end: Text | None, segment: tuple[int, int] | None = None
+) -> kv_pb2.ScanRequest:
     """Creates a scan of the keys with a prefix, or with start <= key < end. Without these, of all keys."""
     if prefix is not None and (start is not None or end is not None):
         raise InvalidRequest(Reason.QUERY_INVALID, "a scan takes only one of: prefix=; start= and end=")
     scan = kv_pb2.ScanRequest()
     select(scan, prefix, start, end)
-    return scan
-
-
-def segment_of(segment: tuple[int, int]) -> kv_pb2.Segment:
-    """Raises InvalidRequest if no cluster has this segment."""
+    if segment is None:
+        return scan
     if not isinstance(segment, tuple) or len(segment) != 2:
         raise wrong_type("segment", "a pair of a number and a total, like (0, 4)", segment)
     number, total = check_int("the number of a segment", segment[0]), check_int("the total of segments", segment[1])
     if not 0 <= number < total <= PARTITIONS_MAX:
         raise InvalidRequest(Reason.QUERY_INVALID, f"there is no segment {number} of {total}: they are numbered from 0")
-    return kv_pb2.Segment(number=number, total=total)
+    scan.segment.number, scan.segment.total = number, total
+    return scan
 
 
 def select(
@@ -491,41 +292,35 @@ def resolution_of(answer: kv_pb2.ResolveResponse) -> Resolution:
     if answer.outcome not in OUTCOMES:
         raise Unsupported(Reason.UNIMPLEMENTED, f"this client does not know the outcome {answer.outcome}")
     succeeded = answer.succeeded if answer.HasField("succeeded") else None
-    return Resolution(OUTCOMES[answer.outcome], tuple(map(mutation_result_of, answer.results)), succeeded)
+    results = tuple(
+        MutationResult(each.version, each.existed, each.number, error_in(each) if each.HasField("error") else None)
+        for each in answer.results
+    )
+    return Resolution(OUTCOMES[answer.outcome], results, succeeded)
 
 
-def mutation_result_of(result: kv_pb2.MutationResult) -> MutationResult:
-    error = from_operation_error(result.error) if result.HasField("error") else None
-    return MutationResult(result.version, result.existed, result.number, error)
-
-
-def matches_of(page: kv_pb2.GetByIndexResponse, *, with_records: bool) -> list[Match[Any]]:
-    """Raises Unsupported if a record was requested and the node left it out."""
-    behind_ms = behind_ms_of(page)
-    if with_records:
-        return [match_of(match, page.stale, behind_ms) for match in page.matches]
-    return [Match(match.key, match.index_value, None, page.stale, behind_ms) for match in page.matches]
-
-
-def match_of(match: kv_pb2.Match, stale: bool, behind_ms: int | None) -> Match[Record]:
-    if not match.HasField("record"):
-        raise Unsupported(Reason.UNIMPLEMENTED, "the node returned a match without the requested record")
-    return Match(match.key, match.index_value, found_record(match.record, stale, behind_ms), stale, behind_ms)
+def items_of(query: PageRequest, page: Any) -> list[Any]:
+    """The keys, records or matches of a page. Raises Unsupported if the node has left out a requested record."""
+    stale, behind_ms = page.stale, behind_ms_of(page)
+    if isinstance(query, kv_pb2.ScanRequest):
+        if query.keys_only:
+            return [record.key for record in page.records]
+        return [found_record(record, stale, behind_ms) for record in page.records]
+    if not query.with_records:
+        return [Match(match.key, match.index_value, None, stale, behind_ms) for match in page.matches]
+    matches = []
+    for match in page.matches:
+        if not match.HasField("record"):
+            raise Unsupported(Reason.UNIMPLEMENTED, "the node returned a match without the requested record")
+        record = found_record(match.record, stale, behind_ms)
+        matches.append(Match(match.key, match.index_value, record, stale, behind_ms))
+    return matches
 
 
 def found_record(found: kv_pb2.Record, stale: bool, behind_ms: int | None) -> Record:
     """A record in a page."""
     indexes, ttl_s = indexes_of(found.indexes), found.ttl_ms / 1000 or None
     return Record(found.key, found.value, found.version, found.create_version, indexes, stale, behind_ms, ttl_s)
-
-
-def keys_of(page: kv_pb2.ScanResponse) -> list[bytes]:
-    return [record.key for record in page.records]
-
-
-def records_of(page: kv_pb2.ScanResponse) -> list[Record]:
-    behind_ms = behind_ms_of(page)
-    return [found_record(record, page.stale, behind_ms) for record in page.records]
 
 
 def behind_ms_of(answer: kv_pb2.Header | PageResponse) -> int | None:

@@ -19,23 +19,21 @@ RECONNECT_S_MAX = 2.0
 
 
 class RemoteMethod(NamedTuple):
-    """The path of a gRPC method and the type of its response."""
+    """The path of a gRPC method, the type of its response, and whether both directions are streams."""
 
     path: str
     response: type[Message]
+    is_stream: bool
 
 
 METHODS: Final[Mapping[type[Message], RemoteMethod]] = {
     GetMessageClass(method.input_type): RemoteMethod(
-        f"/{service.full_name}/{method.name}", GetMessageClass(method.output_type)
+        f"/{service.full_name}/{method.name}", GetMessageClass(method.output_type), method.client_streaming
     )
-    for service in (
-        kv_pb2.DESCRIPTOR.services_by_name["KV"],
-        cluster_pb2.DESCRIPTOR.services_by_name["Cluster"],
-        auth_pb2.DESCRIPTOR.services_by_name["Auth"],
-    )
+    for contract in (kv_pb2, cluster_pb2, auth_pb2)
+    for service in contract.DESCRIPTOR.services_by_name.values()
     for method in service.methods
-    if not method.server_streaming
+    if method.client_streaming == method.server_streaming
 }
 """The methods by the type of their request."""
 
@@ -57,11 +55,9 @@ def channel_options(config: ClientConfig) -> Sequence[tuple[str, Any]]:
 
 def stubs_on(channel: grpc.Channel | grpc.aio.Channel) -> Stubs:
     """The stub of each method on a channel, by request type."""
-    stubs: dict[type[Message], Callable[..., Any]] = {
-        request: channel.unary_unary(method.path, request.SerializeToString, method.response.FromString)
+    return {
+        request: (channel.stream_stream if method.is_stream else channel.unary_unary)(
+            method.path, request.SerializeToString, method.response.FromString
+        )
         for request, method in METHODS.items()
     }
-    stubs[kv_pb2.WatchRequest] = channel.stream_stream(
-        "/ringhold.v1.KV/Watch", kv_pb2.WatchRequest.SerializeToString, kv_pb2.WatchResponse.FromString
-    )
-    return stubs

@@ -76,7 +76,7 @@ def handler_inside_of_the_lock_of_the_client():
     renewer = renewers.get()
     signal.signal(signal.SIGUSR1, handler)
     sys.setprofile(interrupt)
-    client.topology()
+    client.admin.topology()
     is_handled.set()
     renewer.join()
     assert not lock.is_held
@@ -136,7 +136,7 @@ class Owner:
 
 def finalizer():
     client = ringhold.Client(timeout=60)
-    client.topology()
+    client.admin.topology()
     Owner(client)
 
 

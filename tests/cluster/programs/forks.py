@@ -68,7 +68,7 @@ def async_client_in_a_running_loop():
     async def fork():
         for _ in range(ROUNDS):
             calls = asyncio.gather(*(async_client.increment(KEY) for _ in range(20)))
-            await async_client.topology()
+            await async_client.admin.topology()
             in_process(lambda: (count(), fails_with("Close that before the fork", count_in_loop)))
             await calls
         await async_client.close()
@@ -133,7 +133,7 @@ def thread_that_waits_for_a_silent_node():
 
     def ask():
         try:
-            waiting.topology()
+            waiting.admin.topology()
         except ValueError:
             answered.set()
 

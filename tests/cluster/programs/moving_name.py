@@ -46,7 +46,7 @@ async def reached(ask):
 async def main():
     with Client(f"{NAME}:{PORT}", timeout=TIMEOUT_S) as client:
         async with AsyncClient(f"{NAME}:{PORT}", timeout=TIMEOUT_S) as async_client:
-            clients = (lambda: asyncio.to_thread(client.topology), async_client.topology)
+            clients = (lambda: asyncio.to_thread(client.admin.topology), async_client.admin.topology)
             for host in ("127.0.0.2", "127.0.0.3"):
                 point_to(host)
                 server = serve(host)

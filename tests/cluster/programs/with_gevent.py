@@ -24,7 +24,7 @@ def count():
 
 def wait_for_a_silent_node(silent):
     with gevent.Timeout(0.2, False):
-        silent.topology()
+        silent.admin.topology()
 
 
 client.set(KEY, "0")

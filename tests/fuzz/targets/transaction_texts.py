@@ -6,7 +6,7 @@ from contextlib import suppress
 from ringhold.api.cli.errors import CommandFailed
 from ringhold.api.cli.transaction_format import parse_transaction
 from ringhold.api.cli.words import quoted_word, split_words
-from ringhold.api.client._core import wire
+from ringhold.api.client.operations import branch_of, comparison_of
 from ringhold.api.errors import InvalidRequest
 
 
@@ -16,5 +16,5 @@ def check(data: bytes) -> None:
     with suppress(CommandFailed, InvalidRequest):
         parts = parse_transaction(data)
         for comparison in parts.when:
-            wire.comparison_of(comparison)
-        wire.branch_of([*parts.then, *parts.otherwise])
+            comparison_of(comparison)
+        branch_of([*parts.then, *parts.otherwise])

@@ -10,6 +10,8 @@ import pytest
 from support.fake_server import FakeCluster, fake_cluster
 
 from ringhold import (
+    Admin,
+    AsyncAdmin,
     AsyncClient,
     Client,
     ClientConfig,
@@ -81,9 +83,9 @@ def cluster() -> Iterator[FakeCluster]:
 
 
 def methods() -> dict[str, Any]:
-    """Those of Client, except `mapping`, which AsyncClient can't have."""
-    public = {name: each for name, each in vars(Client).items() if not name.startswith("_") and name != "mapping"}
-    return {name: each for name, each in public.items() if inspect.isfunction(each)}
+    """Those of Client, except `mapping`, which AsyncClient can't have; `keep` is an old name. Then those of Admin."""
+    public = {name: each for kind in (Client, Admin) for name, each in inspect.getmembers(kind, inspect.isfunction)}
+    return {name: each for name, each in public.items() if not name.startswith("_") and name not in {"mapping", "keep"}}
 
 
 def named_arguments() -> list[tuple[str, str]]:
@@ -103,7 +105,8 @@ def test_both_clients_have_the_same_methods() -> None:
     """Each method of Client exists in AsyncClient, with the same arguments."""
     assert set(VALID_ARGUMENTS) == set(methods()) - {"close"}
     for name, method in methods().items():
-        assert parameters_of(getattr(AsyncClient, name)) == parameters_of(method)
+        owner = AsyncAdmin if hasattr(Admin, name) else AsyncClient
+        assert parameters_of(getattr(owner, name)) == parameters_of(method)
 
 
 async def outcome(method: Any, *arguments: Any, **named: Any) -> Any:
@@ -117,8 +120,9 @@ async def test_an_argument_of_the_wrong_type_is_named(cluster: FakeCluster, make
     for method, argument in named_arguments():
         operations = OPERATIONS.get(method, [])
         client = make(cluster.endpoints)
+        owner = client.admin if hasattr(Admin, method) else client
         with pytest.raises(TypeError) as caught:
-            await outcome(getattr(client, method), *operations, **{**VALID_ARGUMENTS[method], argument: object()})
+            await outcome(getattr(owner, method), *operations, **{**VALID_ARGUMENTS[method], argument: object()})
         text = {"number": "replication_factor"}.get(argument, argument)
         assert text in str(caught.value)
         assert str(caught.value).endswith("not object")

@@ -72,7 +72,7 @@ def test_nothing_is_sent_before_the_cluster_is_known(kind: str) -> None:
     core = new_core()
     calls: dict[str, Call[Any]] = {
         "get": core.get("k", None),
-        "set": core.set("k", "v"),
+        "set": core.mutate(Set("k", "v")),
         "batch": only_call(core.batch([Set("k", "v")], None, None)),
         "change": core.change([CordonNode("a")], False, None),
     }
@@ -116,7 +116,7 @@ def test_an_endpoint_of_another_cluster_is_left() -> None:
 def test_if_all_endpoints_belong_to_another_cluster_calls_fail() -> None:
     """The nodes were recovered under a new id, or created again. The error names both ids and the endpoint."""
     core = core_with_topology()
-    call = core.set("k", "v")
+    call = core.mutate(Set("k", "v"))
     sent, last = fail_attempts(call, call.start(0.0), cluster_mismatch("d", "c"))
     assert isinstance(last, Fail)
     assert isinstance(last.error, ClusterMismatch)
@@ -129,7 +129,7 @@ def test_if_all_endpoints_belong_to_another_cluster_calls_fail() -> None:
 def test_a_mutation_that_may_be_applied_stays_unknown_in_another_cluster() -> None:
     """The nodes were recovered between two attempts. The first one may have been applied before."""
     core = core_with_topology()
-    call = core.set("k", "v")
+    call = core.mutate(Set("k", "v"))
     effect = call.handle(AttemptFailed(error("NO_ANSWER")), 1.0) if call.start(0.0) else None
     _, last = fail_attempts(call, effect, cluster_mismatch("d", "c"), 1.0)
     assert isinstance(last, Fail)
@@ -156,7 +156,7 @@ def test_endpoints_of_two_clusters_are_refused() -> None:
 def test_a_given_endpoint_that_fails_at_first_is_not_checked_again() -> None:
     """Years later another cluster may use its address. Then the client leaves it like any other."""
     core = ClientCore(endpoints=("a:1", "x:1"), timeout=10.0, config=None, rng=random.Random(7))
-    request = core.topology(None)
+    request = core.bulk_read(cluster_pb2.TopologyRequest(), None)
     request.start(0.0)
     request.handle(ResponseReceived(topology()), 0.0)
     call = core.get(key_led_by("a:1"), None)
@@ -203,7 +203,7 @@ def test_an_older_topology_is_ignored() -> None:
     """A node that lags behind may return one."""
     core = core_with_topology()
     for epoch in (5, 4):
-        request = core.topology(None)
+        request = core.bulk_read(cluster_pb2.TopologyRequest(), None)
         request.start(1.0)
         request.handle(ResponseReceived(topology(epoch=epoch)), 1.0)
     call = core.get("k", None)
@@ -216,7 +216,7 @@ def test_an_older_topology_is_ignored() -> None:
 
 def test_the_anchor_comes_from_the_topology() -> None:
     """The first attempt has the newest known log time of the partition."""
-    effect = core_with_topology().set("k", "v").start(0.0)
+    effect = core_with_topology().mutate(Set("k", "v")).start(0.0)
     assert isinstance(effect, SendRequest)
     assert isinstance(effect.request, kv_pb2.SetRequest)
     assert effect.request.anchor == 7_000
@@ -229,7 +229,7 @@ def test_the_anchor_comes_from_a_newer_answer() -> None:
     call = core.get("k", None)
     call.start(0.0)
     call.handle(ResponseReceived(kv_pb2.GetResponse(header=header(b"k", 9_000))), 0.0)
-    effect = core.delete("k", None, None, None).start(0.0)
+    effect = core.mutate(Delete("k")).start(0.0)
     assert isinstance(effect, SendRequest)
     assert isinstance(effect.request, kv_pb2.DeleteRequest)
     assert effect.request.anchor == 9_000
@@ -242,7 +242,7 @@ def test_an_unknown_log_time_is_read_before_the_mutation() -> None:
         AttemptFailed(error("KEY_NOT_FOUND", log_time_ms="9000")),
     ]
     for event in events:
-        call = core_with_topology(log_time_ms=0).set("k", "v")
+        call = core_with_topology(log_time_ms=0).mutate(Set("k", "v"))
         effect = call.start(0.0)
         assert isinstance(effect, SendRequest)
         assert effect.request == kv_pb2.GetRequest(key=b"k")
@@ -255,7 +255,7 @@ def test_an_unknown_log_time_is_read_before_the_mutation() -> None:
 def test_a_log_time_expires_after_a_minute() -> None:
     """The client reads it again, because an anchor that expires during the retries would leave the result unknown."""
     core = core_with_topology(now=0.0)
-    call = core.set("k", "v")
+    call = core.mutate(Set("k", "v"))
     effect = call.start(100.0)
     assert isinstance(effect, SendRequest)
     assert isinstance(effect.request, cluster_pb2.TopologyRequest)
@@ -266,7 +266,7 @@ def test_a_log_time_expires_after_a_minute() -> None:
 
 def test_a_failed_read_of_the_anchor_is_not_an_unknown_outcome() -> None:
     """The mutation was not sent, so the error is Unavailable."""
-    call = core_with_topology(log_time_ms=0).set("k", "v", timeout=3.0)
+    call = core_with_topology(log_time_ms=0).mutate(Set("k", "v"), 3.0)
     _, ended = fail_attempts(call, call.start(0.0), error("NO_ANSWER"))
     assert isinstance(ended, Fail)
     assert ended.error.reason == "TIMED_OUT"
@@ -275,7 +275,7 @@ def test_a_failed_read_of_the_anchor_is_not_an_unknown_outcome() -> None:
 def test_retries_have_the_same_request_id_and_anchor() -> None:
     """If no attempt gets an answer, the error is InDoubt, with the request_id, the anchor and the key."""
     for reason in AMBIGUOUS:
-        call = core_with_topology().set("k", "v", request_id=b"my id")
+        call = core_with_topology().mutate(Set("k", "v", request_id=b"my id"))
         first = call.start(0.0)
         sent, ended = fail_attempts(call, first, error(reason))
         assert len(sent) >= 3
@@ -288,7 +288,7 @@ def test_retries_have_the_same_request_id_and_anchor() -> None:
 def test_a_refused_mutation_is_retried_until_the_deadline() -> None:
     """No attempt was applied, so the call raises the refusal itself."""
     for reason in REFUSED:
-        call = core_with_topology().set("k", "v")
+        call = core_with_topology().mutate(Set("k", "v"))
         sent, ended = fail_attempts(call, call.start(0.0), error(reason))
         assert len(sent) >= 3
         assert isinstance(ended, Fail)
@@ -298,7 +298,7 @@ def test_a_refused_mutation_is_retried_until_the_deadline() -> None:
 def test_a_refusal_after_an_unknown_outcome_is_not_final() -> None:
     """Only an result from the group's log is final."""
     for reason in [*REFUSED, "ANCHOR_INVALID", "NO_HEALTHY_REPLICA", "UNAUTHENTICATED"]:
-        call = core_with_topology().set("k", "v")
+        call = core_with_topology().mutate(Set("k", "v"))
         call.start(0.0)
         effect = call.handle(AttemptFailed(error("CONNECTION_LOST")), 0.0)
         _, ended = fail_attempts(call, effect, error(reason))
@@ -309,7 +309,7 @@ def test_a_refusal_after_an_unknown_outcome_is_not_final() -> None:
 def test_a_refusal_from_the_log_is_final() -> None:
     """It is the result of this mutation."""
     for reason in ["REQUEST_ABORTED", "REQUEST_ID_REUSED"]:
-        call = core_with_topology().set("k", "v")
+        call = core_with_topology().mutate(Set("k", "v"))
         call.start(0.0)
         effect = call.handle(AttemptFailed(error("NO_ENDPOINT")), 0.0)
         next_send(call, effect, 0.0)
@@ -322,7 +322,7 @@ def test_a_refusal_from_the_log_is_final() -> None:
 
 def test_a_success_after_an_unknown_outcome_is_final() -> None:
     """The result of the first attempt is returned."""
-    call = core_with_topology().set("k", "v")
+    call = core_with_topology().mutate(Set("k", "v"))
     call.start(0.0)
     effect: Any = next_attempt(call, call.handle(AttemptFailed(error("IN_DOUBT")), 0.0), 0.0)
     assert isinstance(effect.request, kv_pb2.SetRequest)
@@ -332,7 +332,7 @@ def test_a_success_after_an_unknown_outcome_is_final() -> None:
 
 def test_an_expired_anchor_is_replaced_once() -> None:
     """The first attempt was not applied, so another anchor is safe. A second expiry is raised."""
-    call = core_with_topology().set("k", "v")
+    call = core_with_topology().mutate(Set("k", "v"))
     call.start(0.0)
     expired = AttemptFailed(error("REQUEST_EXPIRED", log_time_ms="900000"))
     effect: Any = next_send(call, call.handle(expired, 0.0), 0.0)
@@ -345,7 +345,7 @@ def test_an_expired_anchor_is_replaced_once() -> None:
 
 def test_the_anchor_never_changes_after_an_unknown_outcome() -> None:
     """If it expires then, the result remains unknown."""
-    call = core_with_topology().set("k", "v")
+    call = core_with_topology().mutate(Set("k", "v"))
     call.start(0.0)
     effect: Any = next_attempt(call, call.handle(AttemptFailed(error("IN_DOUBT")), 0.0), 0.0)
     effect = call.handle(AttemptFailed(error("REQUEST_EXPIRED", log_time_ms="900000")), 0.0)
@@ -356,7 +356,7 @@ def test_the_anchor_never_changes_after_an_unknown_outcome() -> None:
 
 def test_the_anchor_of_the_caller_is_never_replaced() -> None:
     """With another anchor the mutation could be applied twice."""
-    call = core_with_topology().set("k", "v", request_id=b"id", anchor=3)
+    call = core_with_topology().mutate(Set("k", "v", request_id=b"id", anchor=3))
     effect = call.start(0.0)
     assert isinstance(effect, SendRequest)
     assert effect.request == kv_pb2.SetRequest(key=b"k", value=b"v", request_id=b"id", anchor=3)
@@ -367,7 +367,7 @@ def test_the_anchor_of_the_caller_is_never_replaced() -> None:
 
 def test_without_a_log_time_the_lowest_anchor_is_sent() -> None:
     """The leader refuses it and returns its log time. A gateway would choose another anchor for each attempt."""
-    call = core_with_topology(log_time_ms=0).set("k", "v")
+    call = core_with_topology(log_time_ms=0).mutate(Set("k", "v"))
     call.start(0.0)
     effect = call.handle(AttemptFailed(error("KEY_NOT_FOUND")), 0.0)
     assert isinstance(effect, SendRequest)
@@ -402,7 +402,7 @@ def test_a_read_without_an_answer_times_out() -> None:
 @pytest.mark.parametrize("reason", ["NO_ANSWER", "NO_QUORUM", "IN_DOUBT"])
 def test_each_attempt_may_take_twice_as_long_as_the_one_before(reason: str) -> None:
     """The cluster may be overloaded, and repetitions would add to its load."""
-    call = core_with_topology().set("k", "v", timeout=20.0)
+    call = core_with_topology().mutate(Set("k", "v"), 20.0)
     sent, _ = fail_attempts(call, call.start(0.0), error(reason))
     assert [send.timeout_s for send in sent][:4] == [1.0, 2.0, 4.0, 8.0]
 
@@ -584,7 +584,7 @@ def test_calls_without_a_key_use_all_endpoints() -> None:
     core = core_with_topology()
     used = set()
     for _ in range(50):
-        effect = core.status(None).start(0.0)
+        effect = core.bulk_read(cluster_pb2.StatusRequest(), None).start(0.0)
         assert isinstance(effect, SendRequest)
         used.add(effect.address)
     assert used == set(ENDPOINTS)
@@ -604,7 +604,7 @@ def test_only_first_attempts_at_the_leader_can_coalesce() -> None:
     """
     core = core_with_topology()
     key = key_led_by("a:1")
-    for call in (core.get(key, None), core.set(key, "v"), core.delete(key, None, None, None)):
+    for call in (core.get(key, None), core.mutate(Set(key, "v")), core.mutate(Delete(key))):
         first = call.start(0.0)
         assert isinstance(first, SendRequest)
         assert first.may_coalesce

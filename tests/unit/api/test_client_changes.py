@@ -83,7 +83,7 @@ def sent(cluster: FakeCluster) -> list[tuple[list[tuple[str, object]], bool]]:
 
 def test_a_change_returns_the_moves(client: Client, cluster: FakeCluster) -> None:
     """The partition None is the system group."""
-    assert client.change(DecommissionNode("node-1")) == ClusterChange(
+    assert client.admin.change(DecommissionNode("node-1")) == ClusterChange(
         epoch=2,
         moves=(
             PlannedMove(None, ("node-2",), ("node-1",), 10),
@@ -98,24 +98,24 @@ def test_a_change_returns_the_moves(client: Client, cluster: FakeCluster) -> Non
 
 def test_the_operations_of_a_change_are_sent_together(client: Client, cluster: FakeCluster) -> None:
     """All of them take effect, or none."""
-    client.change(DecommissionNode("node-1"), CordonNode("node-1"), SetReplicationFactor(2))
+    client.admin.change(DecommissionNode("node-1"), CordonNode("node-1"), SetReplicationFactor(2))
     operations: list[tuple[str, object]] = [("decommission", "node-1"), ("cordon", "node-1"), ("replication_factor", 2)]
     assert sent(cluster) == [(operations, False)]
     assert (cluster.cordoned, cluster.replication_factor) == ({"node-1"}, 2)
     with pytest.raises(InvalidRequest, match="node-9"):
-        client.change(SetReplicationFactor(3), UncordonNode("node-9"))
+        client.admin.change(SetReplicationFactor(3), UncordonNode("node-9"))
     assert cluster.replication_factor == 2
 
 
 def test_each_operation_has_a_method(client: Client, cluster: FakeCluster) -> None:
     """It sends a change with this operation, which is not a dry run."""
     cluster.dead.add("node-3")
-    client.decommission("node-1")
-    client.recommission("node-1")
-    client.cordon("node-1")
-    client.uncordon("node-1")
-    client.set_replication_factor(5)
-    client.remove_node("node-3")
+    client.admin.decommission("node-1")
+    client.admin.recommission("node-1")
+    client.admin.cordon("node-1")
+    client.admin.uncordon("node-1")
+    client.admin.set_replication_factor(5)
+    client.admin.remove_node("node-3")
     assert sent(cluster) == [
         ([("decommission", "node-1")], False),
         ([("recommission", "node-1")], False),
@@ -130,15 +130,15 @@ async def test_async_client_has_the_same_methods(cluster: FakeCluster) -> None:
     """They send the same requests."""
     cluster.dead.add("node-3")
     async with AsyncClient(cluster.endpoints, timeout=5) as client:
-        changed = await client.change(DecommissionNode("node-1"), dry_run=True)
+        changed = await client.admin.change(DecommissionNode("node-1"), dry_run=True)
         assert (changed.epoch, changed.bytes) == (1, 30)
-        await client.plan(add=1)
-        await client.decommission("node-1")
-        await client.recommission("node-1")
-        await client.cordon("node-1")
-        await client.uncordon("node-1")
-        await client.set_replication_factor(5)
-        await client.remove_node("node-3")
+        await client.admin.plan(add=1)
+        await client.admin.decommission("node-1")
+        await client.admin.recommission("node-1")
+        await client.admin.cordon("node-1")
+        await client.admin.uncordon("node-1")
+        await client.admin.set_replication_factor(5)
+        await client.admin.remove_node("node-3")
     assert [(operations[0][0], dry_run) for operations, dry_run in sent(cluster)] == [
         ("decommission", True),
         ("add_nodes", True),
@@ -153,7 +153,7 @@ async def test_async_client_has_the_same_methods(cluster: FakeCluster) -> None:
 
 def test_a_plan_is_a_dry_run(client: Client, cluster: FakeCluster) -> None:
     """It accepts one name or several."""
-    planned = client.plan(add=2, remove=["node-3"], decommission="node-1", replication_factor=5)
+    planned = client.admin.plan(add=2, remove=["node-3"], decommission="node-1", replication_factor=5)
     assert planned.epoch == 1
     operations = [("add_nodes", 2), ("remove", "node-3"), ("decommission", "node-1"), ("replication_factor", 5)]
     assert sent(cluster) == [(operations, True)]
@@ -162,15 +162,15 @@ def test_a_plan_is_a_dry_run(client: Client, cluster: FakeCluster) -> None:
 
 def test_status_returns_the_moves(client: Client, cluster: FakeCluster) -> None:
     """It also returns whether the topology is settled, the replication factor, and which nodes are cordoned."""
-    quiet = client.status()
+    quiet = client.admin.status()
     assert (quiet.is_settled, quiet.moves, quiet.replication_factor) == (True, (), 1)
-    client.cordon("node-2")
+    client.admin.cordon("node-2")
     copying = cluster_pb2.Move(
         partition=0, adding=["a"], removing=["b"], step=cluster_pb2.MOVE_STEP_COPYING, bytes_done=1, bytes_total=2
     )
     cluster.progress.append(ChangeProgress([copying, cluster_pb2.Move(step=cluster_pb2.MOVE_STEP_WAITING)]))
-    client.status()
-    busy = client.status()
+    client.admin.status()
+    busy = client.admin.status()
     assert busy.moves == (Move(0, ("a",), ("b",), "COPYING", 1, 2), Move(None, (), (), "WAITING"))
     assert not busy.is_settled
     assert [each.node.cordoned for each in busy.nodes] == [False, True, False]
@@ -179,33 +179,39 @@ def test_status_returns_the_moves(client: Client, cluster: FakeCluster) -> None:
 @pytest.mark.parametrize(
     ("call", "words"),
     [
-        (lambda client: client.change(), "no operations"),
-        (lambda client: client.plan(), "no operations"),
-        (lambda client: client.decommission(""), "the name of a node is missing"),
-        (lambda client: client.plan(remove=["a", ""]), "the name of a node is missing"),
-        (lambda client: client.recommission("x" * 257), "xxx' is not a valid node name"),
-        (lambda client: client.cordon("\udcff"), "is not a valid node name"),
-        (lambda client: client.uncordon("a\nb"), "is not a valid node name"),
-        (lambda client: client.set_replication_factor(0), "from 1 to 9, not 0"),
-        (lambda client: client.set_replication_factor(REPLICATION_FACTOR_MAX + 1), "from 1 to 9, not 10"),
-        (lambda client: client.plan(replication_factor=2**40), "from 1 to 9"),
-        (lambda client: client.plan(add=-1), "from 1 to 4096 nodes"),
-        (lambda client: client.plan(add=NODES_MAX + 1), "from 1 to 4096 nodes"),
-        (lambda client: client.change(AddNodes(1)), "only in a dry run"),
-        (lambda client: client.change(AddNodes(1), AddNodes(1), dry_run=True), "at most one operation that adds nodes"),
+        (lambda client: client.admin.change(), "no operations"),
+        (lambda client: client.admin.plan(), "no operations"),
+        (lambda client: client.admin.decommission(""), "the name of a node is missing"),
+        (lambda client: client.admin.plan(remove=["a", ""]), "the name of a node is missing"),
+        (lambda client: client.admin.recommission("x" * 257), "xxx' is not a valid node name"),
+        (lambda client: client.admin.cordon("\udcff"), "is not a valid node name"),
+        (lambda client: client.admin.uncordon("a\nb"), "is not a valid node name"),
+        (lambda client: client.admin.set_replication_factor(0), "from 1 to 9, not 0"),
+        (lambda client: client.admin.set_replication_factor(REPLICATION_FACTOR_MAX + 1), "from 1 to 9, not 10"),
+        (lambda client: client.admin.plan(replication_factor=2**40), "from 1 to 9"),
+        (lambda client: client.admin.plan(add=-1), "from 1 to 4096 nodes"),
+        (lambda client: client.admin.plan(add=NODES_MAX + 1), "from 1 to 4096 nodes"),
+        (lambda client: client.admin.change(AddNodes(1)), "only in a dry run"),
         (
-            lambda client: client.plan(remove="a", decommission="a"),
+            lambda client: client.admin.change(AddNodes(1), AddNodes(1), dry_run=True),
+            "at most one operation that adds nodes",
+        ),
+        (
+            lambda client: client.admin.plan(remove="a", decommission="a"),
             "conflicting operations for a: decommission and remove",
         ),
         (
-            lambda client: client.change(DecommissionNode("a"), RecommissionNode("a")),
+            lambda client: client.admin.change(DecommissionNode("a"), RecommissionNode("a")),
             "a: decommission and recommission",
         ),
-        (lambda client: client.change(CordonNode("a"), UncordonNode("a")), "a: cordon and uncordon"),
-        (lambda client: client.change(RemoveNode("a"), CordonNode("a")), "a: cordon and remove"),
-        (lambda client: client.change(SetReplicationFactor(3), SetReplicationFactor(5)), "factors: 3 and 5"),
-        (lambda client: client.change(CordonNode("a"), RaiseFeatureLevel()), "has no other operations"),
-        (lambda client: client.change(*[RecommissionNode("a")] * (OPERATIONS_MAX + 1)), "at most 1000 operations"),
+        (lambda client: client.admin.change(CordonNode("a"), UncordonNode("a")), "a: cordon and uncordon"),
+        (lambda client: client.admin.change(RemoveNode("a"), CordonNode("a")), "a: cordon and remove"),
+        (lambda client: client.admin.change(SetReplicationFactor(3), SetReplicationFactor(5)), "factors: 3 and 5"),
+        (lambda client: client.admin.change(CordonNode("a"), RaiseFeatureLevel()), "has no other operations"),
+        (
+            lambda client: client.admin.change(*[RecommissionNode("a")] * (OPERATIONS_MAX + 1)),
+            "at most 1000 operations",
+        ),
     ],
 )
 def test_an_invalid_change_is_refused_before_it_is_sent(
@@ -220,21 +226,21 @@ def test_an_invalid_change_is_refused_before_it_is_sent(
 
 def test_compatible_operations_are_accepted(client: Client, cluster: FakeCluster) -> None:
     """The same operation twice, and operations for different nodes, do not conflict."""
-    client.change(CordonNode("node-1"), CordonNode("node-1"), RecommissionNode("node-1"), UncordonNode("node-2"))
-    client.change(SetReplicationFactor(3), SetReplicationFactor(3))
+    client.admin.change(CordonNode("node-1"), CordonNode("node-1"), RecommissionNode("node-1"), UncordonNode("node-2"))
+    client.admin.change(SetReplicationFactor(3), SetReplicationFactor(3))
     assert (cluster.cordoned, cluster.replication_factor) == ({"node-1"}, 3)
 
 
 @pytest.mark.parametrize(
     "call",
     [
-        lambda client: client.decommission(7),
-        lambda client: client.decommission(None),
-        lambda client: client.recommission(b"node-1"),
-        lambda client: client.set_replication_factor("5"),
-        lambda client: client.set_replication_factor(True),
-        lambda client: client.plan(add=1.5),
-        lambda client: client.change("decommission"),
+        lambda client: client.admin.decommission(7),
+        lambda client: client.admin.decommission(None),
+        lambda client: client.admin.recommission(b"node-1"),
+        lambda client: client.admin.set_replication_factor("5"),
+        lambda client: client.admin.set_replication_factor(True),
+        lambda client: client.admin.plan(add=1.5),
+        lambda client: client.admin.change("decommission"),
     ],
 )
 def test_arguments_of_the_wrong_type_are_refused(
@@ -256,13 +262,13 @@ def test_an_unknown_operation_is_invalid() -> None:
 def test_refusals_of_a_node_are_raised(client: Client, cluster: FakeCluster) -> None:
     """An unknown node is an InvalidRequest. A change that the cluster does not allow is ChangeRefused."""
     with pytest.raises(InvalidRequest, match="no node is named node-9") as unknown:
-        client.decommission("node-9")
+        client.admin.decommission("node-9")
     assert (unknown.value.reason, unknown.value.details) == ("NODE_UNKNOWN", {"node": "node-9"})
     with pytest.raises(ChangeRefused, match="alive") as refused:
-        client.remove_node("node-1")
+        client.admin.remove_node("node-1")
     assert refused.value.reason == "CHANGE_REFUSED"
     with pytest.raises(ChangeRefused, match="no node would be left"):
-        client.change(*(DecommissionNode(f"node-{number}") for number in (1, 2, 3)))
+        client.admin.change(*(DecommissionNode(f"node-{number}") for number in (1, 2, 3)))
     assert len(cluster.calls_of("Change")) == 3
 
 
@@ -270,7 +276,7 @@ def test_refusals_of_a_node_are_raised(client: Client, cluster: FakeCluster) -> 
 def test_a_change_without_an_answer_is_retried(client: Client, cluster: FakeCluster, *, applied: bool) -> None:
     """Operations are idempotent, so the retry succeeds whether the first attempt was applied or not."""
     cluster.faults.append(Fault("Change", applied=applied))
-    assert client.decommission("node-1").epoch == 2
+    assert client.admin.decommission("node-1").epoch == 2
     assert len(cluster.calls_of("Change")) == 2
 
 
@@ -278,10 +284,10 @@ def test_a_change_is_retried_while_there_is_no_leader(client: Client, cluster: F
     """After the deadline the error is Unavailable, because nothing was changed."""
     refusal = error_for("NO_QUORUM", "the system group has no leader", {"needed": "2", "alive": "1"})
     cluster.faults.append(Fault("Change", times=2, error=refusal))
-    assert client.decommission("node-1").epoch == 2
+    assert client.admin.decommission("node-1").epoch == 2
     cluster.faults.append(Fault("Change", times=1_000, error=refusal))
     with pytest.raises(Unavailable, match="no leader") as caught:
-        client.decommission("node-2", timeout=0.3)
+        client.admin.decommission("node-2", timeout=0.3)
     assert caught.value.reason == "NO_QUORUM"
 
 

@@ -26,7 +26,7 @@ def cluster() -> Iterator[FakeCluster]:
 async def client(cluster: FakeCluster) -> AsyncIterator[AsyncClient]:
     """A client that knows the topology, so that its calls go to the leaders."""
     async with AsyncClient(cluster.endpoints, timeout=5) as client:
-        await client.topology()
+        await client.admin.topology()
         yield client
 
 
@@ -34,7 +34,7 @@ async def client(cluster: FakeCluster) -> AsyncIterator[AsyncClient]:
 async def impatient_client(cluster: FakeCluster) -> AsyncIterator[AsyncClient]:
     """A client with short attempts."""
     async with AsyncClient(cluster.endpoints, timeout=5, config=SHORT) as client:
-        await client.topology()
+        await client.admin.topology()
         yield client
 
 
@@ -165,7 +165,7 @@ async def test_a_hanging_batch_does_not_block_later_operations(cluster: FakeClus
     """Even if the operations in flight are at the threshold."""
     config = ClientConfig(attempt_timeout_s=5.0, coalescing_threshold=1)
     async with AsyncClient(cluster.endpoints, timeout=10, config=config) as client:
-        await client.topology()
+        await client.admin.topology()
         keys_of_leader = keys_of_one_leader(cluster, 20)
         cluster.faults.append(Fault("Batch", times=1, hangs=True))
         hanging = asyncio.create_task(all_set(client, keys_of_leader[:10]))
@@ -184,7 +184,7 @@ async def test_operations_of_a_failing_partition_are_sent_alone(client: AsyncCli
     assert len(await all_set(client, keys_of_failing)) == 10
     assert len(cluster.calls_of("Batch")) == 1
     assert len(cluster.calls_of("Set")) == 20, "each was sent alone, twice"
-    await client.topology()  # so that the client returns to the leader at once
+    await client.admin.topology()  # so that the client returns to the leader at once
     await all_set(client, keys_of_failing)
     assert len(cluster.calls_of("Batch")) == 2
 
@@ -206,7 +206,7 @@ async def test_a_record_that_does_not_fit_in_the_response_is_read_alone(
 async def test_callers_of_stopped_nodes_get_an_error(cluster: FakeCluster) -> None:
     """All of them get it within their deadline."""
     async with AsyncClient(cluster.endpoints, timeout=0.5, config=SHORT) as client:
-        await client.topology()
+        await client.admin.topology()
         for node in cluster.nodes:
             await asyncio.to_thread(node.stop)
         ended = await asyncio.gather(*(client.set(key, "v") for key in keys()), return_exceptions=True)

@@ -2,9 +2,12 @@
 
 import random
 
+from ringhold import Set
 from ringhold.api.client._core.calls import AttemptFailed, Finish, ResponseReceived, SendRequest
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.config import ClientConfig
+from ringhold.api.client._core.pages import Pages
+from ringhold.api.client._core.wire import query_request
 from ringhold.api.errors import error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 
@@ -19,7 +22,7 @@ def core_with_one_partition() -> ClientCore:
         nodes=[cluster_pb2.Node(id=name, name=name, grpc_address=f"{name}:1", state=normal) for name in ("a", "b")],
         partitions=[cluster_pb2.Partition(replicas=[1, 0], leader=0)],
     )
-    call = core.topology(None)
+    call = core.bulk_read(cluster_pb2.TopologyRequest(), None)
     call.start(0.0)
     assert isinstance(call.handle(ResponseReceived(topology), 0.0), Finish)
     return core
@@ -44,7 +47,7 @@ def test_a_stale_answer_has_no_anchor() -> None:
     call.start(0.5)
     header = kv_pb2.Header(topology_epoch=1, stale=True, behind_ms=9)
     assert isinstance(call.handle(ResponseReceived(kv_pb2.GetResponse(header=header)), 0.5), Finish)
-    effect = core.set("k", "v", {}).start(0.5)
+    effect = core.mutate(Set("k", "v", {})).start(0.5)
     assert isinstance(effect, SendRequest)
     assert effect.request == kv_pb2.GetRequest(key=b"k"), "it asks for an anchor, linearizably"
 
@@ -52,7 +55,7 @@ def test_a_stale_answer_has_no_anchor() -> None:
 def test_the_staleness_of_a_query_is_that_of_its_oldest_page() -> None:
     """It is unknown if it is unknown for one page."""
     core = core_with_one_partition()
-    pages = core.find("i", "x", page_size=10, consistency="stale")
+    pages = Pages(query=query_request("i", "x", None, None, None), page_size=10, consistency="stale", with_records=True)
     ages = []
     for behind_ms in (3, 12, 5, None, 7):
         call = core.page(pages, None)

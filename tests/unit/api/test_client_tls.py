@@ -89,4 +89,4 @@ async def test_a_client_connects_at_round_trips_of_800_ms(folder: Path, ports: t
     tls = Tls(folder / "ca.crt", folder / "alice.crt", folder / "alice.key")
     async with relay_to(ports[0], 0.8) as relay, AsyncClient(f"127.0.0.1:{relay.port}", tls=tls, timeout=60) as client:
         with pytest.raises(Unsupported):
-            await client.topology()
+            await client.admin.topology()

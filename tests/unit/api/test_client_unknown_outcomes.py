@@ -37,10 +37,10 @@ def test_errors_of_a_leader_have_the_log_time_of_the_partition() -> None:
 
 def anchor_after_a_set(returned: RingholdError) -> int:
     core = core_with_topology()
-    call = core.set("k", "v", request_id=b"first", timeout=0.5)
+    call = core.mutate(Set("k", "v", request_id=b"first"), 0.5)
     call.start(0.0)
     call.handle(AttemptFailed(returned), 0.0)
-    effect: Any = core.set("k", "v").start(0.0)
+    effect: Any = core.mutate(Set("k", "v")).start(0.0)
     return int(effect.request.anchor)
 
 
@@ -49,5 +49,5 @@ def anchor_after_a_batch(returned: RingholdError) -> int:
     call = only_call(core.batch([Set("k", "v")], b"first", 0.5))
     effect: Any = call.start(0.0)
     call.handle(ResponseReceived(batch_results(effect.request, {b"k": returned})), 0.0)
-    effect = core.set("k", "v").start(0.0)
+    effect = core.mutate(Set("k", "v")).start(0.0)
     return int(effect.request.anchor)

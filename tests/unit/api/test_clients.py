@@ -56,8 +56,12 @@ def cluster() -> Iterator[FakeCluster]:
 class Threaded:
     """Gives a blocking client the interface of the asynchronous one. Each call runs in a thread."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Any) -> None:
         self._client = client
+
+    @property
+    def admin(self) -> "Threaded":
+        return Threaded(self._client.admin)
 
     def __getattr__(self, name: str) -> Any:
         async def call(*args: Any, **options: Any) -> Any:
@@ -119,7 +123,7 @@ async def test_endpoints_of_two_clusters_are_refused(kind: str, cluster: FakeClu
         mixed = SimpleNamespace(endpoints=[*cluster.endpoints, *other.endpoints])
         async with shell(kind, cast("FakeCluster", mixed), QUICK) as client:
             results = await asyncio.gather(
-                *(client.set(f"k{number}", "v") for number in range(20)), client.status(), return_exceptions=True
+                *(client.set(f"k{number}", "v") for number in range(20)), client.admin.status(), return_exceptions=True
             )
             assert any(isinstance(result, ClusterMismatch) for result in results)
             with pytest.raises(
@@ -134,7 +138,7 @@ async def test_a_recovered_cluster_is_another_one(client: Any, cluster: FakeClus
     """Recovery may have lost writes, so the client does not continue as if nothing had happened."""
     await client.set("k", "v")
     cluster.id = "f-2"
-    for call in (client.get("k"), client.set("k", "v"), client.status(), client.topology()):
+    for call in (client.get("k"), client.set("k", "v"), client.admin.status(), client.admin.topology()):
         with pytest.raises(ClusterMismatch):
             await call
     with Client(cluster.endpoints) as new:
@@ -711,14 +715,14 @@ async def test_only_the_operations_of_refusing_partitions_are_retried(client: An
 async def test_topology_status_and_explanation(client: Any, cluster: FakeCluster) -> None:
     """They refer to nodes by name."""
     await client.set("k", "val", {"n": "1"})
-    topology = await client.topology()
+    topology = await client.admin.topology()
     assert [node.name for node in topology.nodes] == ["node-1", "node-2", "node-3"]
     assert topology.nodes[0].state == "NORMAL"
     assert topology.nodes[0].liveness == "ALIVE"
     assert topology.partitions[1].leader == "node-2"
-    status = await client.status()
+    status = await client.admin.status()
     assert sum(node.partitions_led for node in status.nodes) == cluster.store.partitions
-    explanation = await client.explain("k")
+    explanation = await client.admin.explain("k")
     assert explanation.partition == partition_of(b"k", cluster.store.partitions)
     assert explanation.indexes == {"n": [b"1"]}
     assert explanation.value_bytes == 3
@@ -731,7 +735,7 @@ async def test_too_large_and_unknown_requests_are_not_retried(patient_client: An
     assert caught.value.reason == "MESSAGE_TOO_LARGE"
     cluster.faults.append(Fault("Explain", error=error_for("UNIMPLEMENTED", "not here")))
     with pytest.raises(Unsupported):
-        await patient_client.explain("k")
+        await patient_client.admin.explain("k")
 
 
 @pytest.mark.parametrize("key", [bytearray(b"k"), 7, None])

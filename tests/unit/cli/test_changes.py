@@ -397,9 +397,9 @@ def events(before: ClusterStatus | None, after: ClusterStatus) -> list[str]:
 def test_events_of_nodes(cluster: FakeCluster) -> None:
     """There is an event for each changed state. The first status gives events only for unstable states."""
     with watching_client(cluster) as client:
-        three = client.status()
+        three = client.admin.status()
         cluster.states["node-1"] = cluster_pb2.NODE_STATE_JOINING
-        joining = client.status()
+        joining = client.admin.status()
     two = ClusterStatus("c", "id", 1, three.nodes[1:], (), is_settled=False)
     assert events(None, three) == ["settled at epoch 1"]
     assert events(None, joining) == ["node-1 is JOINING"]

@@ -5,11 +5,12 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from support.client_core import set_request
 from support.small_cluster import SmallCluster, small_cluster
 from support.virtual_time import virtual_time
 
 from ringhold import Between, InvalidRequest, StartsWith
-from ringhold.api.client._core.wire import query_request, set_request
+from ringhold.api.client._core.wire import query_request
 from ringhold.api.client.operations import Where
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2

@@ -3,10 +3,10 @@
 import asyncio
 
 import pytest
+from support.client_core import set_request
 from support.small_cluster import small_cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api.client._core.wire import set_request
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2

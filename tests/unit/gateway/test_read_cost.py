@@ -1,10 +1,11 @@
 """What a read costs is bounded by the stored bytes that it reads, however many large records it names (P12)."""
 
 import pytest
+from support.client_core import set_request
 from support.small_cluster import PARTITIONS, REQUEST_LOST, small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api.client._core.wire import query_request, set_request
+from ringhold.api.client._core.wire import query_request
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2

@@ -1,0 +1,813 @@
+# Written by `make client` from _async/base_client.py: change that module instead.
+"""Reads, mutations, queries and watches of records. See docs/client.md."""
+
+import random
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from types import TracebackType
+from typing import Any, Literal, Protocol, Self, TypeVar, Unpack, cast, overload
+
+from ...arguments import (
+    Duration,
+    NoDefault,
+    Text,
+    check_bool,
+    check_keys,
+    check_updated,
+    selector,
+    to_bytes,
+    wrong_type,
+)
+from ...errors import TRANSIENT_ERRORS, ConditionNotMet, Incomplete, InDoubt, KeyNotFound, Reason, RingholdError
+from ...index_values import IndexValue
+from ...proto.ringhold.v1.auth_pb2 import WhoAmIRequest
+from ...proto.ringhold.v1.kv_pb2 import ListIndexesRequest, SetRequest, TransactRequest, WatchRequest
+from .._core import wire
+from .._core.access import (
+    AuthenticatedUser,
+    authenticated_user_of,
+)
+from .._core.calls import Call, Fail, Finish, SendRequest, Sleep, SleepEnded
+from .._core.client_core import ClientCore
+from .._core.config import ClientConfig
+from .._core.conflicts import conflict_pauses
+from .._core.pages import Pages
+from .._core.retry_groups import OperationResult
+from .._transport.channels import now_s
+from .._transport.contexts import environment_settings
+from .._transport.tls import ClientTls, Tls
+from .._transport.tokens import TokenSupply
+from ..operations import (
+    Compare,
+    Consistency,
+    Delete,
+    DeleteOptions,
+    FindOptions,
+    Get,
+    Increment,
+    IncrementOptions,
+    Indexes,
+    IndexSelection,
+    Operation,
+    ScanOptions,
+    SetOptions,
+    Touch,
+    UpdateOptions,
+    Where,
+    branch_of,
+    comparison_of,
+    fill_condition,
+    fill_set,
+)
+from ..results import (
+    Found,
+    IndexSize,
+    Match,
+    Record,
+    Resolution,
+    TransactionResult,
+    WithPrevious,
+)
+from .connections import BlockingConnections
+from .watch import PresentPage, Watch
+
+Result = TypeVar("Result")
+Default = TypeVar("Default")
+Item = TypeVar("Item", covariant=True)  # noqa: PLC0105 (programs see the name)
+
+GETS_IN_BATCH_MAX = 500
+"""Nodes accept batches of 1,000 operations and 3 MiB. 500 keys of 4 KiB, which is the limit of a key, take 2 MiB."""
+
+
+class Run(Protocol):
+    """Carries out a call with the connections of a client."""
+
+    def __call__(self, call: Call[Result]) -> Result: ...
+
+
+class BaseClient:
+    """The methods of `Client` that work with records. Views and recipes are built on them."""
+
+    def __init__(
+        self,
+        endpoints: Sequence[str] | str | None = None,
+        *,
+        tls: Tls | bool = False,
+        token: str | Callable[[], str] | None = None,
+        timeout: Duration = 10.0,
+        config: ClientConfig | None = None,
+    ) -> None:
+        if endpoints is None:
+            settings = environment_settings()
+            endpoints, tls, token = settings.endpoints, tls or settings.tls or False, token or settings.token_source()
+        token, tokens = (None, TokenSupply(token)) if callable(token) else (token, None)
+        self._core = ClientCore(
+            endpoints=endpoints, token=token, timeout=timeout, config=config, rng=random.SystemRandom()
+        )
+        self._connections = BlockingConnections(config=self._core.config, tls=ClientTls.load(tls), tokens=tokens)
+
+    def __repr__(self) -> str:
+        return f"<Client of {', '.join(self._core.endpoints)}: {self._connections}>"
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes all connections. Later calls raise ValueError. A forked process closes only its own."""
+        self._connections.close()
+
+    @overload
+    def get(
+        self, key: Text, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
+    ) -> Record: ...
+
+    @overload
+    def get(
+        self,
+        key: Text,
+        *,
+        default: Default,
+        consistency: Consistency = "linearizable",
+        timeout: Duration | None = None,
+    ) -> Record | Default: ...
+
+    def get(
+        self,
+        key: Text,
+        *,
+        default: Any = NoDefault.NO_DEFAULT,
+        consistency: Consistency = "linearizable",
+        timeout: Duration | None = None,
+    ) -> Any:
+        """Returns the record of `key`. If there is none, returns `default`, or raises KeyNotFound if it is not given.
+
+        The read includes every write that was acknowledged before the call. With consistency="stale" any replica may
+        answer, even if there is no leader. Then `stale` is true, and the answer includes every write that was
+        acknowledged at least `behind_ms` before the call; this holds for the record and for KeyNotFound.
+        """
+        try:
+            return self._run(self._core.get(key, timeout, consistency))
+        except KeyNotFound:
+            if default is NoDefault.NO_DEFAULT:
+                raise
+            return default
+
+    def exists(self, key: Text, *, consistency: Consistency = "linearizable", timeout: Duration | None = None) -> bool:
+        """Returns whether `key` has a record. The node sends the whole record, so this costs as much as `get`."""
+        return self.get(key, default=None, consistency=consistency, timeout=timeout) is not None
+
+    def get_many(
+        self, keys: Iterable[Text], *, consistency: Consistency = "linearizable", timeout: Duration | None = None
+    ) -> list[Record | None]:
+        """Returns the record of each key, in the order of the keys. It is None if the key does not exist.
+
+        The keys are read in batches, each within `timeout`. Raises an error if one of the keys can't be read.
+        """
+        all_gets = [Get(to_bytes("a key", key), consistency) for key in check_keys(keys)]
+        records: list[Record | None] = []
+        for first in range(0, len(all_gets), GETS_IN_BATCH_MAX):
+            gets = all_gets[first : first + GETS_IN_BATCH_MAX]
+            for get, result in zip(gets, self.batch(gets, timeout=timeout), strict=True):
+                match result:
+                    case KeyNotFound():
+                        records.append(None)
+                    case RingholdError(reason=Reason.ANSWER_TOO_LARGE):  # the response had no room for this record
+                        records.append(self.get(get.key, default=None, consistency=consistency, timeout=timeout))
+                    case RingholdError():
+                        raise result
+                    case Record():
+                        records.append(result)
+        return records
+
+    @overload
+    def set(
+        self,
+        key: Text,
+        value: Text,
+        indexes: Indexes | None = None,
+        *,
+        return_previous: Literal[False] = False,
+        **options: Unpack[SetOptions],
+    ) -> int: ...
+
+    @overload
+    def set(
+        self,
+        key: Text,
+        value: Text,
+        indexes: Indexes | None = None,
+        *,
+        return_previous: Literal[True],
+        **options: Unpack[SetOptions],
+    ) -> WithPrevious: ...
+
+    def set(
+        self,
+        key: Text,
+        value: Text,
+        indexes: Indexes | None = None,
+        *,
+        ttl: Duration | None = None,
+        keep_ttl: bool = False,
+        if_absent: bool = False,
+        if_present: bool = False,
+        if_version: int | None = None,
+        return_previous: bool = False,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        timeout: Duration | None = None,
+    ) -> Any:
+        """Creates the record of `key`, or replaces its value and all index entries. Returns the new version.
+
+        `indexes` maps the name of an index to one value or to several. With `if_absent`, `if_present` or `if_version`
+        nothing changes unless there is no record, there is one, or it has this version; then ConditionNotMet is raised,
+        which has the `current_version`.
+
+        The record expires after `ttl`, in seconds or as a timedelta. Without it, it does not, even if it had a TTL.
+        With `keep_ttl` a record that exists expires when it would have, and `ttl` is only for a new one.
+
+        With `return_previous` the result is a pair of the version and the record before, None if there was none.
+
+        Raises InDoubt if the outcome is unknown. Then either call `set` again with the `request_id` and `anchor` of the
+        error, which takes effect at most once, or call `resolve`.
+        """
+        request = SetRequest()  # without a `Set`: creating a frozen dataclass would add an eighth to the whole call
+        fill_set(request, key, value, indexes, ttl, keep_ttl)
+        fill_condition(request, if_absent, if_present, if_version)
+        return self._run(self._core.mutation_call(request, request_id, anchor, timeout, return_previous))
+
+    @overload
+    def delete(
+        self, key: Text, *, return_previous: Literal[False] = False, **options: Unpack[DeleteOptions]
+    ) -> int: ...
+
+    @overload
+    def delete(
+        self, key: Text, *, return_previous: Literal[True], **options: Unpack[DeleteOptions]
+    ) -> WithPrevious: ...
+
+    def delete(
+        self,
+        key: Text,
+        *,
+        if_present: bool = False,
+        if_version: int | None = None,
+        return_previous: bool = False,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        timeout: Duration | None = None,
+    ) -> Any:
+        """Removes `key`. Returns the version of the removal, or 0 if the key did not exist.
+
+        See `set` for the conditions, `return_previous` and InDoubt.
+        """
+        mutation = Delete(key, request_id, anchor, if_present=if_present, if_version=if_version)
+        return self._run(self._core.mutate(mutation, timeout, return_previous))
+
+    @overload
+    def increment(
+        self, key: Text, by: int = 1, *, return_previous: Literal[False] = False, **options: Unpack[IncrementOptions]
+    ) -> int: ...
+
+    @overload
+    def increment(
+        self, key: Text, by: int = 1, *, return_previous: Literal[True], **options: Unpack[IncrementOptions]
+    ) -> WithPrevious: ...
+
+    def increment(
+        self,
+        key: Text,
+        by: int = 1,
+        *,
+        ttl: Duration | None = None,
+        if_absent: bool = False,
+        if_present: bool = False,
+        if_version: int | None = None,
+        return_previous: bool = False,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        timeout: Duration | None = None,
+    ) -> Any:
+        """Adds `by`, which may be negative, to the number in the record of `key`. Returns the new number.
+
+        The value is the number in decimal digits. A key without a record counts from 0, and expires after `ttl`. A
+        record that exists keeps its index entries and its TTL. Raises Conflict if the value is not a number, or if the
+        sum does not fit into 64 bits. See `set` for the conditions, `return_previous` and InDoubt.
+        """
+        mutation = Increment(
+            key, by, request_id, anchor, ttl=ttl, if_absent=if_absent, if_present=if_present, if_version=if_version
+        )
+        return self._run(self._core.mutate(mutation, timeout, return_previous))
+
+    @overload
+    def update(
+        self,
+        key: Text,
+        function: Callable[[bytes], Text],
+        *,
+        indexes: Indexes | Callable[[bytes], Indexes] | None = None,
+        **options: Unpack[UpdateOptions],
+    ) -> bytes: ...
+
+    @overload
+    def update(
+        self,
+        key: Text,
+        function: Callable[[bytes | Default], Text],
+        *,
+        default: Default,
+        indexes: Indexes | Callable[[bytes], Indexes] | None = None,
+        **options: Unpack[UpdateOptions],
+    ) -> bytes: ...
+
+    def update(
+        self,
+        key: Text,
+        function: Callable[[Any], Text],
+        *,
+        default: Any = NoDefault.NO_DEFAULT,
+        indexes: Indexes | Callable[[bytes], Indexes] | None = None,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
+    ) -> bytes:
+        """Replaces the value of `key` by `function(value)`, without losing a change of others. Returns the new value.
+
+        The record keeps its TTL. It keeps its index entries, unless `indexes` has others, or is a function that makes
+        them of the new value. If there is no record, `function` gets `default`, and the new one expires after `ttl`.
+        Without `default` that raises KeyNotFound.
+
+        If somebody else changes the record first, `function` is called again. ConditionNotMet is raised if that still
+        happens after `timeout`. After InDoubt, use `resolve`: another `update` might apply the function twice.
+        """
+        if not callable(function):
+            raise wrong_type("function", "a function of the present value", function)
+        checked = SetRequest()  # before the function runs; it also keeps values that can be iterated only once
+        fill_set(checked, key, b"", None if callable(indexes) else indexes, ttl, keep_ttl=False)
+        deadline, pauses = now_s() + self._core.call_timeout_s(timeout), conflict_pauses()
+        while True:
+            found = self.get(key, default=default if default is NoDefault.NO_DEFAULT else None, timeout=timeout)
+            record = found if isinstance(found, Record) else None
+            value = to_bytes("the new value", check_updated(function(record.value if record else default)))
+            kept = record.indexes if record and indexes is None else wire.indexes_of(checked.indexes)
+            entries = indexes(value) if callable(indexes) else kept
+            options: SetOptions = {"if_version": record.version} if record else {"if_absent": True, "ttl": ttl}
+            options |= {"keep_ttl": True, "timeout": timeout}
+            try:
+                self.set(key, value, entries, **options)
+            except ConditionNotMet:
+                if now_s() >= deadline:
+                    raise
+                time.sleep(next(pauses))
+            else:
+                return value
+
+    def touch(
+        self,
+        key: Text,
+        ttl: Duration | None,
+        *,
+        if_version: int | None = None,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Lets the record of `key` expire after `ttl` from now, or never if it is None. Returns its unchanged version.
+
+        Raises KeyNotFound if there is no record. See `set` for the condition and for InDoubt.
+        """
+        mutation = Touch(key, ttl, request_id, anchor, if_version=if_version)
+        return cast("int", self._run(self._core.mutate(mutation, timeout)))
+
+    def transact(self) -> "Transaction":
+        """Begins a transaction on keys with the same hash tag. Nothing is sent before its `commit`."""
+        self._connections.check_usable()
+        return Transaction(self._core, self._run)
+
+    def resolve(
+        self,
+        error: InDoubt | None = None,
+        *,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        key: Text | None = None,
+        timeout: Duration | None = None,
+    ) -> Resolution:
+        """Determines the outcome of a mutation that raised `error`. If it has not been applied yet, it never will be.
+
+        Instead of the error, its `request_id`, `anchor` and `key` can be passed, for example by another process. Raises
+        InvalidRequest if one of them is missing. Raises Unavailable or Overloaded if there was no answer in time: the
+        outcome is still unknown, and the call can be repeated.
+        """
+        return self._run(self._core.resolve(wire.resolve_request(error, request_id, anchor, key), timeout))
+
+    def batch(
+        self, operations: Iterable[Operation], *, request_id: bytes | None = None, timeout: Duration | None = None
+    ) -> list[OperationResult]:
+        """Executes operations and returns one result for each, in their order.
+
+        That of a Get is a Record, that of an Increment the new number, that of other mutations a version. An operation
+        that failed has an error as its result.
+
+        Mutations of the same key take effect in their order, unless they have a request_id of their own. A Get may or
+        may not observe the other operations. Raises an error only if no operation was applied.
+        """
+        batch = self._core.batch(operations, request_id, timeout)
+        return batch.results(self._connections.run_all(batch.calls, self._outcome_of))
+
+    @overload
+    def find(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        with_records: Literal[True] = True,
+        **query: Unpack[FindOptions],
+    ) -> "Matches[Record]": ...
+
+    @overload
+    def find(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        with_records: Literal[False],
+        **query: Unpack[FindOptions],
+    ) -> "Matches[None]": ...
+
+    @overload
+    def find(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        with_records: bool,
+        **query: Unpack[FindOptions],
+    ) -> "Matches[Record | None]": ...
+
+    def find(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        prefix: Text | None = None,
+        start: IndexValue | None = None,
+        end: IndexValue | None = None,
+        where: Where | None = None,
+        limit: int | None = None,
+        descending: bool = False,
+        with_records: bool = True,
+        allow_partial: bool = False,
+        page_size: int = 200,
+        page_token: str | None = None,
+        consistency: Consistency = "linearizable",
+        timeout: Duration | None = None,
+    ) -> "Matches[Any]":
+        """Finds keys in index `name` by `value`, by `prefix`, or by start <= value < end. Without these, finds all.
+
+        `value` can also be `Between` or `StartsWith`. None raises TypeError, so that a missing value does not find all.
+        A range only finds values of the type of its bounds, where int, float and Decimal are one type.
+
+        `where` maps the names of further indexes to a value, `Between` or `StartsWith`. All of them must match. Each
+        entry of `name` is examined, so it should be the index with the fewest matches.
+
+        The matches are ordered by index value, then by key. The iterator fetches pages on demand, each within
+        `timeout`. It raises Incomplete if a partition does not answer. With `allow_partial` it continues without the
+        partition and adds it to `missing_partitions`. With consistency="stale" any replica of a partition may answer;
+        see `behind_ms` of the iterator.
+
+        `page_token` continues the same query after the `next_page_token` of an iterator, also in another process.
+        """
+        self._connections.check_usable()
+        page_timeout_s = self._core.call_timeout_s(timeout)
+        pages = Pages(
+            query=wire.query_request(name, selector("value", value, prefix, start, end), prefix, start, end, where),
+            page_size=page_size,
+            limit=limit,
+            consistency=consistency,
+            descending=descending,
+            with_records=with_records,
+            allow_partial=allow_partial,
+        )
+        pages.begin(page_token)
+        return Matches(pages, lambda: self._page(pages, page_timeout_s))
+
+    @overload
+    def scan(self, *, keys_only: Literal[False] = False, **scan: Unpack[ScanOptions]) -> "Results[Record]": ...
+
+    @overload
+    def scan(self, *, keys_only: Literal[True], **scan: Unpack[ScanOptions]) -> "Results[bytes]": ...
+
+    @overload
+    def scan(self, *, keys_only: bool, **scan: Unpack[ScanOptions]) -> "Results[Record | bytes]": ...
+
+    def scan(
+        self,
+        *,
+        prefix: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
+        keys_only: bool = False,
+        descending: bool = False,
+        limit: int | None = None,
+        allow_partial: bool = False,
+        page_size: int = 200,
+        page_token: str | None = None,
+        consistency: Consistency = "linearizable",
+        segment: tuple[int, int] | None = None,
+        timeout: Duration | None = None,
+    ) -> "Results[Any]":
+        """Returns the records whose keys have a `prefix`, or start <= key < end. Without these, returns all.
+
+        They are ordered by key. With `keys_only` the iterator has only the keys. It fetches pages like that of `find`,
+        with the same options.
+
+        With `segment=(number, total)` it returns only one of `total` disjoint parts of these records, so that several
+        scans can run in parallel. `total` is a power of two, at most the number of partitions, which is fastest.
+        """
+        self._connections.check_usable()
+        page_timeout_s = self._core.call_timeout_s(timeout)
+        pages = Pages(
+            query=wire.scan_request(prefix, start, end, segment),
+            page_size=page_size,
+            limit=limit,
+            consistency=consistency,
+            keys_only=keys_only,
+            descending=descending,
+            allow_partial=allow_partial,
+        )
+        pages.begin(page_token)
+        return Results(pages, lambda: self._page(pages, page_timeout_s))
+
+    def count(
+        self,
+        *,
+        prefix: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Returns the number of records whose keys have a `prefix`, or start <= key < end. Without these, counts all.
+
+        The cluster counts page by page, each within `timeout`. A record that is created or deleted in the meantime
+        may be counted or not. Raises Incomplete if a partition does not answer.
+        """
+        request = wire.scan_request(prefix, start, end)
+        request.count_only = True
+        return sum([page.count for page in self._all_pages(request, timeout)])
+
+    def count_matches(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        prefix: Text | None = None,
+        start: IndexValue | None = None,
+        end: IndexValue | None = None,
+        where: Where | None = None,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Returns the number of matches that `find` has. They are counted like the records of `count`."""
+        request = wire.query_request(name, selector("value", value, prefix, start, end), prefix, start, end, where)
+        request.count_only = True
+        return sum([page.count for page in self._all_pages(request, timeout)])
+
+    def indexes(self, *, timeout: Duration | None = None) -> dict[str, IndexSize]:
+        """Returns the indexes that have entries, by name. All entries are counted, like the records of `count`."""
+        sizes: dict[str, IndexSize] = {}
+        for page in self._all_pages(ListIndexesRequest(), timeout):
+            for index in page.indexes:
+                before = sizes.get(index.name, IndexSize(0, 0))
+                sizes[index.name] = IndexSize(before.entries + index.entries, before.size_bytes + index.bytes)
+        return dict(sorted(sizes.items()))
+
+    def delete_range(
+        self,
+        *,
+        prefix: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
+        dry_run: bool = False,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Removes the records whose keys have a `prefix`, or start <= key < end. Returns their number.
+
+        With `dry_run` they are only counted. They are removed page by page, each within `timeout`. A record that is
+        written in the meantime may be removed or not. Raises Incomplete if only some may be removed: call it again.
+        """
+        timeout_s = self._core.call_timeout_s(timeout)
+        request, count = wire.delete_range_request(prefix, start, end, dry_run), 0
+        try:
+            for page in self._all_pages(request, timeout_s):
+                count += page.count
+        except TRANSIENT_ERRORS as error:
+            if dry_run or not request.page_token:
+                raise
+            message = f"at least {count} records were deleted, and others may be left ({error.reason})"
+            raise Incomplete(Reason.INCOMPLETE, message, {**error.details, "deleted": str(count)}) from error
+        return count
+
+    def watch(
+        self,
+        key: Text | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        prefix: Text | None = None,
+        index: tuple[str, IndexValue] | None = None,
+        token: bytes | None = None,
+        with_previous: bool = False,
+        with_present: bool = False,
+        timeout: Duration | None = None,
+    ) -> Watch:
+        """Watches a `key`, the keys with a `prefix`, or the records with an `index` entry. Without these, watches all.
+
+        The iterator has every change after this call, or after the `token` of an earlier watch with the same selection.
+        It continues by itself when nodes fail. With `timeout` it raises an error after that time without an answer.
+        All watches of a client share one stream.
+
+        With `with_present` and without a token, it begins with the records that exist, each as a change of kind SET.
+        """
+        self._connections.check_usable()
+        if not isinstance(token, bytes | None):
+            raise wrong_type("token", "bytes", token)
+        request = wire.watch_request(selector("key", key, prefix, index), prefix, index, with_previous)
+        has_present = check_bool("with_present", with_present) and not token
+        watch = Watch[bytes](
+            request=request,
+            token=token or b"",
+            connections=self._connections,
+            run_stream=lambda: self._run(self._core.watch_stream(self._connections.watches)),
+            timeout_s=self._core.call_timeout_s(timeout),
+            outlasts_failures=timeout is None,
+        ).started()
+        if has_present:
+            watch.begin_with(self._present_pages(request, timeout))
+        return watch
+
+    def whoami(self, *, timeout: Duration | None = None) -> AuthenticatedUser:
+        """Returns the user of this client, and what it may do."""
+        return authenticated_user_of(self._run(self._core.bulk_read(WhoAmIRequest(), timeout)))
+
+    def _present_pages(self, watched: WatchRequest, timeout: Duration | None) -> Callable[[], PresentPage]:
+        """The function that reads the next page of the records that a watch selects, also after an error."""
+        if watched.HasField("prefix"):
+            return self.scan(prefix=watched.prefix, timeout=timeout).next_page
+        if watched.HasField("index"):
+            matches = self.find(watched.index.name, watched.index.value, timeout=timeout)
+            return matches.converted(lambda match: match.record).next_page
+        is_read = False
+
+        def only_page() -> PresentPage:
+            nonlocal is_read
+            record = None if is_read else self.get(watched.key, default=None, timeout=timeout)
+            is_read = True
+            return None if record is None else [record]
+
+        return only_page
+
+    def _page(self, pages: Pages, timeout_s: float) -> list[Any] | None:
+        call = self._core.page(pages, timeout_s)
+        if call is None:
+            return None
+        return self._run(call)
+
+    def _all_pages(self, request: Any, timeout: Duration | None) -> Iterator[Any]:
+        while True:
+            page = self._run(self._core.bulk_read(request, timeout))
+            yield page
+            if not page.next_page_token:
+                return
+            request.page_token = page.next_page_token
+
+    def _outcome_of(self, call: Call[Result]) -> Result | RingholdError:
+        try:
+            return self._run(call)
+        except RingholdError as error:
+            return error
+
+    def _run(self, call: Call[Result]) -> Result:
+        effect = self._connections.start(call)
+        while True:
+            match effect:
+                case SendRequest():
+                    event = self._connections.send(effect)
+                case Finish():
+                    return effect.result
+                case Fail():
+                    raise effect.error
+                case Sleep():
+                    time.sleep(effect.seconds)
+                    event = SleepEnded()
+            effect = self._connections.handle(call, event)
+
+
+class Transaction:
+    """Comparisons, and the operations to execute if all of them hold and if not, in one atomic step."""
+
+    def __init__(self, core: ClientCore, run: Run) -> None:
+        self._core = core
+        self._run = run
+        self._parts = TransactRequest()
+
+    def when(self, *comparisons: Compare) -> Self:
+        """Adds comparisons."""
+        self._parts.when.extend([comparison_of(each) for each in comparisons])
+        return self
+
+    def then(self, *operations: Operation) -> Self:
+        """Adds operations for the case that all comparisons hold. Each observes those before it."""
+        self._parts.then.extend(branch_of(operations))
+        return self
+
+    def otherwise(self, *operations: Operation) -> Self:
+        """Adds operations for the case that a comparison does not hold."""
+        self._parts.otherwise.extend(branch_of(operations))
+        return self
+
+    def commit(
+        self, *, request_id: bytes | None = None, anchor: int | None = None, timeout: Duration | None = None
+    ) -> TransactionResult:
+        """Executes the transaction. If an operation is refused, raises its error, and nothing changes.
+
+        Raises InvalidRequest (CROSS_PARTITION) for keys of several partitions. See `Client.set` for InDoubt.
+        """
+        return self._run(self._core.transact(self._parts, request_id, anchor, timeout))
+
+
+class Results(Iterator[Item]):
+    """An iterator over the results of a query or a scan. It fetches them in pages."""
+
+    def __init__(self, pages: Pages, next_page: Callable[[], list[Any] | None]) -> None:
+        self._pages = pages
+        self._next_page = next_page
+        self._fetched: deque[Any] = deque()
+        self._convert: Callable[[Any], Item] | None = None
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._pages}>"
+
+    @property
+    def missing_partitions(self) -> tuple[int, ...]:
+        """The partitions that did not answer. Always empty unless `allow_partial` was set."""
+        return self._pages.missing_partitions
+
+    @property
+    def stale(self) -> bool:
+        """Whether the query was made with consistency="stale"."""
+        return self._pages.stale
+
+    @property
+    def behind_ms(self) -> int | None:
+        """The maximum of `Record.behind_ms` over the pages so far. None if it is unknown for one of them."""
+        return self._pages.behind_ms
+
+    @property
+    def next_page_token(self) -> str | None:
+        """The `page_token` that continues after the last result that was returned. None if no result can follow.
+
+        It is text that needs no escapes in a URL. It is not secret: it may reveal the key of a neighbouring record.
+        """
+        return self._pages.token_at(self._fetched[0]) if self._fetched else self._pages.token_after_page()
+
+    def converted(self, convert: Callable[[Any], Any]) -> "Results[Any]":
+        """From now on returns what `convert` makes of each result. Views use it."""
+        self._convert = convert
+        return self
+
+    def next_page(self) -> list[Item] | None:
+        """Returns the next results, with one call at most. The list may be empty. Returns None after the last one."""
+        if not self._fetched:
+            if (page := self._next_page()) is None:
+                return None
+            self._fetched.extend(page)
+        rest = list(self._fetched if self._convert is None else map(self._convert, self._fetched))
+        self._fetched.clear()
+        return rest
+
+    def __next__(self) -> Item:
+        while not self._fetched:
+            page = self._next_page()
+            if page is None:
+                raise StopIteration
+            self._fetched.extend(page)
+        result: Item = self._fetched.popleft()
+        return result if self._convert is None else self._convert(result)
+
+
+class Matches(Results[Match[Found]]):
+    """An iterator over the matches of a query."""
+
+    @property
+    def examined(self) -> int:
+        """The number of index entries that the nodes have read so far."""
+        return self._pages.examined
+
+    def within(self, prefix: bytes, page_token: str | None, convert: Callable[[Any], Any]) -> "Matches[Any]":
+        """Restricts a new query to the keys of a view, which also its tokens then belong to."""
+        self._pages.begin(page_token, prefix)
+        self._convert = convert
+        return self

@@ -1,0 +1,98 @@
+"""The old names of the client's classes, modules, arguments and fields. See docs/deprecated.md."""
+
+# ruff: noqa: TC004
+
+import sys
+from dataclasses import dataclass
+from functools import update_wrapper
+from typing import TYPE_CHECKING, Any
+
+from ..deprecated import BATCHES, OPERATIONS, RESULTS, add_fields, add_keywords, add_names, add_to_package, warn
+from . import results
+from ._async.client import AsyncClient
+from ._blocking.client import Client
+from ._core import access, cluster_operations, config, retry_groups, value_codecs
+from ._transport import tls
+from .results import Change, Match, MutationResult, NodeStatus, Resolution
+
+if TYPE_CHECKING:  # for `import *` in the modules that had these names
+    from ._core.cluster_operations import ClusterOperation as Order
+    from ._core.cluster_operations import RecommissionNode as KeepNode
+    from ._core.retry_groups import OperationResult as Outcome
+    from .results import ClusterTopology as Topology
+    from .results import RequestOutcome as Fate
+
+    __all__ = ["Fate", "KeepNode", "Order", "Outcome", "Topology"]
+
+MODULES = {
+    "access": access,
+    "cluster_operations": cluster_operations,
+    "config": config,
+    "orders": cluster_operations,
+    "retry_groups": retry_groups,
+    "tls": tls,
+    "unit": retry_groups,
+    "value_codecs": value_codecs,
+}
+"""The modules in which a release defined public values. Its pickles name them."""
+
+
+def add_to_client(name: str) -> None:
+    add_to_package(name)
+    for old, module in MODULES.items():
+        sys.modules[f"{name}.{old}"] = vars(sys.modules[name])[old] = module
+    add_names(results, **RESULTS)
+    add_names(cluster_operations, **OPERATIONS)
+    add_names(retry_groups, **BATCHES)
+    for kind in (Client, AsyncClient):
+        for method in ("__init__", "get", "set", "delete", "batch", "find"):
+            add_keywords(kind, method, timeout_s="timeout")
+        add_keywords(kind, "resolve", timeout_s="timeout", doubt="error")
+    add_fields(
+        config.ClientConfig,
+        avoidance_s_min="endpoint_backoff_s_min",
+        avoidance_s_max="endpoint_backoff_s_max",
+        coalesced_above="coalescing_threshold",
+    )
+    add_fields(NodeStatus, reluctant_for="leadership_blockers")
+    add_fields(Resolution, fate="outcome", changes="results")
+    add_resolved_changes(Change, Resolution)
+    create_match: Any = Match.__init__
+    create_match.__defaults__ = (None, *create_match.__defaults__)  # `record` may be left out
+
+
+def add_resolved_changes(change: Any, resolution: Any) -> None:
+    """`Change` is the name of two things: what a watch reports, and what `MutationResult` is today.
+
+    The arguments of the constructor tell them apart.
+    """
+
+    @dataclass(frozen=True)
+    class ResolvedFields:
+        version: int
+        existed: bool
+
+        def __eq__(self, other: object) -> bool:
+            fields = self.version, self.existed
+            return isinstance(other, ResolvedFields | MutationResult) and fields == (other.version, other.existed)
+
+        def __hash__(self) -> int:
+            return hash(MutationResult(self.version, self.existed))
+
+        def __reduce__(self) -> tuple[Any, ...]:
+            return MutationResult, (self.version, self.existed)
+
+    resolved = type("Change", (ResolvedFields, change), {})
+
+    def create(kind: type, /, *arguments: Any, **keywords: Any) -> Any:
+        if len(arguments) + len(keywords) == 2 and kind is change:
+            warn("Change(version, existed)", "MutationResult")
+            kind = resolved
+        return object.__new__(kind)
+
+    def changes(resolution: Resolution) -> tuple[Any, ...]:
+        warn("Resolution.changes", "results")
+        return tuple(resolved(each.version, each.existed) for each in resolution.results)
+
+    change.__new__ = staticmethod(update_wrapper(create, change.__init__))
+    resolution.changes = property(changes)
