@@ -9,10 +9,13 @@ from typing import Any, get_args, get_type_hints
 import msgspec
 
 from ringhold.node.server.rest import models, parameters, routes
-from ringhold.node.server.rest.events import EVENTS_TYPE
+from ringhold.node.server.rest.call import JSON_TYPE, Route
+from ringhold.node.server.rest.events import EVENTS_TYPE, ChangeJson
 from ringhold.node.server.rest.parsing import Parameter, ParameterParser
 from ringhold.node.server.rest.problems import PROBLEM_TYPE, STATUS_BY_CODE, STATUS_BY_REASON
-from ringhold.node.server.rest.routes import JSON_TYPE, RAW_TYPE, ROUTES, Route
+from ringhold.node.server.rest.queries import Filters
+from ringhold.node.server.rest.records import RAW_TYPE
+from ringhold.node.server.rest.routes import ROUTES
 
 DOCUMENT = Path(__file__).resolve().parent.parent / "api" / "openapi.json"
 REFERENCE = "#/components/schemas/{name}"
@@ -26,11 +29,6 @@ ANSWER_HEADERS = {
     parameters.TYPED_INDEX: "Index entries with a type: NAME=TYPE:VALUE.",
     parameters.BEHIND: "Only after a stale read: how far it may be behind, such as 20ms, or `unknown`.",
     parameters.CLUSTER_ID: "The id of the node's cluster.",
-}
-HEADERS_BY_RPC = {
-    "Get": tuple(ANSWER_HEADERS),
-    **dict.fromkeys(("Set", "Increment", "Touch"), ("ETag", parameters.ANCHOR, parameters.CLUSTER_ID)),
-    **dict.fromkeys(("Delete", "Transact"), (parameters.ANCHOR, parameters.CLUSTER_ID)),
 }
 EXAMPLES = {
     "Batch": {
@@ -78,14 +76,14 @@ def parameter_object(parameter: Parameter, model: type, components: Components) 
     schema = {name: value for name, value in schema.items() if name not in ("description", "default")}
     described: Json = {"name": parameter.name, "in": parameter.place, "description": parameter.description}
     if parameter.name == "where":
-        return {**described, "content": {JSON_TYPE: {"schema": components.schema(models.Filters)}}}
+        return {**described, "content": {JSON_TYPE: {"schema": components.schema(Filters)}}}
     if "$ref" in schema:
         schema = {"type": "string", "enum": own.schemas[schema["$ref"].rpartition("/")[2]]["enum"]}
     return {**described, "required": parameter.is_required, "schema": schema}
 
 
 def event_schema(components: Components) -> Json:
-    data = {"anyOf": [components.schema(list[models.ChangeJson]), components.schema(models.ProblemJson)]}
+    data = {"anyOf": [components.schema(list[ChangeJson]), components.schema(models.ProblemJson)]}
     fields = {
         "id": components.schema(models.Token),
         "event": {"const": "problem"},
@@ -105,7 +103,7 @@ def success(route: Route, components: Components) -> Json:
         content = {EVENTS_TYPE: {"schema": event_schema(components)}}
     elif route.handler is routes.openapi:
         content = {JSON_TYPE: {"schema": {"type": "object"}}}
-    names = HEADERS_BY_RPC.get(route.rpc, (parameters.CLUSTER_ID,))
+    names = (*route.headers, parameters.CLUSTER_ID)
     headers = {name: {"$ref": f"#/components/headers/{name}"} for name in names}
     return {"description": "Success.", "headers": headers, **({} if route.method == "HEAD" else {"content": content})}
 

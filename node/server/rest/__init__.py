@@ -1,1 +1,1 @@
-"""The data API over HTTP: each request is translated, and then runs as a gRPC call. See docs/reference/rest.md."""
+"""The data API over HTTP: each request is translated for the dispatcher. See docs/reference/rest.md."""

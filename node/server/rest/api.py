@@ -19,12 +19,12 @@ from ..dispatcher import Dispatcher
 from ..methods import KV, METHODS, Method
 from ..unread_answers import SMALL_ANSWER_BYTES_MAX
 from .browsers import PROTECTIVE_HEADERS, BrowserPolicy
-from .call import RestCall
+from .call import JSON_TYPE, RestCall, Route
 from .events import retry_response
 from .parameters import CLUSTER_ID
 from .parsing import ParameterParser
 from .problems import malformed, problem_response
-from .routes import JSON_TYPE, ROUTES, Route
+from .routes import ROUTES
 
 PREFIX = "/v1/"
 NO_METHOD = "REST"

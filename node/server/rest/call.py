@@ -1,7 +1,8 @@
-"""One HTTP request on its way through a route, which calls the dispatcher through it."""
+"""What a route is, and the HTTP request through which its handler calls the dispatcher."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from typing import Any
+from dataclasses import KW_ONLY, dataclass
+from typing import Any, Final
 
 from aiohttp import web
 from google.protobuf.message import Message
@@ -15,6 +16,9 @@ from ..access.caller import Caller
 from ..dispatcher import Dispatcher, Release
 from ..methods import Method
 from ..unread_answers import SMALL_ANSWER_BYTES_MAX
+from .models import AnswerModel
+
+JSON_TYPE: Final = "application/json"
 
 
 def http_caller(request: web.BaseRequest, headers: Iterable[tuple[str, str]]) -> Caller:
@@ -83,3 +87,25 @@ class RestCall:
         held, self.held = self.held, None
         if held is not None:
             held()
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """`rpc` is the method of ringhold.v1.KV whose rights and limits apply. A route without one has no data of users.
+
+    The handler translates its parameters, runs the method, and translates the response. It raises RingholdError. Its
+    annotations and its docstring go into api/openapi.json, and so do the `headers` of its response. `body` is the
+    model of the request's body, or `bytes`.
+    """
+
+    method: str
+    path: str
+    rpc: str
+    handler: Callable[[RestCall, Any], Awaitable[web.StreamResponse | AnswerModel]]
+    _: KW_ONLY
+    body: type | None = None
+    headers: tuple[str, ...] = ()
+
+    @property
+    def summary(self) -> str:
+        return (self.handler.__doc__ or "").partition("\n")[0].rstrip(".")

@@ -1,20 +1,26 @@
-"""Sends a watch as server-sent events (HTML Living Standard, section 9.2)."""
+"""The route that sends a watch as server-sent events (HTML Living Standard, section 9.2)."""
 
 import asyncio
 import re
+from collections.abc import Mapping
 from contextlib import suppress
 from http import HTTPStatus
-from typing import Final
+from typing import Annotated, Final, Literal
 
 import msgspec
 from aiohttp import web
+from msgspec import UNSET, Meta, UnsetType, field
 
-from ....api.errors import RingholdError, number_in
-from ....api.json_forms import token_text
+from ....api.durations import DURATION, parse_duration
+from ....api.errors import InvalidRequest, Reason, RingholdError, number_in
+from ....api.index_values import encode_index_value
+from ....api.json_forms import json_bytes, parse_token, token_text
 from ....api.proto.ringhold.v1 import kv_pb2
-from . import answers
-from .call import RestCall
+from .call import RestCall, Route
+from .models import AnswerModel, RecordJson, Token, Written, in_slices, record_json
+from .parameters import Parameters, ValueType, text
 from .problems import problem_json
+from .values import index_name, only_one, parameter_value, raw_bytes
 
 EVENTS_TYPE: Final = "text/event-stream"
 STREAM_HEADERS: Final = (
@@ -23,10 +29,46 @@ STREAM_HEADERS: Final = (
 )
 RETRY_MS = 1000
 EVENT_ID = re.compile(r"[A-Za-z0-9_-]+")
+KINDS: Mapping[int, Literal["set", "delete", "expire"]] = {
+    kv_pb2.CHANGE_KIND_SET: "set",
+    kv_pb2.CHANGE_KIND_DELETE: "delete",
+    kv_pb2.CHANGE_KIND_EXPIRE: "expire",
+}
 
 
-async def stream_events(call: RestCall, request: kv_pb2.WatchRequest, duration_s: float | None) -> web.StreamResponse:
-    """Run a watch, until `duration_s` after its first event. Raises RingholdError if it does not begin."""
+class WatchParameters(Parameters, kw_only=True):
+    key: Annotated[str, Meta(description="Select this key.")] | None = None
+    prefix: Annotated[str, Meta(description="Select the keys that begin with this.")] | None = None
+    index: Annotated[str, Meta(description="Select the records that have the value `eq` in this index.")] | None = None
+    eq: Annotated[str, Meta(description="The value in `index`.")] | None = None
+    type: ValueType | None = None
+    with_previous: Annotated[bool, Meta(description="Include the record before each change.")] = False
+    after: Annotated[Token, Meta(description="The id of an event. If omitted, the watch begins now.")] = ""
+    duration: Annotated[str, text("End the stream this long after it has begun, such as 30s.", DURATION)] = ""
+    last_event_id: Annotated[Token, Meta(description="The id of the last event. Replaces `after`.")] = field(
+        default="", name="Last-Event-ID"
+    )
+
+
+class ChangeJson(AnswerModel, kw_only=True):
+    """One revision of a partition."""
+
+    kind: Literal["set", "delete", "expire"]
+    key: Written
+    partition: int
+    version: int
+    record: RecordJson | UnsetType = UNSET
+    previous: RecordJson | UnsetType = UNSET
+
+
+async def watch(call: RestCall, given: WatchParameters) -> web.StreamResponse:
+    """Follow changes as server-sent events.
+
+    The data of an event is an array of changes, and its id the position after them. An error ends the stream with an
+    event of the type `problem`.
+    """
+    duration_s = parse_duration(given.duration).total_seconds() if given.duration else None
+    request = watch_request(given)
     stream, last_token = web.StreamResponse(headers=[*call.headers, *STREAM_HEADERS]), b""
     end, is_head = asyncio.timeout(None), call.request.method == "HEAD"
 
@@ -34,7 +76,7 @@ async def stream_events(call: RestCall, request: kv_pb2.WatchRequest, duration_s
         nonlocal last_token
         event = b":\n" if page.token == last_token else b"id: %s\n" % token_text(page.token).encode()
         if page.changes:
-            changes = await answers.in_slices(answers.change_json, page.changes)
+            changes = await in_slices(change_json, page.changes)
             event += b"data: %s\n" % msgspec.json.encode(changes)
         if (is_head or duration_s is not None) and not stream.prepared:
             end.reschedule(asyncio.get_running_loop().time() + (0 if is_head else duration_s or 0))
@@ -48,13 +90,41 @@ async def stream_events(call: RestCall, request: kv_pb2.WatchRequest, duration_s
             await call.watch(request, write)
     except RingholdError as error:
         if not stream.prepared:
-            raise
+            raise  # the error can still have its own HTTP status
         if not is_head:
             with suppress(ConnectionError):  # the client has gone
                 await stream.write(problem_event(error))
     except TimeoutError:
         assert end.expired()
     return stream
+
+
+def watch_request(given: WatchParameters) -> kv_pb2.WatchRequest:
+    """Without a key, a prefix and an index it selects all keys."""
+    entry = None
+    if given.index is not None and given.eq is not None:
+        value = encode_index_value(parameter_value(given.eq, given.type))
+        entry = kv_pb2.IndexEntry(name=index_name(given.index), value=value)
+    elif (given.index, given.eq, given.type) != (None, None, None):
+        raise InvalidRequest(Reason.QUERY_INVALID, "to select an index entry, give both index and eq")
+    key, prefix = (None if text is None else raw_bytes(text) for text in (given.key, given.prefix))
+    match = only_one({"key": key, "prefix": prefix, "index": entry}, Reason.QUERY_INVALID, "key, prefix and index")
+    return kv_pb2.WatchRequest(
+        token=parse_token(given.last_event_id or given.after, Reason.BAD_WATCH_TOKEN),
+        with_previous=given.with_previous,
+        **(match or {"prefix": b""}),
+    )
+
+
+def change_json(change: kv_pb2.Change) -> ChangeJson:
+    answer = ChangeJson(
+        kind=KINDS[change.kind], key=json_bytes(change.key), partition=change.partition, version=change.version
+    )
+    if change.HasField("record"):
+        answer.record = record_json(change.record)
+    if change.HasField("previous"):
+        answer.previous = record_json(change.previous)
+    return answer
 
 
 def problem_event(error: RingholdError) -> bytes:
@@ -71,3 +141,6 @@ def retry_response(call: RestCall, error: RingholdError) -> web.Response | None:
     if EVENT_ID.fullmatch(position := headers.get("Last-Event-ID", "")):
         fields += f"id: {position}\n"  # by the standard, an event without an id makes a new connection forget it
     return web.Response(body=fields.encode() + problem_event(error), headers=[*call.headers, *STREAM_HEADERS])
+
+
+ROUTES: Final = (Route("GET", "/v1/watch", "Watch", watch),)

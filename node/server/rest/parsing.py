@@ -9,10 +9,10 @@ import msgspec
 from msgspec import inspect
 
 from ....api.errors import InvalidRequest
+from .call import Route
 from .parameters import Parameters
 from .problems import malformed
-from .requests import unescape
-from .routes import Route
+from .values import unescape
 
 STRICT_HEADERS = ("ringhold-", "if-match", "if-none-match")
 """Beginnings of the names of headers that a route must not ignore."""

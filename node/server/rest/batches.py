@@ -1,0 +1,192 @@
+"""The routes for several operations in one request, and the one that finds out what became of a request."""
+
+from collections.abc import Mapping
+from typing import Annotated, Any, Final, Literal, TypeAlias
+
+from msgspec import UNSET, Meta, UnsetType, field
+
+from ....api.commands import MUTATIONS_PER_COMMAND_MAX
+from ....api.errors import InvalidRequest, Reason
+from ....api.json_forms import json_bytes, parse_bytes
+from ....api.limits import KIB
+from ....api.proto.ringhold.v1 import kv_pb2
+from ....api.status import from_operation_error
+from ...runtime.event_loop import next_slice
+from .call import RestCall, Route
+from .models import INT64_MAX, AnswerModel, Bytes, RequestModel, Written, in_slices, keyed_record_json
+from .parameters import ANCHOR, REQUEST_ID, Parameters
+from .problems import problem_json
+from .records import (
+    AnyOperation,
+    BatchParameters,
+    Key,
+    MutationModel,
+    RequestId,
+    ResultJson,
+    TransactionParameters,
+    Version,
+    anchor_missing,
+    mutation_json,
+    request_id_of,
+)
+from .values import Model, decode_json, only_one, raw_bytes
+
+SMALL_BODY_BYTES_MAX = 16 * KIB
+FIT_INTO_COMMAND = Meta(max_length=MUTATIONS_PER_COMMAND_MAX)
+
+Outcome: TypeAlias = Literal["applied", "aborted", "unknown"]
+OUTCOMES: Mapping[int, Outcome] = {
+    kv_pb2.REQUEST_OUTCOME_APPLIED: "applied",
+    kv_pb2.REQUEST_OUTCOME_ABORTED: "aborted",
+    kv_pb2.REQUEST_OUTCOME_UNKNOWN: "unknown",
+}
+
+
+async def json_body(call: RestCall, model: type[Model]) -> Model:
+    """Decoding can't be sliced, so large bodies take turns (P8)."""
+    if len(call.body) > SMALL_BODY_BYTES_MAX:
+        await next_slice()
+    return decode_json(call.body, model, "the body")
+
+
+async def operations_of(call: RestCall, written: list[AnyOperation]) -> list[kv_pb2.Operation]:
+    return await in_slices(lambda operation: operation.as_operation(call.limits), written)
+
+
+def result_json(executed: tuple[kv_pb2.Operation, kv_pb2.OperationResult]) -> ResultJson:
+    """The result of an operation of a batch or a transaction."""
+    operation, result = executed
+    key = getattr(operation, operation.WhichOneof("kind") or "").key
+    response: Any = getattr(result, result.WhichOneof("kind") or "")
+    if isinstance(response, kv_pb2.OperationError):
+        return ResultJson(key=json_bytes(key), error=problem_json(from_operation_error(response)))
+    if isinstance(response, kv_pb2.GetResponse):
+        answer = ResultJson(key=json_bytes(key), record=keyed_record_json(key, response))
+    else:
+        answer = mutation_json(key, response)
+    if response.header.log_time_ms:
+        answer.anchor = response.header.log_time_ms
+    return answer
+
+
+class BatchJson(RequestModel, kw_only=True):
+    """Operations that succeed or fail one by one."""
+
+    operations: list[AnyOperation]
+
+
+class ResultsJson(AnswerModel, kw_only=True):
+    """One result for each operation, in their order."""
+
+    results: list[ResultJson]
+
+
+async def batch(call: RestCall, given: BatchParameters) -> ResultsJson:
+    """Execute operations that succeed or fail one by one.
+
+    With a request id, each mutation needs an `anchor`.
+    """
+    body = await json_body(call, BatchJson)
+    call.limits.check_batch_length(len(body.operations))
+    if given.request_id and any(isinstance(each, MutationModel) and not each.anchor for each in body.operations):
+        raise anchor_missing("the field anchor of each mutation")
+    operations = await operations_of(call, body.operations)
+    response = await call.run(kv_pb2.BatchRequest(operations=operations, request_id=request_id_of(given.request_id)))
+    executed = zip(operations, response.results, strict=True)
+    return ResultsJson(results=await in_slices(result_json, executed))
+
+
+class ComparisonJson(RequestModel, kw_only=True):
+    """What a transaction expects of a record: exactly one of `exists`, `version` and `value`."""
+
+    key: Bytes
+    exists: bool | None = None
+    version: Version | None = None
+    value: Bytes | None = None
+
+
+class TransactionJson(RequestModel, kw_only=True):
+    """If all of `when` hold, `then` is executed, else `otherwise`. All keys must be in one partition."""
+
+    when: Annotated[list[ComparisonJson], FIT_INTO_COMMAND] = field(default_factory=list)
+    then: Annotated[list[AnyOperation], FIT_INTO_COMMAND] = field(default_factory=list)
+    otherwise: Annotated[list[AnyOperation], FIT_INTO_COMMAND] = field(default_factory=list)
+
+
+class TransactionResultsJson(AnswerModel, kw_only=True):
+    """Whether the comparisons held, and one result for each operation that was executed."""
+
+    succeeded: bool
+    results: list[ResultJson]
+
+
+async def transact(call: RestCall, given: TransactionParameters) -> TransactionResultsJson:
+    """Compare records of one partition and change them, in one atomic step."""
+    body = await json_body(call, TransactionJson)
+    request = kv_pb2.TransactRequest(
+        when=map(comparison_of, body.when),
+        then=await operations_of(call, body.then),
+        otherwise=await operations_of(call, body.otherwise),
+        **given.identity_fields(),
+    )
+    response = await call.run(request)
+    call.headers.append((ANCHOR, str(response.header.log_time_ms)))
+    executed = zip(request.then if response.succeeded else request.otherwise, response.results, strict=True)
+    results = await in_slices(result_json, executed)
+    return TransactionResultsJson(succeeded=response.succeeded, results=results)
+
+
+def comparison_of(comparison: ComparisonJson) -> kv_pb2.Comparison:
+    key, exists = parse_bytes(comparison.key), comparison.exists
+    choices = {
+        "absent": exists is False or None,
+        "present": exists or None,
+        "version": comparison.version and int(comparison.version),
+        "value": comparison.value,
+    }
+    condition = only_one(choices, Reason.CONDITION_INVALID, "exists, version and value")
+    if not condition:
+        raise InvalidRequest(Reason.CONDITION_INVALID, "a comparison needs one of exists, version and value")
+    if comparison.value is not None:
+        return kv_pb2.Comparison(key=key, value=parse_bytes(comparison.value))
+    return kv_pb2.Comparison(key=key, condition=condition)
+
+
+class ResolveParameters(Parameters, kw_only=True):
+    key: Key
+    request_id: RequestId = field(name=REQUEST_ID)
+    anchor: Annotated[int, Meta(ge=1, le=INT64_MAX, description="The anchor of the mutation.")] = field(name=ANCHOR)
+
+
+class ResolutionJson(AnswerModel, kw_only=True):
+    """The final outcome of a request. If it was applied, `changes` are its results, without keys."""
+
+    key: Written
+    outcome: Outcome
+    fate: Annotated[Outcome, Meta(description="The old name of `outcome`.", extra_json_schema={"deprecated": True})]
+    changes: list[ResultJson]
+    succeeded: bool | UnsetType = UNSET
+
+
+async def resolve(call: RestCall, given: ResolveParameters) -> ResolutionJson:
+    """Find out whether a request with an unknown outcome was applied.
+
+    If it was not, it never will be.
+    """
+    key, request_id = raw_bytes(given.key), request_id_of(given.request_id)
+    response = await call.run(kv_pb2.ResolveRequest(key=key, request_id=request_id, anchor=given.anchor))
+    changes = [
+        ResultJson(error=problem_json(from_operation_error(result.error)))
+        if result.HasField("error")
+        else ResultJson(version=result.version, existed=result.existed, number=result.number)
+        for result in response.results
+    ]
+    outcome, succeeded = OUTCOMES[response.outcome], response.succeeded if response.HasField("succeeded") else UNSET
+    return ResolutionJson(key=json_bytes(key), outcome=outcome, fate=outcome, changes=changes, succeeded=succeeded)
+
+
+ROUTES: Final = (
+    Route("POST", "/v1/resolve/{key}", "Resolve", resolve),
+    Route("POST", "/v1/batch", "Batch", batch, body=BatchJson),
+    Route("POST", "/v1/txn", "Transact", transact, body=TransactionJson, headers=(ANCHOR,)),
+)

@@ -1,0 +1,301 @@
+"""The routes that select records by their keys or by an index, in pages."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from typing import Annotated, Any, Final, TypeAlias
+
+from msgspec import UNSET, Meta, UnsetType, field
+
+from ....api.errors import TRANSIENT_ERRORS, InvalidRequest, Reason, error_for
+from ....api.index_values import IndexValue, encode_index_range, encode_index_value
+from ....api.json_forms import index_value_json, json_bytes, parse_bytes, parse_token, token_text
+from ....api.proto.ringhold.v1 import kv_pb2
+from ...statemachine.queries import FILTERS_MAX
+from . import models
+from .call import RestCall, Route
+from .parameters import Parameters, Stale, ValueType
+from .values import Fields, consistency_of, decode_json, index_name, json_value, only_one, parameter_value, raw_bytes
+
+IndexName: TypeAlias = Annotated[str, Meta(min_length=1, description="The name of the index, percent-encoded.")]
+PageToken: TypeAlias = Annotated[models.Token, Meta(description="`next_page_token` of the previous answer.")]
+Descending: TypeAlias = Annotated[bool, Meta(description="Reverse the order.")]
+Limit: TypeAlias = Annotated[
+    int, Meta(ge=0, le=2**32 - 1, description="The size of a page. If omitted or 0, it is 100.")
+]
+AllowPartial: TypeAlias = Annotated[bool, Meta(description="List partitions that don't answer, instead of failing.")]
+
+
+class PageParameters(Parameters, kw_only=True):
+    page_token: PageToken = ""
+
+
+class RangeParameters(PageParameters, kw_only=True):
+    prefix: Annotated[str, Meta(description="Select what begins with this.")] | None = None
+    start: Annotated[str, Meta(description="The start of a range. It is included.")] | None = field(
+        default=None, name="from"
+    )
+    end: Annotated[str, Meta(description="The end of a range. It is not included.")] | None = field(
+        default=None, name="to"
+    )
+
+
+class PageModel(models.ReadModel, kw_only=True):
+    missing_partitions: list[int] = field(default_factory=list)
+    next_page_token: models.Token | None
+
+
+def page_fields(page: kv_pb2.ScanResponse | kv_pb2.GetByIndexResponse) -> Fields:
+    token = token_text(page.next_page_token) or None
+    return {"missing_partitions": list(page.missing_partitions), "next_page_token": token, **models.age_fields(page)}
+
+
+class CountJson(models.ReadModel, kw_only=True):
+    """A number of records. Unless `next_page_token` is null, continue with it and add the numbers."""
+
+    count: int
+    next_page_token: models.Token | None
+
+
+def range_of(start: bytes | None, end: bytes | None) -> kv_pb2.Range | None:
+    return None if start is None and end is None else kv_pb2.Range(start=start, end=end)
+
+
+async def pages(call: RestCall, request: Any) -> AsyncIterator[Any]:
+    """Call a method for one page after the other, until the last one or until half of the time limit has passed.
+
+    After each page, `request` has the token of the next one.
+    """
+    now, timeout_s = asyncio.get_running_loop().time, call.timeout_s
+    deadline = now() + timeout_s
+    while True:
+        page = await call.run(request)
+        request.page_token = page.next_page_token
+        yield page
+        call.timeout_s = deadline - now()
+        if not request.page_token or call.timeout_s < timeout_s / 2:
+            return
+
+
+async def count_pages(call: RestCall, request: kv_pb2.ScanRequest | kv_pb2.GetByIndexRequest) -> CountJson:
+    counted = [page async for page in pages(call, request)]
+    token = token_text(counted[-1].next_page_token) or None
+    oldest = max(counted, key=lambda page: (not page.HasField("behind_ms"), page.behind_ms))
+    return CountJson(count=sum(page.count for page in counted), next_page_token=token, **models.age_fields(oldest))
+
+
+# By keys
+
+
+def key_selection(given: RangeParameters) -> Fields:
+    """The `match` and the page token of a request for keys. Without parameters it selects all."""
+    prefix, start, end = (None if text is None else raw_bytes(text) for text in (given.prefix, given.start, given.end))
+    match = only_one({"prefix": prefix, "range": range_of(start, end)}, Reason.QUERY_INVALID, "prefix and from/to")
+    return {**(match or {"prefix": b""}), "page_token": parse_token(given.page_token, Reason.BAD_PAGE_TOKEN)}
+
+
+class CountParameters(RangeParameters, kw_only=True):
+    stale: Stale = False
+
+
+async def count(call: RestCall, given: CountParameters) -> CountJson:
+    """Count records by their keys."""
+    consistency = consistency_of(stale=given.stale)
+    request = kv_pb2.ScanRequest(count_only=True, consistency=consistency, **key_selection(given))
+    return await count_pages(call, request)
+
+
+class ScanParameters(CountParameters, kw_only=True):
+    desc: Descending = False
+    limit: Limit = 0
+    allow_partial: AllowPartial = False
+    keys_only: Annotated[bool, Meta(description="Leave out everything but the keys.")] = False
+
+
+class RecordsJson(PageModel, kw_only=True):
+    """A page of records. It is the last one if `next_page_token` is null."""
+
+    records: list[models.RecordJson]
+
+
+async def scan(call: RestCall, given: ScanParameters) -> RecordsJson:
+    """Read a page of records, in the order of their keys."""
+    request = kv_pb2.ScanRequest(
+        descending=given.desc,
+        limit=given.limit,
+        keys_only=given.keys_only,
+        allow_partial=given.allow_partial,
+        consistency=consistency_of(stale=given.stale),
+        **key_selection(given),
+    )
+    page = await call.run(request)
+    convert = (lambda record: models.RecordJson(key=json_bytes(record.key))) if given.keys_only else models.record_json
+    return RecordsJson(records=await models.in_slices(convert, page.records), **page_fields(page))
+
+
+class DeleteRangeParameters(RangeParameters, kw_only=True):
+    all: Annotated[bool, Meta(description="Required to select all keys.")] = False
+    dry_run: Annotated[bool, Meta(description="Only count the records.")] = False
+
+
+async def delete_range(call: RestCall, given: DeleteRangeParameters) -> CountJson:
+    """Delete the records with a prefix or in a range.
+
+    This is not atomic.
+    """
+    selects_all = not (given.prefix or given.start or given.end is not None)
+    if selects_all != given.all:  # an empty prefix is often a variable of a shell that was not set
+        raise InvalidRequest(Reason.QUERY_INVALID, "give either a prefix or a range that is not empty, or all=true")
+    request, deleted = kv_pb2.DeleteRangeRequest(dry_run=given.dry_run, **key_selection(given)), 0
+    try:
+        async for page in pages(call, request):
+            deleted += page.count
+    except TRANSIENT_ERRORS as error:
+        if given.dry_run or not request.page_token:
+            raise
+        message = f"{deleted} records were deleted before {error.reason}; continue with the page_token in the metadata"
+        progress = {"count": str(deleted), "page_token": token_text(request.page_token)}
+        raise error_for(Reason.INCOMPLETE, message, {**error.details, **progress}) from error
+    return CountJson(count=deleted, next_page_token=token_text(request.page_token) or None)
+
+
+# By an index
+
+
+class FilterJson(models.RequestModel, kw_only=True):
+    """A record must have one of the selected values in `index`: `eq`, those with `prefix`, or `from` up to `to`."""
+
+    index: str
+    eq: models.WrittenIndexValue | None = None
+    prefix: models.Bytes | None = None
+    start: models.WrittenIndexValue | None = field(default=None, name="from")
+    end: models.WrittenIndexValue | None = field(default=None, name="to")
+
+
+Filters: TypeAlias = Annotated[list[FilterJson], Meta(max_length=FILTERS_MAX)]
+
+
+class MatchParameters(CountParameters, kw_only=True):
+    name: IndexName
+    eq: Annotated[str, Meta(description="Select this index value.")] | None = None
+    type: ValueType | None = None
+    where: Annotated[str, Meta(description="Conditions on other indexes, as a JSON array.")] | None = None
+
+
+def value_selection(
+    equals: IndexValue | None, prefix: bytes | None, start: IndexValue | None, end: IndexValue | None
+) -> Fields:
+    """The `match` of a query or a filter. Without arguments it selects the whole index."""
+    choices = {
+        "equals": None if equals is None else encode_index_value(equals),
+        "prefix": prefix,
+        "range": range_of(*encode_index_range(start, end)),
+    }
+    return only_one(choices, Reason.QUERY_INVALID, "eq, prefix and from/to") or {"range": kv_pb2.Range()}
+
+
+def filter_of(where: FilterJson) -> kv_pb2.IndexFilter:
+    equals, start, end = (None if each is None else json_value(each) for each in (where.eq, where.start, where.end))
+    prefix = None if where.prefix is None else parse_bytes(where.prefix)
+    return kv_pb2.IndexFilter(index=where.index, **value_selection(equals, prefix, start, end))
+
+
+def query_of(given: MatchParameters) -> kv_pb2.GetByIndexRequest:
+    """What a query and a count of its matches have in common."""
+    filters = [] if given.where is None else decode_json(raw_bytes(given.where), Filters, "where")
+    if given.type is not None and given.prefix is not None:
+        raise InvalidRequest(Reason.QUERY_INVALID, "a prefix has no type")
+    equals, start, end = (
+        None if text is None else parameter_value(text, given.type) for text in (given.eq, given.start, given.end)
+    )
+    prefix = None if given.prefix is None else raw_bytes(given.prefix)
+    return kv_pb2.GetByIndexRequest(
+        index=index_name(given.name),
+        where=map(filter_of, filters),
+        consistency=consistency_of(stale=given.stale),
+        page_token=parse_token(given.page_token, Reason.BAD_PAGE_TOKEN),
+        **value_selection(equals, prefix, start, end),
+    )
+
+
+async def count_matches(call: RestCall, given: MatchParameters) -> CountJson:
+    """Count the matches in an index."""
+    request = query_of(given)
+    request.count_only = True
+    return await count_pages(call, request)
+
+
+class QueryParameters(MatchParameters, kw_only=True):
+    desc: Descending = False
+    limit: Limit = 0
+    allow_partial: AllowPartial = False
+    values: Annotated[bool, Meta(description="Include the record of each match.")] = False
+
+
+class MatchJson(models.AnswerModel, kw_only=True):
+    """A key that was found in an index."""
+
+    key: models.Written
+    index_value: models.Written
+    record: models.RecordJson | UnsetType = UNSET
+
+
+class MatchesJson(PageModel, kw_only=True):
+    """A page of matches, and the number of index entries that were read for it."""
+
+    matches: list[MatchJson]
+    examined: int
+
+
+async def find(call: RestCall, given: QueryParameters) -> MatchesJson:
+    """Find a page of records by an index, in the order of its values."""
+    request = query_of(given)
+    request.descending, request.limit = given.desc, given.limit
+    request.with_records, request.allow_partial = given.values, given.allow_partial
+    page = await call.run(request)
+    matches = await models.in_slices(match_json, page.matches)
+    return MatchesJson(matches=matches, examined=page.examined, **page_fields(page))
+
+
+def match_json(match: kv_pb2.Match) -> MatchJson:
+    record = models.record_json(match.record) if match.HasField("record") else UNSET
+    return MatchJson(key=json_bytes(match.key), index_value=index_value_json(match.index_value), record=record)
+
+
+class IndexSizeJson(models.AnswerModel, kw_only=True):
+    """The entries of an index, and their size in one replica."""
+
+    name: str
+    entries: int
+    bytes: int
+
+
+class IndexesJson(models.AnswerModel, kw_only=True):
+    """Indexes by name. Unless `next_page_token` is null, continue with it and add the numbers."""
+
+    indexes: list[IndexSizeJson]
+    next_page_token: models.Token | None
+
+
+async def list_indexes(call: RestCall, given: PageParameters) -> IndexesJson:
+    """List the indexes with their sizes."""
+    request = kv_pb2.ListIndexesRequest(page_token=parse_token(given.page_token, Reason.BAD_PAGE_TOKEN))
+    sizes: dict[str, IndexSizeJson] = {}
+    async for page in pages(call, request):
+        for index in page.indexes:
+            size = sizes.setdefault(index.name, IndexSizeJson(name=index.name, entries=0, bytes=0))
+            size.entries += index.entries
+            size.bytes += index.bytes
+        if len(sizes) >= call.limits.page_items_max:
+            break
+    token = token_text(request.page_token) or None
+    return IndexesJson(indexes=[sizes[name] for name in sorted(sizes)], next_page_token=token)
+
+
+ROUTES: Final = (
+    Route("GET", "/v1/scan", "Scan", scan),
+    Route("GET", "/v1/count", "Scan", count),
+    Route("DELETE", "/v1/range", "DeleteRange", delete_range),
+    Route("GET", "/v1/index/{name}", "GetByIndex", find),
+    Route("GET", "/v1/count/{name}", "GetByIndex", count_matches),
+    Route("GET", "/v1/indexes", "ListIndexes", list_indexes),
+)

@@ -1,0 +1,396 @@
+"""The routes for one record. Each operation has its parameters, its handler, and its JSON in a batch or transaction."""
+
+from collections.abc import Iterator
+from datetime import timedelta
+from itertools import chain, islice
+from math import ceil, inf
+from typing import Annotated, Any, Final, Literal, TypeAlias
+from urllib.parse import quote
+
+from aiohttp import HttpVersion11, web
+from msgspec import UNSET, Meta, UnsetType, field
+
+from ....api.durations import DURATION, NEVER, parse_ttl
+from ....api.errors import InvalidRequest, Reason, error_for
+from ....api.index_values import IndexValue, encode_index_value
+from ....api.json_forms import TypeName, json_bytes, parse_bytes, typed_text
+from ....api.limits import KIB, TTL_MS_MAX, Limits
+from ....api.proto.ringhold.v1 import kv_pb2
+from . import models
+from .call import RestCall, Route
+from .etags import TAG, VERSION, has_tag, tag_of, version_in
+from .parameters import ANCHOR, BEHIND, CREATE_VERSION, INDEX, REQUEST_ID, TTL, TYPED_INDEX, Parameters, Stale, text
+from .values import Fields, consistency_of, index_name, json_value, only_one, raw_bytes, typed_value, unescape
+
+RAW_TYPE: Final = "application/octet-stream"
+
+PROXY_BYTES_MAX = 3 * KIB
+"""nginx answers 502 if the headers exceed 4 KiB. The other headers take up to 1 KiB."""
+FETCH_BYTES_MAX = 15 * KIB
+"""`fetch` of Node.js fails above 16 KiB."""
+PROXY_HEADERS = ("Via", "Forwarded", "X-Forwarded-For", "X-Forwarded-Proto", "X-Real-IP")
+
+NAME = r"([!-$&-+\x2d-<>-~]|%[0-9A-Fa-f]{2})+"
+"""Escapes, and visible ASCII characters except for `,` and `=`. Clients do not agree on the encoding of others."""
+VALUE = r"([!-$&-+\x2d-~]|%[0-9A-Fa-f]{2})"
+
+Key: TypeAlias = Annotated[str, Meta(min_length=1, description="The key: at least one byte, percent-encoded.")]
+RequestId: TypeAlias = Annotated[
+    str, text("Up to 64 bytes in hexadecimal digits, or a UUID.", "[0-9a-fA-F]{2}(-?[0-9a-fA-F]{2}){0,67}")
+]
+Anchor: TypeAlias = Annotated[
+    int, Meta(ge=1, le=models.INT64_MAX, description="The number in this header of an earlier answer for the same key.")
+]
+Ttl: TypeAlias = Annotated[
+    str, text("When the record expires: 500ms, 2s, 5m, 1h, 7d, or never.", f"{NEVER}|{DURATION}")
+]
+EntityTags: TypeAlias = Annotated[str, Meta(description="ETags, or *.")]
+Version: TypeAlias = (
+    Annotated[int, Meta(ge=1, le=models.INT64_MAX)] | Annotated[float, Meta(ge=1, lt=2.0**63, multiple_of=1)]
+)
+Delta: TypeAlias = (
+    Annotated[int, Meta(ge=models.INT64_MIN, le=models.INT64_MAX)]
+    | Annotated[float, Meta(ge=-(2.0**63), lt=2.0**63, multiple_of=1)]
+)
+"""In JSON Schema 1.0 is an integer, too, and some encoders write it like that."""
+Seconds: TypeAlias = Annotated[float, Meta(gt=0, le=TTL_MS_MAX // 1000)]
+
+
+class OperationModel(models.RequestModel, kw_only=True, tag_field="op"):
+    key: models.Bytes
+
+
+class GetParameters(Parameters, kw_only=True):
+    key: Key
+    stale: Stale = False
+    output: Annotated[Literal["raw", "json"], Meta(description="`raw` is the value, `json` the whole record.")] = "raw"
+    index_headers: (
+        Annotated[bool, Meta(description="Send the index entries as headers. By default, unless they are too large.")]
+        | None
+    ) = None
+    if_match: EntityTags = field(default="", name="If-Match")
+    if_none_match: EntityTags = field(default="", name="If-None-Match")
+
+
+class GetJson(OperationModel, kw_only=True, tag="get"):
+    """Read a record."""
+
+    stale: bool = False
+
+    def as_operation(self, _limits: Limits) -> kv_pb2.Operation:
+        return kv_pb2.Operation(get={"key": parse_bytes(self.key), "consistency": consistency_of(stale=self.stale)})
+
+
+async def get(call: RestCall, given: GetParameters) -> web.Response | models.RecordJson:
+    """Read a record.
+
+    The body is its value, and the headers have the rest. With `output=json` the body is the whole record.
+    """
+    key = raw_bytes(given.key)
+    record = await call.run(kv_pb2.GetRequest(key=key, consistency=consistency_of(stale=given.stale)))
+    if given.if_match and not has_tag(given.if_match, record.version):
+        message = f"the condition is not met: the key has version {record.version}"
+        raise error_for(Reason.CONDITION_NOT_MET, message, {"current_version": str(record.version)})
+    call.headers += record_headers(record, index_bytes_max(call.request, given.index_headers))
+    if given.if_none_match and has_tag(given.if_none_match, record.version):
+        return web.Response(status=304, headers=call.headers)
+    if given.output != "raw":
+        return models.keyed_record_json(key, record)
+    call.headers.append(("Content-Type", RAW_TYPE))
+    return web.Response(body=record.value, headers=call.headers)
+
+
+def record_headers(record: kv_pb2.GetResponse, index_bytes_max: float) -> list[tuple[str, str]]:
+    """All of a record but its value. A PUT with these headers stores the same TTL and index entries, or is refused."""
+    header = record.header
+    headers = [("ETag", tag_of(record.version)), (CREATE_VERSION, str(record.create_version))]
+    if not header.stale:
+        headers.append((ANCHOR, str(max(1, header.log_time_ms))))
+    else:
+        headers.append((BEHIND, f"{header.behind_ms}ms" if header.HasField("behind_ms") else "unknown"))
+    if record.ttl_ms:
+        headers.append((TTL, f"{record.ttl_ms}ms"))
+    entries = []
+    for entry in record.indexes:
+        name, typed = quote(entry.name), typed_text(entry.value)
+        entries.append((TYPED_INDEX, f"{name}={':'.join(typed)}") if typed else (INDEX, f"{name}={quote(entry.value)}"))
+    if sum(len(f"{name}: {value}\r\n") for name, value in entries) > index_bytes_max:
+        # Not a valid entry, so that a program that copies the record by its headers can't drop the entries unnoticed.
+        return [*headers, (INDEX, "omitted")]
+    return headers + entries
+
+
+def index_bytes_max(request: web.BaseRequest, wanted: bool | None) -> float:
+    """How many bytes of index entries fit into the headers, so that the response reaches its caller.
+
+    `wanted` is the parameter index_headers. Without it, a caller with no known limit gets all entries.
+    """
+    if wanted is not None:
+        return inf if wanted else 0
+    # nginx adds no header by default, but it speaks HTTP/1.0.
+    if request.version < HttpVersion11 or any(name in request.headers for name in PROXY_HEADERS):
+        return PROXY_BYTES_MAX
+    return FETCH_BYTES_MAX if "Sec-Fetch-Mode" in request.headers else inf
+
+
+# What all mutations have in common
+
+
+class BatchParameters(Parameters, kw_only=True):
+    request_id: RequestId = field(default="", name=REQUEST_ID)
+
+
+class TransactionParameters(BatchParameters, kw_only=True):
+    anchor: Anchor = field(default=0, name=ANCHOR)
+
+    def identity_fields(self) -> Fields:
+        if self.request_id and not self.anchor:
+            raise anchor_missing(f"the header {ANCHOR}")
+        return {"request_id": request_id_of(self.request_id), "anchor": self.anchor}
+
+
+def request_id_of(text: str) -> bytes:
+    return bytes.fromhex(text.replace("-", ""))
+
+
+def anchor_missing(where: str) -> InvalidRequest:
+    """Each attempt would get an anchor from its gateway, and the same id with another anchor is another request."""
+    message = f"with {REQUEST_ID}, {where} is required. Take it from an earlier answer for the key, even a 404"
+    return InvalidRequest(Reason.ANCHOR_INVALID, message)
+
+
+class MutationParameters(TransactionParameters, kw_only=True):
+    key: Key
+    if_match: Annotated[
+        str,
+        text('Only if the record has this one ETag, such as "17", or with * if it exists.', f"\\*|{VERSION}|{TAG}"),
+    ] = field(default="", name="If-Match")
+    if_none_match: (
+        Annotated[Literal["*"], Meta(description="A write takes only *: there must be no record.")] | None
+    ) = field(default=None, name="If-None-Match")
+
+    def fields(self) -> Fields:
+        choices = {
+            "absent": bool(self.if_none_match) or None,
+            "present": self.if_match == "*" or None,
+            "version": None if self.if_match in ("", "*") else version_in(self.if_match),
+        }
+        condition = only_one(choices, Reason.CONDITION_INVALID, "If-Match and If-None-Match")
+        return {"key": raw_bytes(self.key), "condition": condition or None, **self.identity_fields()}
+
+
+class MutationModel(OperationModel, kw_only=True):
+    if_absent: bool = False
+    if_present: bool = False
+    if_version: Version | None = None
+    anchor: Version | None = None
+
+    def fields(self) -> Fields:
+        key, version = parse_bytes(self.key), self.if_version and int(self.if_version)
+        choices = {"absent": self.if_absent or None, "present": self.if_present or None, "version": version}
+        condition = only_one(choices, Reason.CONDITION_INVALID, "if_absent, if_present and if_version")
+        return {"key": key, "anchor": int(self.anchor or 0), "condition": condition or None}
+
+
+def wrapped(fields: Fields, *, needed: bool) -> Fields:
+    """Makes earlier releases refuse a request with a field that they would ignore. See `Condition` in kv.proto."""
+    return {**fields, "condition": {"wrapped": fields["condition"] or {}}} if needed else fields
+
+
+def ttl_ms(text: str) -> int:
+    """0 for a record that does not expire.
+
+    >>> ttl_ms("1m30s"), ttl_ms("never")
+    (90000, 0)
+    """
+    ttl = parse_ttl(text)
+    return 0 if ttl is None else ceil(ttl / timedelta(milliseconds=1))
+
+
+def milliseconds(ttl_s: float | None) -> int:
+    return ceil((ttl_s or 0) * 1000)
+
+
+class ResultJson(models.AnswerModel, kw_only=True):
+    """The result of an operation: the `record` that was read, the `version` after a change, or an `error`."""
+
+    key: models.Written | UnsetType = UNSET
+    record: models.RecordJson | UnsetType = UNSET
+    existed: bool | UnsetType = UNSET
+    number: int | UnsetType = UNSET
+    version: int | UnsetType = UNSET
+    previous: models.RecordJson | UnsetType | None = UNSET
+    anchor: int | UnsetType = UNSET
+    error: models.ProblemJson | UnsetType = UNSET
+
+
+def mutation_json(key: bytes, response: Any) -> ResultJson:
+    existed, number = getattr(response, "existed", UNSET), getattr(response, "number", UNSET)
+    return ResultJson(key=json_bytes(key), version=response.version, existed=existed, number=number)
+
+
+async def mutate(call: RestCall, request: Any) -> ResultJson:
+    response = await call.run(request)
+    answer = mutation_json(request.key, response)
+    call.headers.append((ANCHOR, str(response.header.log_time_ms)))
+    if not isinstance(response, kv_pb2.DeleteResponse):
+        call.headers.append(("ETag", tag_of(response.version)))
+    if getattr(request, "return_previous", False):
+        answer.previous = models.record_json(response.previous) if response.HasField("previous") else None
+    return answer
+
+
+# The mutations
+
+
+class DeleteParameters(MutationParameters, kw_only=True):
+    return_previous: Annotated[bool, Meta(description="Include the record before the change.")] = False
+
+
+class DeleteJson(MutationModel, kw_only=True, tag="delete"):
+    """Delete a record. Succeeds if there is none."""
+
+    def as_operation(self, _limits: Limits) -> kv_pb2.Operation:
+        return kv_pb2.Operation(delete=self.fields())
+
+
+async def delete(call: RestCall, given: DeleteParameters) -> ResultJson:
+    """Delete a record.
+
+    Succeeds if there is none.
+    """
+    return await mutate(call, kv_pb2.DeleteRequest(return_previous=given.return_previous, **given.fields()))
+
+
+def list_of(item: str) -> str:
+    return f"({item}(, ?{item})*)?"
+
+
+class SetParameters(DeleteParameters, kw_only=True):
+    ttl: Ttl = field(default=NEVER, name=TTL)
+    keep_ttl: Annotated[bool, Meta(description=f"Keep the expiry of a record. {TTL} is then for a new one.")] = False
+    index: Annotated[
+        str,
+        text(
+            "Index entries: NAME=VALUE, percent-encoded, separated by commas.",
+            list_of(f"{NAME}={VALUE}*"),
+            "city=Paris, tag=a%2Cb",
+        ),
+    ] = field(default="", name=INDEX)
+    typed_index: Annotated[
+        str,
+        text(
+            f"Index entries with a type: NAME=TYPE:VALUE, where TYPE is one of {', '.join(TypeName)}.",
+            list_of(f"{NAME}=({'|'.join(TypeName)}):{VALUE}+"),
+            "age=number:36",
+        ),
+    ] = field(default="", name=TYPED_INDEX)
+
+
+class SetJson(MutationModel, kw_only=True, tag="set"):
+    """Replace the value, the index entries and the TTL of a record. With `keep_ttl`, `ttl_s` is for a new one."""
+
+    value: models.Bytes
+    indexes: dict[str, models.WrittenIndexValue | list[models.WrittenIndexValue]] = field(default_factory=dict)
+    ttl_s: Seconds | None = None
+    keep_ttl: bool = False
+
+    def as_operation(self, limits: Limits) -> kv_pb2.Operation:
+        fields = wrapped(self.fields(), needed=self.keep_ttl)
+        entries = (
+            (name, json_value(value))
+            for name, values in self.indexes.items()
+            for value in (values if isinstance(values, list) else (values,))
+        )
+        fields |= {"value": parse_bytes(self.value), "indexes": index_entries(entries, limits)}
+        return kv_pb2.Operation(set={**fields, "ttl_ms": milliseconds(self.ttl_s), "keep_ttl": self.keep_ttl})
+
+
+async def put(call: RestCall, given: SetParameters) -> ResultJson:
+    """Store the body as the value of a record.
+
+    This replaces its index entries, too, and its TTL unless `keep_ttl` is true.
+    """
+    texts = ((name, raw_bytes(value)) for name, value in entries_in(given.index))
+    typed = ((name, typed_value(*value.split(":", 1))) for name, value in entries_in(given.typed_index))
+    request = kv_pb2.SetRequest(
+        value=call.body,
+        indexes=index_entries(chain(texts, typed), call.limits),
+        ttl_ms=ttl_ms(given.ttl),
+        keep_ttl=given.keep_ttl,
+        return_previous=given.return_previous,
+        **wrapped(given.fields(), needed=given.keep_ttl),
+    )
+    return await mutate(call, request)
+
+
+def entries_in(header: str) -> Iterator[tuple[str, str]]:
+    """The names and values in a list of NAME=VALUE."""
+    for item in header.split(",") if header else ():
+        name, _, value = item.strip().partition("=")
+        yield index_name(unescape(name)), unescape(value)
+
+
+def index_entries(entries: Iterator[tuple[str, IndexValue]], limits: Limits) -> list[kv_pb2.IndexEntry]:
+    """Stops after one entry too many, for which the gateway refuses the mutation."""
+    some = islice(entries, limits.index_entries_max + 1)
+    return [kv_pb2.IndexEntry(name=name, value=encode_index_value(value)) for name, value in some]
+
+
+class IncrementParameters(DeleteParameters, kw_only=True):
+    by: Annotated[
+        int, Meta(ge=models.INT64_MIN, le=models.INT64_MAX, description="The whole number to add, of 64 bits.")
+    ] = 1
+    ttl: Ttl = field(default=NEVER, name=TTL)
+
+
+class IncrementJson(MutationModel, kw_only=True, tag="increment"):
+    """Add to the number in a record. `ttl_s` is for a new one."""
+
+    by: Delta = 1
+    ttl_s: Seconds | None = None
+
+    def as_operation(self, _limits: Limits) -> kv_pb2.Operation:
+        fields = wrapped(self.fields(), needed=self.ttl_s is not None)
+        return kv_pb2.Operation(increment={**fields, "delta": int(self.by), "ttl_ms": milliseconds(self.ttl_s)})
+
+
+async def increment(call: RestCall, given: IncrementParameters) -> ResultJson:
+    """Add to the number in a record.
+
+    A missing record counts as 0, and gets the TTL. One that exists keeps its own.
+    """
+    fields = {**given.fields(), "delta": given.by, "ttl_ms": (ttl := ttl_ms(given.ttl))}
+    request = kv_pb2.IncrementRequest(return_previous=given.return_previous, **wrapped(fields, needed=ttl > 0))
+    return await mutate(call, request)
+
+
+class TouchParameters(MutationParameters, kw_only=True):
+    ttl: Ttl = field(name=TTL)
+
+
+class TouchJson(MutationModel, kw_only=True, tag="touch"):
+    """Replace the TTL of a record. null removes it."""
+
+    ttl_s: Seconds | None
+
+    def as_operation(self, _limits: Limits) -> kv_pb2.Operation:
+        return kv_pb2.Operation(touch={**self.fields(), "ttl_ms": milliseconds(self.ttl_s)})
+
+
+async def touch(call: RestCall, given: TouchParameters) -> ResultJson:
+    """Replace or remove the TTL of a record."""
+    return await mutate(call, kv_pb2.TouchRequest(ttl_ms=ttl_ms(given.ttl), **given.fields()))
+
+
+AnyOperation: TypeAlias = GetJson | SetJson | DeleteJson | IncrementJson | TouchJson
+
+RECORD_HEADERS: Final = ("ETag", ANCHOR, CREATE_VERSION, TTL, INDEX, TYPED_INDEX, BEHIND)
+ROUTES: Final = (
+    Route("GET", "/v1/kv/{key}", "Get", get, headers=RECORD_HEADERS),
+    Route("HEAD", "/v1/kv/{key}", "Get", get, headers=RECORD_HEADERS),
+    Route("PUT", "/v1/kv/{key}", "Set", put, body=bytes, headers=("ETag", ANCHOR)),
+    Route("DELETE", "/v1/kv/{key}", "Delete", delete, headers=(ANCHOR,)),
+    Route("POST", "/v1/increment/{key}", "Increment", increment, headers=("ETag", ANCHOR)),
+    Route("POST", "/v1/touch/{key}", "Touch", touch, headers=("ETag", ANCHOR)),
+)

@@ -1,0 +1,91 @@
+"""Reads the texts, index values and JSON in a request. All functions raise InvalidRequest."""
+
+import re
+from typing import Any, TypeVar
+from urllib.parse import unquote_to_bytes
+
+import msgspec
+
+from ....api.errors import InvalidRequest, Reason
+from ....api.index_values import IndexValue
+from ....api.json_forms import TypeName, parse_bytes, parse_index_value
+from ....api.proto.ringhold.v1 import kv_pb2
+from .models import WrittenIndexValue
+from .problems import malformed
+
+Model = TypeVar("Model")
+Fields = dict[str, Any]
+"""Arguments for the constructor of a request."""
+
+BAD_ESCAPE = re.compile(r"%(?![0-9A-Fa-f]{2})")
+MESSAGE_CHARACTERS_MAX = 300
+TYPED_CHARACTERS_MAX = 4_100
+"""Enough for all digits of the largest number."""
+
+
+def raw_bytes(text: str) -> bytes:
+    """The bytes that the client has sent for a parameter."""
+    return text.encode(errors="surrogateescape")
+
+
+def unescape(text: str) -> str:
+    """Decode percent-encoding. A `%` must begin an escape: otherwise `100%` and `100%25` would be the same key.
+
+    >>> raw_bytes(unescape("a%2Fb+%FF"))
+    b'a/b+\\xff'
+    """
+    if "%" not in text:
+        return text
+    if BAD_ESCAPE.search(text):
+        raise malformed("a % is not followed by two hexadecimal digits; write %25 for the sign itself")
+    return unquote_to_bytes(raw_bytes(text)).decode(errors="surrogateescape")
+
+
+def decode_json(text: bytes, model: type[Model], what: str) -> Model:
+    try:
+        return msgspec.json.decode(text, type=model)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise malformed(f"{what} is not valid: {str(error)[:MESSAGE_CHARACTERS_MAX]}") from error
+
+
+def index_name(text: str) -> str:
+    try:
+        return raw_bytes(text).decode()
+    except UnicodeDecodeError as error:
+        raise InvalidRequest(Reason.INDEX_NAME_INVALID, "the name of an index must be UTF-8") from error
+
+
+def consistency_of(*, stale: bool) -> kv_pb2.Consistency:
+    return kv_pb2.CONSISTENCY_STALE if stale else kv_pb2.CONSISTENCY_UNSPECIFIED
+
+
+def typed_value(kind: str, text: str) -> IndexValue:
+    if len(text) > TYPED_CHARACTERS_MAX or not text.isascii():
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, f"a {kind} has at most {TYPED_CHARACTERS_MAX} ASCII characters")
+    return parse_index_value(TypeName(kind), text)
+
+
+def json_value(value: WrittenIndexValue) -> IndexValue:
+    """The inverse of `index_value_json`."""
+    if isinstance(value, str):
+        return value
+    ((kind, text),) = value.items()
+    return parse_bytes(value) if kind == "base64" else typed_value(kind, text)
+
+
+def parameter_value(text: str, kind: TypeName | None) -> IndexValue:
+    """An index value in a query parameter. It is a text if it can be one, so that its range has only texts."""
+    if kind is not None:
+        return typed_value(kind, text)
+    try:
+        return raw_bytes(text).decode()
+    except UnicodeDecodeError:
+        return raw_bytes(text)
+
+
+def only_one(choices: Fields, reason: str, names: str) -> Fields:
+    """The one of `choices` that is not None. Empty if all are."""
+    given = {name: value for name, value in choices.items() if value is not None}
+    if len(given) > 1:
+        raise InvalidRequest(reason, f"give only one of {names}")
+    return given
