@@ -4,7 +4,7 @@ An error is sent as a google.rpc.Status with exactly one ErrorInfo, so that clie
 An operation of a batch has the same fields in an OperationError. See docs/protocols/errors.md.
 """
 
-from typing import Any, NamedTuple, Protocol, cast
+from typing import Protocol, cast
 
 import grpc
 from google.protobuf.message import DecodeError
@@ -35,15 +35,6 @@ DETAIL_OVERHEAD_BYTES = 8
 there with up to three characters for each byte, and again in base64, with the details: 6,600 bytes at most."""
 
 
-class ErrorStatus(NamedTuple):
-    """A grpc.Status. REST has no trailers, and sends the whole `error`."""
-
-    code: grpc.StatusCode
-    details: str
-    trailing_metadata: Any
-    error: RingholdError
-
-
 class FailedCall(Protocol):
     """The common part of the errors of grpc and grpc.aio."""
 
@@ -60,8 +51,7 @@ def to_status(error: RingholdError) -> Status:
 
 def to_grpc_status(error: RingholdError) -> grpc.Status:
     """Converts an error to the type that `context.abort_with_status` takes. Shortens what is too long for trailers."""
-    status = rpc_status.to_status(to_status(shortened(error)))
-    return cast("grpc.Status", ErrorStatus(status.code, status.details, status.trailing_metadata, error))
+    return rpc_status.to_status(to_status(shortened(error)))
 
 
 def shortened(error: RingholdError) -> RingholdError:
