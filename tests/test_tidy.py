@@ -35,7 +35,7 @@ ONE_PARAMETER_PER_CONDITION = {
     "api/client/_blocking/base_client.py: scan",
     "api/client/_blocking/base_client.py: set",
     "api/cli/commands/bench.py: run_bench",
-    "api/cli/commands/importing.py: import_file",
+    "api/cli/commands/bulk.py: import_file",
     "api/cli/commands/queries.py: count_records",
     "api/cli/commands/queries.py: find_records",
     "api/cli/commands/queries.py: scan_records",

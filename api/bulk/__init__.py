@@ -1,1 +1,45 @@
-"""File formats, concurrent calls and checkpoints of `import` and `export`. See docs/guide/import-and-export.md."""
+"""Imports a file into a cluster, and exports its records to one. See docs/guide/import-and-export.md.
+
+    with Client("127.0.0.1:50051") as client:
+        import_file(client, "cities.csv", FileLayout(keys=["name"], indexes=["people:number"]))
+        export_file(client, "all.jsonl")
+
+Nothing is printed, and no signal handler is installed. Messages call the options what the commands `import` and
+`export` call them. The names are loaded on first use, because the help of every command needs `Format`.
+"""
+
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
+
+from .errors import BulkError, ExportInterrupted, ExportStopped, ImportStopped, InvalidOptions
+from .formats import Format, Quotes
+
+if TYPE_CHECKING:
+    from .exporting import ExportCounts, export_file
+    from .importing import ImportCounts, ImportEvents, ImportStop, import_file
+    from .layout import FileLayout
+    from .rows import BadRow
+
+__all__ = [
+    "BadRow",
+    "BulkError",
+    "ExportCounts",
+    "ExportInterrupted",
+    "ExportStopped",
+    "FileLayout",
+    "Format",
+    "ImportCounts",
+    "ImportEvents",
+    "ImportStop",
+    "ImportStopped",
+    "InvalidOptions",
+    "Quotes",
+    "export_file",
+    "import_file",
+]
+
+
+def __getattr__(name: str) -> Any:
+    if name not in __all__:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return getattr(import_module(".exporting" if name.lower().startswith("export") else ".importing", __name__), name)

@@ -7,9 +7,9 @@ from typing import Annotated, Generic, TypeVar
 import msgspec
 
 from ...ring.hashing import PARTITIONS_MAX
-from ..cli.errors import CommandFailed, ExitCode, cannot_read
 from ..durability import write_durably
 from ..limits import MIB
+from .errors import BulkError, InvalidOptions
 
 CHECKPOINT_BYTES_MAX = 1 * MIB
 
@@ -58,17 +58,17 @@ class CheckpointFile(Generic[Position]):
         self._kind: type[Position] = kind
 
     def load(self) -> Position | None:
-        """The saved position, None if there is none. Raises CommandFailed if it is damaged or of another task."""
+        """The saved position, None if there is none. Raises BulkError if it is damaged or of another task."""
         try:
             with self.path.open("rb") as file:
                 return self.decode(file.read(CHECKPOINT_BYTES_MAX))
         except FileNotFoundError:
             return None
         except OSError as error:
-            raise cannot_read(str(self.path), error) from error
+            raise BulkError(f"can't read {self.path}: {error.strerror or error}") from error
 
     def decode(self, content: bytes) -> Position:
-        """The position in the content of a file. Raises CommandFailed like `load`."""
+        """The position in the content of a file. Raises BulkError like `load`."""
         try:
             saved: Checkpoint[Position] = msgspec.json.decode(content, type=Checkpoint[self._kind])  # type: ignore[name-defined]
         except (ValueError, RecursionError) as error:
@@ -88,5 +88,5 @@ class CheckpointFile(Generic[Position]):
             self.path.unlink(missing_ok=True)
 
 
-def cannot_resume(reason: str) -> CommandFailed:
-    return CommandFailed(f"can't resume: {reason}. Without --resume the command starts again", ExitCode.USAGE)
+def cannot_resume(reason: str) -> InvalidOptions:
+    return InvalidOptions(f"can't resume: {reason}. Without --resume the command starts again")

@@ -6,11 +6,10 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 
-from ..cli.output import count_text
 from .formats import Quotes
 from .headers import TableColumns, find_header, missing_names, name_count
 from .layout import FileLayout
-from .rows import BadRow, ImportWarnings, Row, RowError
+from .rows import BadRow, ImportWarnings, Row, RowError, counted
 from .text_lines import LINE_CHARACTERS_MAX, TextLines, too_long_text
 
 DELIMITERS = ",;\t|"
@@ -165,7 +164,7 @@ class CsvTable:
         if len(cells) >= columns.width and not any(cells[columns.width :]):
             return ""
         expected = columns.width if len(cells) < columns.width else len(columns.names)
-        return f"{count_text(len(cells), 'cell')}, but the header has {expected}{self._backslash_advice()}"
+        return f"{counted(len(cells), 'cell')}, but the header has {expected}{self._backslash_advice()}"
 
     def _check_quotes(self, cells: Sequence[str]) -> str:
         """Warn if the quotes of a valid row may be text. Returns a problem if they likely are.

@@ -4,7 +4,7 @@ from enum import StrEnum
 from importlib.util import find_spec
 from pathlib import Path
 
-from ..cli.errors import CommandFailed, ExitCode
+from .errors import InvalidOptions
 
 
 class Format(StrEnum):
@@ -56,25 +56,27 @@ BINARY_MARKS = {
 
 
 def format_of(file: str, given: Format | None, known: tuple[Format, ...] = tuple(Format)) -> Format:
-    """The given format, else that of the file name. Raises CommandFailed if it is not `known` or not installed.
+    """The given format, else that of the file name. Raises InvalidOptions if it is not `known` or not installed.
 
     >>> format_of("users.CSV", None), format_of("-", None)
     (<Format.CSV: 'csv'>, <Format.JSONL: 'jsonl'>)
     """
+    if given and given not in tuple(Format):
+        raise InvalidOptions(f"unknown format {given!r}: known are {', '.join(known)}")
     suffix = Path(file).suffix.lower()
-    form = given or (Format.JSONL if file == STANDARD_STREAM else SUFFIXES.get(suffix))
+    form = Format(given) if given else Format.JSONL if file == STANDARD_STREAM else SUFFIXES.get(suffix)
     if form is None and suffix == PARTIAL_SUFFIX:
-        raise CommandFailed(f"{file} is an unfinished export: finish it with `export --resume`", ExitCode.USAGE)
+        raise InvalidOptions(f"{file} is an unfinished export: finish it with `export --resume`")
     if form is None and suffix in COMPRESSED_SUFFIXES:
-        raise CommandFailed(f"{file} is compressed: use - and a pipe to or from the compressor", ExitCode.USAGE)
+        raise InvalidOptions(f"{file} is compressed: use - and a pipe to or from the compressor")
     if form is None and suffix in OTHER_WORKBOOK_SUFFIXES and Format.XLSX in known:
-        raise CommandFailed(f"{suffix} can't be read: save the sheet as .xlsx or CSV", ExitCode.USAGE)
+        raise InvalidOptions(f"{suffix} can't be read: save the sheet as .xlsx or CSV")
     if form is None or form not in known:
         problem = f"unknown format of {file}" if form is None else f"{form} can only be imported"
-        raise CommandFailed(f"{problem}: add --format {', '.join(known[:-1])} or {known[-1]}", ExitCode.USAGE)
+        raise InvalidOptions(f"{problem}: add --format {', '.join(known[:-1])} or {known[-1]}")
     if form in EXTRAS and find_spec(EXTRAS[form][1]) is None:
         name, package = EXTRAS[form]
-        raise CommandFailed(f"{name} needs the package {package}: pip install 'ringhold[{form}]'", ExitCode.USAGE)
+        raise InvalidOptions(f"{name} needs the package {package}: pip install 'ringhold[{form}]'")
     return form
 
 

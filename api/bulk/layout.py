@@ -1,11 +1,14 @@
-"""The options of `import` that say how to read a file and how its rows become records."""
+"""The options of an import that say how to read a file and how its rows become records."""
 
+import io
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple, Self, TypeAlias
+from zoneinfo import ZoneInfo
 
 from ..json_forms import TypeName
-from .formats import Format, Quotes
+from .errors import InvalidOptions
+from .formats import Format, Quotes, format_of
 
 EXPORT_FIELDS = ("key", "value")
 """The fields that each row of an export has."""
@@ -39,12 +42,16 @@ class IndexedField(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class FileLayout:
-    """How to read a file. Without `keys` it is an export. What is None is detected.
+    """How to read a file. Without `keys` it is an export, which is stored as it is. What is None is detected.
+
+    With `keys`, the value of each record is its row as JSON, and its key is `prefix` and these fields, joined with `/`.
+    Each of the `indexes` is `FIELD` or `FIELD:TYPE`. A field may be a dotted path. `trim` removes spaces around cells,
+    `decimal_comma` reads numbers to index as 1.234,5, and `time_zone` is for datetimes to index that have none.
 
     An import is resumed only with the same `repr`.
     """
 
-    form: Format
+    form: Format | None = None
     keys: Sequence[str] = ()
     indexes: Sequence[str] = ()
     encoding: str | None = None
@@ -54,6 +61,38 @@ class FileLayout:
     sheet: str | None = None
     decimal_comma: bool = False
     time_zone: str | None = None
+
+    def checked(self, file: str) -> Self:
+        """The layout with the format of `file`. Raises InvalidOptions if an option is invalid or has no effect."""
+        form = format_of(file, self.form)
+        if isinstance(self.keys, str) or isinstance(self.indexes, str) or type(self.prefix) is not bytes:
+            raise InvalidOptions("`keys` and `indexes` are lists of fields, and `prefix` is bytes")
+        for_tables = {
+            "--index": self.indexes,
+            "--prefix": self.prefix,
+            "--trim": self.trim,
+            "--decimal-comma": self.decimal_comma,
+            "--time-zone": self.time_zone,
+            "a workbook": form is Format.XLSX,
+        }
+        for name in (name for name, is_given in for_tables.items() if is_given and not self.keys):
+            raise InvalidOptions(f"{name} needs --key: without it, FILE is an export and is stored as it is")
+        if self.quotes and form is not Format.CSV:
+            raise InvalidOptions("--quotes is for CSV files")
+        if self.sheet is not None and form is not Format.XLSX:
+            raise InvalidOptions("--sheet is for xlsx files")
+        try:
+            io.TextIOWrapper(io.BytesIO(), self.encoding or "utf-8").close()
+        except LookupError as error:
+            raise InvalidOptions(f"unknown encoding: {self.encoding}") from error
+        try:
+            if self.time_zone:
+                ZoneInfo(self.time_zone)
+        except (LookupError, ValueError, OSError) as error:
+            advice = "write a name like UTC or Europe/Paris; a system without such names needs the package tzdata"
+            raise InvalidOptions(f"unknown time zone {self.time_zone}: {advice}") from error
+        keys, indexes = list(dict.fromkeys(self.keys)), list(dict.fromkeys(self.indexes))
+        return replace(self, form=form, keys=keys, indexes=indexes, quotes=self.quotes and Quotes(self.quotes))
 
     @property
     def required_columns(self) -> list[Spellings]:

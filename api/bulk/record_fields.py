@@ -12,9 +12,9 @@ from typing import Any
 
 import msgspec
 
-from ..cli.escaping import UNSAFE, escaped_json
 from ..client import Record
 from ..errors import InvalidRequest
+from ..escaping import UNSAFE, escaped_json
 from ..json_forms import indexes_json, parse_record, record_json
 from .layout import EXPORT_FIELDS
 from .rows import BadRow, NewRecord, Row

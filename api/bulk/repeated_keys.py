@@ -13,7 +13,6 @@ from typing import BinaryIO
 
 from xxhash import xxh3_64_intdigest
 
-from ..cli.output import count_text
 from ..limits import MIB
 from .rows import BadRow, ImportWarnings, NewRecord, quoted_names
 
@@ -69,7 +68,7 @@ class RepeatedKeys:
             self._warnings.add("replaced", f"rows with the same key are not counted, because {problem}")
             return 0
         if replaced:
-            rows = f"{count_text(replaced, 'row')} {'was' if replaced == 1 else 'were'}"
+            rows = "1 row was" if replaced == 1 else f"{replaced} rows were"
             example = f", such as {quoted_names([self._example.decode(errors='replace')])}" if self._example else ""
             self._warnings.add("replaced", f"{rows} replaced by a later one with the same key{example}")
         return replaced

@@ -64,7 +64,7 @@ class NewRecord:
 class ImportWarnings:
     """Passes on what may be a mistake in a file that can be imported, once for each topic."""
 
-    def __init__(self, show: Callable[[str], None]) -> None:
+    def __init__(self, show: Callable[[str], object]) -> None:
         self._show = show
         self._topics: set[str] = set()
 
@@ -72,6 +72,10 @@ class ImportWarnings:
         if topic not in self._topics:
             self._topics.add(topic)
             self._show(text)
+
+
+def counted(count: int, noun: str) -> str:
+    return f"1 {noun}" if count == 1 else f"{count or 'no'} {noun}s"
 
 
 def quoted_names(names: Sequence[str]) -> str:

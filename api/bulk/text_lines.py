@@ -25,19 +25,22 @@ class TextLines:
 
     def __init__(self, file: BinaryIO, encoding: str | None = None) -> None:
         raw = file if isinstance(file, io.BufferedReader) else io.BufferedReader(file)  # type: ignore[type-var]
+        self._own_buffer = None if raw is file else raw
         start = raw.peek(ENCODING_PROBE_BYTES)
         self.encoding = encoding or json.detect_encoding(start[:ENCODING_PROBE_BYTES])
         self._text = io.TextIOWrapper(raw, self.encoding, errors="surrogateescape", newline="")
         if problem := binary_content_problem(start):
-            self._text.detach()
+            self.__exit__()
             raise RowError(problem)
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Leave the file open, because the caller owns it."""
+        """Leave the file open, because the caller owns it. A wrapper closes its file when it is collected."""
         self._text.detach()
+        if self._own_buffer is not None:
+            self._own_buffer.detach()
 
     def __iter__(self) -> Iterator[str]:
         try:

@@ -16,8 +16,8 @@ from ..errors import (
     TimedOut,
     Unavailable,
 )
+from ..escaping import escaped
 from ..system import IS_POSIX
-from .escaping import escaped
 
 
 class ExitCode(IntEnum):

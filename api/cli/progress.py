@@ -1,7 +1,7 @@
 """Progress bars on stderr for commands that take long. Without a terminal nothing is shown."""
 
 import os
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, BinaryIO
 
@@ -12,8 +12,8 @@ from .output import size_text
 from .views.moves import copied_text
 
 if TYPE_CHECKING:
-    from ..bulk.checkpoints import ExportPosition
-    from ..client import ClusterStatus, Move, Record
+    from ..bulk import ExportCounts
+    from ..client import ClusterStatus, Move
     from ..proto.ringhold.v1.cluster_pb2 import ScrubProgress
 
 
@@ -89,16 +89,15 @@ def file_progress(source: BinaryIO) -> Iterator[Callable[[int], None]]:
         yield lambda line: progress.update(task, completed=source.tell(), line=line)
 
 
-def export_progress(
-    pages: "Iterable[list[Record]]", position: "ExportPosition"
-) -> "Generator[list[Record], None, None]":
-    """Yield the pages, and show a bar of the `position` that they advance."""
+@contextmanager
+def export_progress() -> "Iterator[Callable[[ExportCounts], None]]":
+    """A bar that shows how many partitions have been read. Yields the function that updates it."""
     with progress_bar(
         TextColumn("{task.fields[records]:,} records"),
         BarColumn(),
         TextColumn("{task.completed:.0f} of {task.total:.0f} partitions"),
     ) as progress:
-        task = progress.add_task("export", total=position.segments, records=position.records)
-        for page in pages:
-            progress.update(task, completed=position.next_segment - len(position.last_keys), records=position.records)
-            yield page
+        task = progress.add_task("export", visible=False)
+        yield lambda done: progress.update(
+            task, total=done.partitions, completed=done.partitions_done, records=done.records, visible=True
+        )

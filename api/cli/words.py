@@ -4,8 +4,8 @@ import os
 import re
 import string
 
+from ..escaping import escaped
 from .errors import CommandFailed, ExitCode
-from .escaping import escaped
 
 QUOTED = r"""(?:"(?:[^"\\]|\\.)*+"|\$'(?:[^'\\]|\\.)*+'|'[^']*+')"""
 """`$'…'` is how error messages quote a key for bash. It has the same escapes as `"…"`."""

@@ -17,10 +17,9 @@ import typer
 from ...api.cli.commands import (
     access,
     bench,
+    bulk,
     changes,
     cluster,
-    exporting,
-    importing,
     queries,
     records,
     scrub,
@@ -75,7 +74,7 @@ def run_shell(
 
 
 PARTS = (
-    *(module.app for module in (records, queries, transactions, watches, importing, exporting)),
+    *(module.app for module in (records, queries, transactions, watches, bulk)),
     shell_app,
     *(module.app for module in (cluster, changes, access, scrub, bench, serve, config, certs, dev, recover, upgrade)),
 )

@@ -1,6 +1,9 @@
-"""`export` and `import` with a real node: records at the limits are kept exactly."""
+"""Export and import with a real node, as commands and as a library."""
 
+import io
 import random
+import subprocess
+import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import date
@@ -11,6 +14,17 @@ import pytest
 from support.nodes import node_processes, running_nodes
 
 from ringhold import Client, Record, Set
+from ringhold.api.bulk import (
+    ExportInterrupted,
+    FileLayout,
+    Format,
+    ImportEvents,
+    ImportStop,
+    ImportStopped,
+    InvalidOptions,
+    export_file,
+    import_file,
+)
 from ringhold.api.limits import KIB, MIB
 from ringhold.node.cli.app import main
 
@@ -59,3 +73,104 @@ def test_records_beyond_the_limits_are_bad_lines(
     captured = capsys.readouterr()
     assert captured.out == "imported 1 record, 4 bad lines\n"
     assert sorted(line[:6] for line in captured.err.splitlines()) == ["line 2", "line 3", "line 4", "line 5"]
+
+
+@pytest.fixture
+def client(endpoint: str) -> Iterator[Client]:
+    """A client of the node, which has no records before and after the test."""
+    with Client(endpoint, timeout=60) as client:
+        client.delete_range(prefix="")
+        yield client
+        client.delete_range(prefix="")
+
+
+def numbered_rows(folder: Path, count: int) -> Path:
+    (folder / "rows.jsonl").write_text("".join(f'{{"id": {number}}}\n' for number in range(count)))
+    return folder / "rows.jsonl"
+
+
+def test_a_program_imports_a_table_and_exports_it(
+    client: Client, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    """It learns of bad lines, warnings and progress by its callbacks, and nothing is printed."""
+    (tmp_path / "cities.csv").write_text("name,people\nLyon,1\nLyon,500000\nRome,many\nBonn,330000\n")
+    client.set("other", "")
+    bad, warnings, progress = [], [], []
+    layout = FileLayout(keys=["name"], indexes=["people:number"], prefix=b"city/")
+    events = ImportEvents(bad_line=bad.append, warning=warnings.append)
+    assert import_file(client, tmp_path / "cities.csv", layout, events=events) == (3, 1, 1)
+    assert ([row.line for row in bad], len(warnings)) == ([4], 1)
+    assert [match.key for match in client.find("people", start=400_000)] == [b"city/Lyon"]
+    before = without_versions(list(client.scan(prefix="city/")))
+    assert export_file(client, tmp_path / "all.parquet", prefix="city/", on_progress=progress.append) == (2, 2, 2)
+    assert (progress[0].records, progress[-1].records) == (0, 2)
+    client.delete_range(prefix="")
+    assert import_file(client, str(tmp_path / "all.parquet")).stored == 2
+    assert without_versions(list(client.scan())) == before
+    assert capfd.readouterr() == ("", "")
+
+
+@pytest.mark.parametrize("form", [None, Format.CSV, Format.PARQUET])
+def test_a_program_uses_streams(client: Client, form: Format | None) -> None:
+    """They stay open."""
+    client.batch([Set(key, key) for key in "abc"])
+    stream = io.BytesIO()
+    assert export_file(client, stream, form=form, start="b", end="c").records == 1
+    client.delete_range(prefix="")
+    stream.seek(0)
+    assert import_file(client, stream, FileLayout(form)).stored == 1
+    assert (list(client.scan(keys_only=True)), stream.closed) == ([b"b"], False)
+
+
+def test_a_program_stops_and_resumes_an_import(client: Client, tmp_path: Path) -> None:
+    """The error says what was stored, and the counts of the second call are those of the whole file."""
+    file, layout, stop, notes = numbered_rows(tmp_path, 700), FileLayout(keys=["id"]), ImportStop(), []
+    with pytest.raises(ImportStopped) as raised:
+        import_file(client, file, layout, events=ImportEvents(progress=lambda _: stop.request()), stop=stop)
+    stopped = raised.value
+    assert (stopped.is_requested, stopped.error, stopped.stored, stopped.unknown) == (True, None, 500, [])
+    assert import_file(client, file, layout, resume=True, events=ImportEvents(note=notes.append)).stored == 700
+    assert (notes, client.count()) == (["resuming after line 500"], 700)
+
+
+def test_ctrl_c_reaches_a_program(client: Client, tmp_path: Path) -> None:
+    """An import does not take it for the end of the file. An export can be resumed after it."""
+
+    def interrupt(_: object) -> None:
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):  # the warning is raised while the row is read
+        import_file(
+            client, io.BytesIO(b'{"id": " a"}'), FileLayout(keys=["id"]), events=ImportEvents(warning=interrupt)
+        )
+    import_file(client, numbered_rows(tmp_path, 50), FileLayout(keys=["id"]))
+    with pytest.raises(ExportInterrupted, match="--resume"):
+        export_file(client, tmp_path / "all.csv", on_progress=lambda done: done.records == 50 and interrupt(done))
+    assert export_file(client, tmp_path / "all.csv", resume=True).records == 50
+    assert len((tmp_path / "all.csv").read_text().splitlines()) == 51
+
+
+def test_the_mistakes_of_a_program_are_typed_errors(client: Client, tmp_path: Path) -> None:
+    """None of them stores a record or leaves a file."""
+    file = numbered_rows(tmp_path, 3)
+    for layout in (FileLayout(keys="id"), FileLayout(keys=["id"], prefix="p"), FileLayout(trim=True), FileLayout("x")):
+        with pytest.raises(InvalidOptions):
+            import_file(client, file, layout)
+    with pytest.raises(ImportStopped, match="3 bad lines"):
+        import_file(client, file, bad_lines_max=3)
+    with pytest.raises(FileNotFoundError):
+        import_file(client, tmp_path / "missing.csv")
+    with pytest.raises(InvalidOptions, match="regular file"):
+        export_file(client, io.BytesIO(), resume=True)
+    with pytest.raises(InvalidOptions, match="either"):
+        export_file(client, tmp_path / "all.csv", prefix="a", end="b")
+    with pytest.raises(TypeError, match="prefx"):
+        export_file(client, tmp_path / "all.csv", prefx="a")
+    assert (client.count(), list(tmp_path.iterdir())) == (0, [file])
+
+
+def test_the_libraries_load_no_terminal_code() -> None:
+    """Neither the client nor import and export need the command line or a node."""
+    script = "import sys; from ringhold import Client; from ringhold.api.bulk import *; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", script], capture_output=True, check=True, text=True).stdout.split()
+    assert {"typer", "rich", "ringhold.api.cli", "ringhold.node", "ringhold.gossip"}.isdisjoint(loaded)

@@ -9,11 +9,11 @@ from zipfile import ZIP_DEFLATED, ZipFile, ZipInfo
 import openpyxl
 
 from ringhold import Record
+from ringhold.api.bulk.exporting import encoding_of, write_stream
 from ringhold.api.bulk.formats import Format
 from ringhold.api.bulk.layout import FileLayout
 from ringhold.api.bulk.reading import records_of
 from ringhold.api.bulk.rows import BadRow, ImportWarnings, NewRecord
-from ringhold.api.bulk.unloading import encoding_of, write_stream
 
 
 def exported(records: Sequence[Record], form: Format) -> bytes:

@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ...errors import InvalidRequest, Reason, error_for
+from ...escaping import escaped
 from ..errors import CommandFailed, ExitCode
-from ..escaping import escaped
 from ..options import ClientOptions, examples, with_client_options
 from ..output import OutputFormat
 from ..parsers import CommandGroup, accept_shared_options

@@ -8,10 +8,10 @@ from support.exports import assert_read_back, exported, imported
 
 from ringhold import Record
 from ringhold.api.bulk.checkpoints import CheckpointFile, ExportPosition, ImportPosition
+from ringhold.api.bulk.errors import InvalidOptions
 from ringhold.api.bulk.formats import EXPORT_FORMATS, Format
 from ringhold.api.bulk.layout import FileLayout
 from ringhold.api.bulk.rows import BadRow, RowError
-from ringhold.api.cli.errors import CommandFailed
 
 ENCODINGS = (None, None, None, "utf-8", "utf-16", "latin-1", "ascii", "utf-32")
 
@@ -38,9 +38,9 @@ def check(data: bytes) -> None:
         assert_read_back([record], choices.pick(EXPORT_FORMATS))
     else:
         content = choices.json_text(CHECKPOINT)
-        with suppress(CommandFailed):
+        with suppress(InvalidOptions):
             CheckpointFile(path=Path("state"), task={"a": "b"}, kind=ImportPosition).decode(content)
-        with suppress(CommandFailed):
+        with suppress(InvalidOptions):
             CheckpointFile(path=Path("state"), task={"a": "b"}, kind=ExportPosition).decode(content)
 
 

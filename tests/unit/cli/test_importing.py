@@ -18,7 +18,7 @@ from support.fake_server import FakeCluster, Fault, fake_cluster
 from support.nodes import wait_until
 
 from ringhold.api.bulk import loading, repeated_keys
-from ringhold.api.bulk.import_run import BadLines, load_records, partial_result_text
+from ringhold.api.bulk.importing import BadLines, load_records, partial_result_text
 from ringhold.api.bulk.loading import Loader, line_ranges
 from ringhold.api.bulk.rows import NewRecord
 from ringhold.api.errors import RingholdError, error_for
@@ -180,7 +180,7 @@ def test_an_early_end_accounts_for_every_line(monkeypatch: pytest.MonkeyPatch) -
     with Loader(
         client=client, leaders=[None], on_rejected=lambda row: None, on_complete=lambda line, _: complete.append(line)
     ) as loader:
-        line = load_records(records, loader, BadLines(20), lambda _: None)
+        line = load_records(records, loader, BadLines(20, print), lambda _: None)
         text = partial_result_text(loader, line)
     found = re.fullmatch(
         r"(\d+) records were stored, none after line (\d+); not stored: lines 13, 16-18(.*); "

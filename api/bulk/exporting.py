@@ -1,4 +1,4 @@
-"""Reads the records of an export and writes them. See docs/decisions/0052-exports-scan-segments.md.
+"""An export: reads records and writes them to a file. See docs/decisions/0052-exports-scan-segments.md.
 
 Each partition is scanned on its own, at its leader, so that no node merges pages or passes them on.
 """
@@ -8,19 +8,23 @@ import shutil
 import tempfile
 from collections.abc import Callable, Generator, Iterable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from contextlib import suppress
+from contextlib import closing, nullcontext, suppress
 from pathlib import Path
-from typing import BinaryIO, NamedTuple
+from typing import BinaryIO, NamedTuple, TypedDict, Unpack, cast
 
 from .. import system
-from ..cli.errors import CommandFailed
+from ..arguments import Text, to_bytes
 from ..client import Client, Record, Results
 from ..durability import sync_folder
 from ..errors import InvalidRequest, Reason, RingholdError, number_in
+from ..keys import prefix_end
 from ..limits import MIB
 from .checkpoints import CheckpointFile, ExportPosition, cannot_resume
-from .formats import PARTIAL_SUFFIX, Format
+from .errors import BulkError, ExportInterrupted, ExportStopped, InvalidOptions
+from .formats import EXPORT_FORMATS, PARTIAL_SUFFIX, STANDARD_STREAM, Format, format_of
 from .record_fields import CSV_HEADER, csv_lines, json_lines, json_lines_for_terminal
+
+CHECKPOINT_SUFFIX = ".export-state"
 
 PAGE_RECORDS = 1_000
 PAGES_IN_FLIGHT_MAX = 6
@@ -31,6 +35,102 @@ CHECKPOINT_INTERVAL_BYTES = 8 * MIB
 
 UNFINISHED_LINE = b'"this export is unfinished\n'
 """The end of a stream that failed. It is valid neither as JSON nor as CSV."""
+
+
+class ExportCounts(NamedTuple):
+    """How far an export has come."""
+
+    records: int
+    partitions_done: int
+    partitions: int
+
+
+class ExportedKeys(TypedDict, total=False):
+    """Either the keys with a `prefix`, or those with start <= key < end."""
+
+    prefix: Text | None
+    start: Text | None
+    end: Text | None
+
+
+def export_file(
+    client: Client,
+    file: str | os.PathLike[str] | BinaryIO,
+    *,
+    form: Format | None = None,
+    resume: bool = False,
+    on_progress: Callable[[ExportCounts], object] = lambda _counts: None,
+    on_note: Callable[[str], object] = lambda _text: None,
+    **keys: Unpack[ExportedKeys],
+) -> ExportCounts:
+    """Write all records, or those with a `prefix` or from `start` up to `end`, so that `import_file` restores them.
+
+    The records are in no particular order, and are no snapshot. `file` is a path, whose suffix says the format, or a
+    binary stream, which gets JSON Lines; `form` overrides both. A regular file is replaced only when the export is
+    complete, and `resume` continues an unfinished one. `on_note` is told where, and `on_progress` of each page.
+
+    Raises InvalidOptions, OSError, and BulkError if another export writes the file. While a regular file is written,
+    an error of the client becomes ExportStopped, and Ctrl-C ExportInterrupted. At other times they are raised as they
+    are, and a stream then can't be imported without an error.
+    """
+    start, end = selected_range(keys)
+    name = os.fspath(file) if isinstance(file, str | os.PathLike) else STANDARD_STREAM
+    form = format_of(name, form, EXPORT_FORMATS)
+    is_regular = isinstance(file, str | os.PathLike) and not is_stream(name)
+    if resume and not is_regular:
+        raise InvalidOptions("--resume needs a regular file")
+    topology = client.admin.topology()
+    position = ExportPosition(len(topology.partitions))
+
+    def counts() -> ExportCounts:
+        return ExportCounts(position.records, position.next_segment - len(position.last_keys), position.segments)
+
+    def pages() -> Generator[list[Record], None, None]:
+        on_progress(counts())
+        with closing(segment_pages(client, start, end, position)) as scanned:
+            for page in scanned:
+                on_progress(counts())
+                yield page
+
+    if not is_regular:
+        with open(file, "wb") if isinstance(file, str | os.PathLike) else nullcontext(file) as stream:
+            with closing(pages()) as scanned:
+                write_stream(scanned, encoding_of(form, str(getattr(stream, "name", ""))), stream)
+            stream.flush()
+        return counts()
+    path = Path(name).resolve()
+    task = {"the cluster": topology.cluster_id, "the format": form, "the selection": repr((start, end))}
+    checkpoint = CheckpointFile(path=path.with_name(path.name + CHECKPOINT_SUFFIX), task=task, kind=ExportPosition)
+    with closing(ExportFile(path=path, encoding=encoding_of(form, name), checkpoint=checkpoint)) as target:
+        if resume:
+            saved = checkpoint.load()
+            on_note(f"resuming after {saved.records} records" if saved else "nothing to resume")
+            position = saved or position
+        try:
+            with closing(pages()) as scanned:
+                target.write(scanned, position)
+        except RingholdError as error:
+            raise ExportStopped(error, target.advice()) from error
+        except KeyboardInterrupt as error:
+            raise ExportInterrupted(f"interrupted; {target.advice()}") from error
+    return counts()
+
+
+def selected_range(keys: ExportedKeys) -> tuple[bytes, bytes | None]:
+    """The start and the end. Raises TypeError and InvalidOptions."""
+    if keys.keys() - ExportedKeys.__optional_keys__:  # a misspelt prefix would select all records
+        raise TypeError(f"export_file() takes `prefix`, `start` and `end`, but got {sorted(keys)}")
+    given = {name: to_bytes(name, cast("Text", key)) for name, key in keys.items() if key is not None}
+    if "prefix" not in given:
+        return given.get("start", b""), given.get("end")
+    if len(given) > 1:
+        raise InvalidOptions("give either --prefix, or --from and --to")
+    return given["prefix"], prefix_end(given["prefix"]) or None
+
+
+def is_stream(file: str) -> bool:
+    """Whether a path is a pipe or a device, which can be neither replaced nor continued."""
+    return os.path.exists(file) and not os.path.isfile(file)
 
 
 class ExportEncoding(NamedTuple):
@@ -133,7 +233,7 @@ class ExportFile:
     """Writes an export under another name, and renames it when it is complete. Its methods raise OSError."""
 
     def __init__(self, *, path: Path, encoding: ExportEncoding, checkpoint: CheckpointFile[ExportPosition]) -> None:
-        """Raises CommandFailed if another export writes the same file."""
+        """Raises BulkError if another export writes the same file."""
         self._path = path
         self._encoding = encoding
         self._checkpoint = checkpoint
@@ -146,7 +246,7 @@ class ExportFile:
             system.lock_file(self._file.fileno())
         except BlockingIOError as error:
             self._file.close()
-            raise CommandFailed(f"another export is writing {path}") from error
+            raise BulkError(f"another export is writing {path}") from error
 
     def close(self) -> None:
         """Release the lock. An unfinished file stays if it can be resumed."""
@@ -158,7 +258,7 @@ class ExportFile:
     def write(self, pages: Iterable[list[Record]], position: ExportPosition) -> None:
         """Continue at `position`, which `pages` advance, and finish the file.
 
-        Raises CommandFailed if the file does not have what `position` says, and the errors of `pages`.
+        Raises BulkError if the file does not have what `position` says, and the errors of `pages`.
         """
         if os.fstat(self._file.fileno()).st_size < position.size:
             raise cannot_resume(f"{self._partial_path} was removed or shortened")
@@ -176,6 +276,11 @@ class ExportFile:
                 self._save(position)
         self._save(position)
         self._finish()
+
+    def advice(self) -> str:
+        """What an export that has ended early has left."""
+        can_resume = self._checkpoint.path.exists()
+        return "the export is unfinished: add --resume to continue it" if can_resume else "nothing was exported"
 
     def _save(self, position: ExportPosition) -> None:
         sync(self._file)

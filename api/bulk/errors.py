@@ -1,0 +1,43 @@
+"""Why an import or an export has failed."""
+
+from collections.abc import Sequence
+
+from ..errors import RingholdError
+
+
+class BulkError(Exception):
+    """An import or an export has failed."""
+
+
+class InvalidOptions(BulkError, ValueError):
+    """The options don't fit each other, the file or its checkpoint. Nothing was stored or exported."""
+
+
+class ImportStopped(BulkError):
+    """An import has ended early: by the client's `error`, on request, or because of the content of the file.
+
+    This call has `stored` records. Of the lines that it has read, those in `not_stored` were not stored, and those in
+    `unknown` may be. It is safe to repeat the import.
+    """
+
+    error: RingholdError | None = None
+    is_requested = False
+    stored = 0
+    not_stored: Sequence[int] = ()
+    unknown: Sequence[int] = ()
+
+
+class ExportStopped(BulkError):
+    """An export to a regular file has ended early by the client's `error`. `advice` says whether it can be resumed."""
+
+    def __init__(self, error: RingholdError, advice: str) -> None:
+        super().__init__(error, advice)
+        self.error = error
+        self.advice = advice
+
+    def __str__(self) -> str:
+        return f"{self.error}; {self.advice}"
+
+
+class ExportInterrupted(KeyboardInterrupt):
+    """Ctrl-C has ended an export to a regular file. The message says whether it can be resumed."""

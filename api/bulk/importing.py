@@ -1,0 +1,292 @@
+"""An import: reads a file from its start or from a checkpoint, and accounts for every line."""
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass, field
+from itertools import dropwhile
+from pathlib import Path
+from typing import BinaryIO, NamedTuple
+
+from ..client import Client
+from .checkpoints import CheckpointFile, ImportPosition
+from .errors import ImportStopped, InvalidOptions
+from .formats import STANDARD_STREAM
+from .layout import FileLayout
+from .loading import WINDOW_RECORDS_MIN, Loader, line_ranges
+from .reading import records_of
+from .repeated_keys import RepeatedKeys
+from .rows import BadRow, ImportWarnings, NewRecord, RowError, counted, quoted_names
+
+CHECKPOINT_SUFFIX = ".import-state"
+
+
+class ImportCounts(NamedTuple):
+    """Of the `stored` rows of a file, `replaced` were overwritten by a later one."""
+
+    stored: int
+    replaced: int
+    bad_lines: int
+
+
+class ImportEvents(NamedTuple):
+    """The functions that an import calls, in the thread of its caller.
+
+    `progress` gets the last line that was read, every few thousand rows. `bad_line` gets the first `bad_lines_max`
+    rows that are skipped. `warning` gets what may be a mistake in the file, and `note` what becomes of the checkpoint.
+    """
+
+    progress: Callable[[int], object] = lambda _line: None
+    bad_line: Callable[[BadRow], object] = lambda _row: None
+    warning: Callable[[str], object] = lambda _text: None
+    note: Callable[[str], object] = lambda _text: None
+
+
+@dataclass(slots=True)
+class BadLines:
+    """The bad lines of an import. The first `allowed` ones are passed to `show`.
+
+    `fields` are the field names of the first line without a key. `fatal` is a problem with the whole file.
+    """
+
+    allowed: int
+    show: Callable[[BadRow], object]
+    lines: list[int] = field(default_factory=list)
+    rejected_keys: list[bytes] = field(default_factory=list)
+    fields: tuple[str, ...] = ()
+    fatal: str = ""
+
+    def report(self, row: BadRow) -> None:
+        self.lines.append(row.line)
+        if row.key is not None:
+            self.rejected_keys.append(row.key)
+        self.fields = self.fields or row.fields
+        if len(self.lines) <= self.allowed:
+            self.show(row)
+
+    @property
+    def is_limit_reached(self) -> bool:
+        return len(self.lines) >= self.allowed
+
+    def stop_reason(self) -> str:
+        fields = f"; the fields of the first one are {quoted_names(self.fields)}" if self.fields else ""
+        others = f"; the others are {line_ranges(self.lines[self.allowed :])}" if len(self.lines) > self.allowed else ""
+        return f"stopped after {counted(len(self.lines), 'bad line')} (see --bad-lines-max){others}{fields}"
+
+
+class ImportStop:
+    """Ends one import early. After the first request it reads no more rows, after the second it waits for no response.
+
+    `on_stopping` is called when the import has stopped reading, and stores the rows that it has read.
+    """
+
+    def __init__(self, on_stopping: Callable[[], object] = lambda: None) -> None:
+        self.requests = 0
+        self._on_stopping = on_stopping
+        self._is_storing = False
+
+    def request(self) -> None:
+        """Any thread may call it. It takes effect after the row that is being read."""
+        self.requests += 1
+
+    def handle_signal(self, *_: object) -> None:
+        """A request as a handler for SIGINT, which also ends a read that blocks.
+
+        It raises KeyboardInterrupt only while the import neither sends nor awaits batches, so that no response is lost.
+        """
+        self.request()
+        if not self._is_storing:
+            self._is_storing = True
+            raise KeyboardInterrupt
+
+    @contextmanager
+    def storing(self, records: Iterator[NewRecord | BadRow]) -> Iterator[Iterator[NewRecord | BadRow]]:
+        """For the import: the records until the end of the file or a request, which the block stores."""
+
+        def read() -> Iterator[NewRecord | BadRow]:
+            while not self.requests:
+                try:
+                    self._is_storing = False
+                    record = next(records, None)
+                    self._is_storing = True
+                except KeyboardInterrupt:
+                    if not self._is_storing:  # not from `handle_signal`
+                        raise
+                    break
+                if record is None:
+                    return
+                yield record
+            self._on_stopping()
+
+        self._is_storing = True
+        try:
+            yield read()
+        finally:
+            self._is_storing = False
+
+
+def import_file(
+    client: Client,
+    file: str | os.PathLike[str] | BinaryIO,
+    layout: FileLayout | None = None,
+    *,
+    resume: bool = False,
+    bad_lines_max: int = 20,
+    events: ImportEvents | None = None,
+    stop: ImportStop | None = None,
+) -> ImportCounts:
+    """Store the records of an export or, with `layout.keys`, the rows of any table. The last row of a key wins.
+
+    `file` is a path, or a binary stream, which has JSON unless `layout.form` says otherwise. Invalid rows are skipped
+    and counted, and `bad_lines_max` of them end the import. A checkpoint is kept next to a regular file, and `resume`
+    continues there. The counts are those of the whole file.
+
+    Raises ImportStopped if it ends early. Before anything is stored it may raise InvalidOptions, another BulkError if
+    the checkpoint can't be read, OSError if the file can't be opened, and RingholdError if no node responds.
+    """
+    if bad_lines_max < 1:
+        raise InvalidOptions("--bad-lines-max is at least 1")
+    with ExitStack() as opened:
+        if isinstance(file, str | os.PathLike):
+            layout = (layout or FileLayout()).checked(os.fspath(file))
+            file = opened.enter_context(open(file, "rb"))
+        else:
+            layout = (layout or FileLayout()).checked(STANDARD_STREAM)
+        events = events or ImportEvents()
+        run = ImportRun(client=client, source=file, layout=layout, bad_lines_max=bad_lines_max, events=events)
+        if resume:
+            run.resume()
+        return run.run(stop or ImportStop())
+
+
+def regular_path_of(source: BinaryIO) -> str | None:
+    """The path of a regular file that is read from its start. None for other streams, also for stdin."""
+    name = getattr(source, "name", None)
+    if not isinstance(name, str) or not os.path.isfile(name) or source.tell():
+        return None
+    return name if os.path.samestat(os.stat(name), os.fstat(source.fileno())) else None
+
+
+class ImportRun:
+    """Imports `source`. Only a regular file has checkpoints."""
+
+    def __init__(
+        self, *, client: Client, source: BinaryIO, layout: FileLayout, bad_lines_max: int, events: ImportEvents
+    ) -> None:
+        """Raises RingholdError."""
+        topology = client.admin.topology()
+        self._client = client
+        self._source = source
+        self._layout = layout
+        self._leaders = [partition.leader for partition in topology.partitions] or [None]
+        self._events = events
+        self._bad = BadLines(bad_lines_max, events.bad_line)
+        self._start = self._saved = ImportPosition()
+        self._checkpoint: CheckpointFile[ImportPosition] | None = None
+        if file := regular_path_of(source):
+            status = os.fstat(source.fileno())
+            task = {
+                "the cluster": topology.cluster_id,
+                "the size or the time of the file": f"{status.st_size} {status.st_mtime_ns}",
+                "the release or one of the options": repr(layout),
+            }
+            path = Path(os.path.realpath(file) + CHECKPOINT_SUFFIX)
+            self._checkpoint = CheckpointFile(path=path, task=task, kind=ImportPosition)
+
+    def resume(self) -> None:
+        """Let `run` begin after the checkpoint, if there is one. Raises BulkError."""
+        if self._checkpoint is None:
+            raise InvalidOptions("--resume needs a regular file")
+        saved = self._checkpoint.load()
+        self._events.note(f"resuming after line {saved.line}" if saved else "nothing to resume")
+        self._start = self._saved = saved or ImportPosition()
+
+    def run(self, stop: ImportStop) -> ImportCounts:
+        """Return the counts of the whole file. Raises ImportStopped if it ends early or a record was not stored."""
+        if not self._start.line:
+            self._change_checkpoint(CheckpointFile.remove)
+        warnings = ImportWarnings(self._events.warning)
+        with closing(RepeatedKeys(warnings)) as keys:
+            with closing(records_of(self._source, self._layout, warnings)) as records:
+                end = self._load(keys.observe(records), stop)
+            self._change_checkpoint(CheckpointFile.remove)
+            return ImportCounts(end.stored, min(end.stored, keys.report(self._bad.rejected_keys)), end.bad_lines)
+
+    def _load(self, records: Iterator[NewRecord | BadRow], stop: ImportStop) -> ImportPosition:
+        bad, rest = self._bad, dropwhile(lambda record: record.line <= self._start.line, records)
+        loader = Loader(
+            client=self._client,
+            leaders=self._leaders,
+            on_rejected=bad.report,
+            on_complete=self._save,
+            is_aborted=lambda: stop.requests > 1,
+        )
+        with loader, stop.storing(rest) as until_stopped:
+            line = load_records(until_stopped, loader, bad, self._events.progress)
+            if loader.error or stop.requests or bad.fatal or bad.is_limit_reached:
+                raise self._stopped(loader, line, is_requested=bool(stop.requests) and not loader.error)
+        return self._position(line, loader.stored)
+
+    def _position(self, line: int, stored: int) -> ImportPosition:
+        bad_lines = sum(each <= line for each in self._bad.lines)
+        return ImportPosition(line, self._start.stored + stored, self._start.bad_lines + bad_lines)
+
+    def _save(self, line: int, stored: int) -> None:
+        if self._start.stored + stored >= WINDOW_RECORDS_MIN:  # fewer are repeated in no time
+            self._saved = self._position(line, stored)
+            self._change_checkpoint(lambda checkpoint: checkpoint.save(self._saved))
+
+    def _change_checkpoint(self, change: Callable[[CheckpointFile[ImportPosition]], None]) -> None:
+        """A file in a folder that can't be written is imported without checkpoints."""
+        if self._checkpoint is None:
+            return
+        try:
+            change(self._checkpoint)
+        except OSError as error:
+            self._events.note(f"can't write {self._checkpoint.path}, so --resume will not work: {error.strerror}")
+            self._checkpoint = None
+
+    def _stopped(self, loader: Loader, line: int, *, is_requested: bool) -> ImportStopped:
+        reason = loader.error or ("interrupted" if is_requested else self._bad.fatal or self._bad.stop_reason())
+        if self._checkpoint is not None and self._saved.line and not self._bad.fatal:
+            result = f"{partial_result_text(loader, line)}; add --resume to continue after line {self._saved.line}"
+        elif loader.stored or loader.unknown:
+            result = f"{partial_result_text(loader, line)}; it is safe to repeat the import"
+        else:
+            result = "nothing was stored"
+        stopped = ImportStopped(f"{reason}; {result}")
+        stopped.error, stopped.is_requested, stopped.stored = loader.error, is_requested, loader.stored
+        stopped.not_stored, stopped.unknown = sorted(loader.not_stored), sorted(loader.unknown)
+        return stopped
+
+
+def load_records(
+    records: Iterator[NewRecord | BadRow], loader: Loader, bad: BadLines, progress: Callable[[int], object]
+) -> int:
+    """Store all valid records and return the number of the last line that was read. Stops at the first other error."""
+    line = 0
+    try:
+        for record in records:
+            line = record.line
+            if isinstance(record, BadRow):
+                bad.report(record)
+            elif loader.add(record):
+                progress(line)
+            if loader.error or bad.is_limit_reached:
+                break
+    except RowError as error:
+        bad.fatal = str(error)
+    loader.end_window(line)
+    loader.wait_for_answers()
+    return line
+
+
+def partial_result_text(loader: Loader, line: int) -> str:
+    """What was stored by an import that ended early. `line` is the last line that was read."""
+    stored = "1 record was stored" if loader.stored == 1 else f"{loader.stored} records were stored"
+    parts = [stored + (f", none after line {line}" if line else "")]
+    if loader.not_stored:
+        parts.append(f"not stored: lines {line_ranges(loader.not_stored)}")
+    if loader.unknown:
+        parts.append(f"outcome unknown: lines {line_ranges(loader.unknown)}")
+    return "; ".join(parts)
