@@ -222,7 +222,7 @@ class KeyNotFound(RingholdError, KeyError):
 
     @property
     def behind_ms(self) -> int | None:
-        """See `Record.behind_ms`."""
+        """How far behind the replica of a stale read may have been. None if it is unknown, 0 if it is not stale."""
         return number_in(self.details, "behind_ms") if self.stale else 0
 
 

@@ -95,4 +95,4 @@ def add_resolved_changes(change: Any, resolution: Any) -> None:
         return tuple(resolved(each.version, each.existed) for each in resolution.results)
 
     change.__new__ = staticmethod(update_wrapper(create, change.__init__))
-    resolution.changes = property(changes)
+    resolution.changes = property(changes, doc="Deprecated: use `results`.")

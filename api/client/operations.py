@@ -57,6 +57,7 @@ class Get:
     consistency: Consistency = "linearizable"
 
     def fill(self, request: kv_pb2.GetRequest) -> None:
+        """Writes the operation into its empty request. The client calls it."""
         request.key = to_bytes("key", self.key)
         request.consistency = consistency_of(self.consistency)
 
@@ -92,6 +93,7 @@ class Set(Conditional, Generic[Written_co]):
     keep_ttl: bool = field(default=False, kw_only=True)
 
     def fill(self: "Set", request: kv_pb2.SetRequest) -> None:
+        """Writes the operation into its empty request. The client calls it."""
         fill_set(request, self.key, self.value, self.indexes, self.ttl, self.keep_ttl)
 
 
@@ -106,6 +108,7 @@ class Delete(Conditional):
     anchor: int | None = None
 
     def fill(self, request: kv_pb2.DeleteRequest) -> None:
+        """Writes the operation into its empty request. The client calls it."""
         request.key = to_bytes("key", self.key)
 
 
@@ -122,6 +125,7 @@ class Increment(Conditional):
     ttl: Duration | None = field(default=None, kw_only=True)
 
     def fill(self, request: kv_pb2.IncrementRequest) -> None:
+        """Writes the operation into its empty request. The client calls it."""
         request.key = to_bytes("key", self.key)
         if not NUMBER_MIN <= check_int("by", self.by) <= NUMBER_MAX:
             raise InvalidRequest(Reason.ARGUMENT_INVALID, f"by is {self.by}, it must fit into 64 bits")
@@ -143,6 +147,7 @@ class Touch(Conditional):
     anchor: int | None = None
 
     def fill(self, request: kv_pb2.TouchRequest) -> None:
+        """Writes the operation into its empty request. The client calls it."""
         request.key = to_bytes("key", self.key)
         request.ttl_ms = 0 if self.ttl is None else to_ttl_ms(self.ttl)
 

@@ -197,7 +197,7 @@ class AsyncElection:
 
     @property
     def is_leader(self) -> bool:
-        """See `AsyncLock.is_held`. A candidate that has lost its leadership resigns before it campaigns again."""
+        """Whether this candidate leads. One that has lost its leadership resigns before it campaigns again."""
         return self.lock.is_held
 
     async def campaign(self, name: Text, wait: Duration | None = None) -> Holder | None:
@@ -215,7 +215,7 @@ class AsyncElection:
 
 
 class AsyncCounter:
-    """A number of 64 bits. Each addition is one command, which counts once even if it is retried (P3).
+    """A number of 64 bits. Each addition is one command, which counts once even if it is retried.
 
     It has no holder, so a client that pauses affects no other.
     """

@@ -714,7 +714,7 @@ class Transaction:
         self._parts = TransactRequest()
 
     def when(self, *comparisons: Compare) -> Self:
-        """Adds comparisons."""
+        """Adds comparisons, all of which must hold for the operations of `then`."""
         self._parts.when.extend([comparison_of(each) for each in comparisons])
         return self
 

@@ -39,15 +39,19 @@ class RecordMapping(MutableMapping[str, Decoded]):
         return self.view.count()
 
     def items(self) -> ItemsView[str, Decoded]:
+        """The keys with their values. Iterating scans the records page by page."""
         return ScannedItems(self)
 
     def values(self) -> ValuesView[Decoded]:
+        """The values in the order of their keys. Iterating scans the records page by page."""
         return ScannedValues(self)
 
     def clear(self) -> None:
+        """Removes all records of the view, page by page."""
         self.view.delete_range(prefix=b"")
 
     def setdefault(self, key: str, default: Any = None) -> Any:
+        """Returns the value of `key`. If there is none, atomically stores `default` and returns it."""
         while (found := self.view.get(encoded(key), default=None)) is None:
             try:
                 self.view.set(encoded(key), default, if_absent=True)
@@ -57,6 +61,7 @@ class RecordMapping(MutableMapping[str, Decoded]):
         return found.value
 
     def pop(self, key: str, default: Any = NoDefault.NO_DEFAULT) -> Any:
+        """Atomically removes `key` and returns its value. Without one, returns `default` or raises KeyError."""
         _, previous = self.view.client.delete(self.view.key(encoded(key)), return_previous=True)
         if previous is not None:
             return self.view.codec.decode(previous.value)

@@ -198,7 +198,7 @@ class Election:
 
     @property
     def is_leader(self) -> bool:
-        """See `Lock.is_held`. A candidate that has lost its leadership resigns before it campaigns again."""
+        """Whether this candidate leads. One that has lost its leadership resigns before it campaigns again."""
         return self.lock.is_held
 
     def campaign(self, name: Text, wait: Duration | None = None) -> Holder | None:
@@ -216,7 +216,7 @@ class Election:
 
 
 class Counter:
-    """A number of 64 bits. Each addition is one command, which counts once even if it is retried (P3).
+    """A number of 64 bits. Each addition is one command, which counts once even if it is retried.
 
     It has no holder, so a client that pauses affects no other.
     """

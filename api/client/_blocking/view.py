@@ -55,7 +55,7 @@ class View(Generic[Decoded]):
         return f"<View of {format_key(self.prefix)} in {self.client!r}>"
 
     def namespace(self, prefix: Text) -> "View[Decoded]":
-        """The view of a longer prefix."""
+        """Returns the view of the keys in this one that begin with `prefix`, with the same codec."""
         return View(client=self.client, prefix=self.prefix + to_bytes("prefix", prefix), codec=self.codec)
 
     @overload
@@ -65,11 +65,11 @@ class View(Generic[Decoded]):
     def with_codec(self, codec: CodecName) -> "View[Any]": ...
 
     def with_codec(self, codec: Codec[Any] | CodecName) -> "View[Any]":
-        """The same records with another codec."""
+        """Returns a view of the same records with another codec: "bytes", "text", "json", "msgpack", or a `Codec`."""
         return View(client=self.client, prefix=self.prefix, codec=codec_of(codec))
 
     def key(self, key: Text) -> bytes:
-        """The whole key, for methods that only the client has."""
+        """Returns `key` with the prefix of the view, for methods that only the client has."""
         return self.prefix + to_bytes("key", key)
 
     @overload
@@ -79,26 +79,33 @@ class View(Generic[Decoded]):
     def get(self, key: Text, *, default: Other, **options: Unpack[ReadOptions]) -> Record[Decoded] | Other: ...
 
     def get(self, key: Text, *, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[ReadOptions]) -> Any:
+        """Returns the record of `key` with its decoded value. Without one, returns `default` or raises KeyNotFound."""
         found = self.client.get(self.key(key), default=default, **options)
         return default if found is default else self._record(found)
 
     def exists(self, key: Text, **options: Unpack[ReadOptions]) -> bool:
+        """Returns whether `key` has a record in the view."""
         return self.client.exists(self.key(key), **options)
 
     def get_many(self, keys: Iterable[Text], **options: Unpack[ReadOptions]) -> list[Record[Decoded] | None]:
+        """Returns the record of each key with its decoded value, or None, in the order of the keys."""
         records = self.client.get_many(map(self.key, check_keys(keys)), **options)
         return [None if each is None else self._record(each) for each in records]
 
     def set(self, key: Text, value: Decoded, indexes: Indexes | None = None, **options: Unpack[SetOptions]) -> int:
+        """Stores the encoded `value` under `key`, and returns the new version. See `Client.set` for options."""
         return self.client.set(self.key(key), self.codec.encode(value), indexes, **options)
 
     def delete(self, key: Text, **options: Unpack[DeleteOptions]) -> int:
+        """Removes `key`. Returns the version of the removal, or 0 if the key did not exist."""
         return self.client.delete(self.key(key), **options)
 
     def increment(self, key: Text, by: int = 1, **options: Unpack[IncrementOptions]) -> int:
+        """Adds `by` to the number under `key`, and returns the new number. The codec is not used."""
         return self.client.increment(self.key(key), by, **options)
 
     def touch(self, key: Text, ttl: Duration | None, **options: Unpack[MutationOptions]) -> int:
+        """Lets the record of `key` expire after `ttl` from now, or never if it is None. Returns its version."""
         return self.client.touch(self.key(key), ttl, **options)
 
     @overload
@@ -131,7 +138,10 @@ class View(Generic[Decoded]):
         indexes: Indexes | Callable[[Decoded], Indexes] | None = None,
         **options: Unpack[UpdateOptions],
     ) -> Decoded:
-        """`function` may change its argument, and return it: each call gets an object of its own."""
+        """Replaces the decoded value of `key` by `function(value)` like `Client.update`, and returns the new one.
+
+        `function` may change its argument, and return it: each call gets an object of its own.
+        """
         whole_key = self.key(key)
         new: Any = None
 
@@ -152,7 +162,10 @@ class View(Generic[Decoded]):
         request_id: bytes | None = None,
         timeout: Duration | None = None,
     ) -> list[Record[Decoded] | int | RingholdError]:
-        """A value that can't be decoded gives InvalidRequest as its result, so that the other results are not lost."""
+        """Executes operations with the keys and values of the view, and returns one result for each.
+
+        A value that can't be decoded gives InvalidRequest as its result, so that the other results are not lost.
+        """
         whole = [whole_operation(self, each) for each in operations]
         results: list[Record[Decoded] | int | RingholdError] = []
         for result in self.client.batch(whole, request_id=request_id, timeout=timeout):
@@ -164,23 +177,26 @@ class View(Generic[Decoded]):
         return results
 
     def transact(self) -> "ViewTransaction[Decoded]":
-        """The hash tag may be in the prefix, or in the keys."""
+        """Begins a transaction on keys of the view. Their hash tag may be in the prefix, or in the keys."""
         return ViewTransaction(self, self._record)
 
     def scan(self, **options: Unpack[ScanOptions]) -> Results[Record[Decoded]]:
+        """Returns the records of the view in the order of their keys. See `Client.scan` for options."""
         self._select(options)
         return self.client.scan(keys_only=False, **options).converted(self._record)
 
     def keys(self, **options: Unpack[ScanOptions]) -> Results[bytes]:
-        """A scan that returns only the keys."""
+        """Returns the keys of the view in their order. It takes the options of `scan`."""
         self._select(options)
         return self.client.scan(keys_only=True, **options).converted(lambda key: key.removeprefix(self.prefix))
 
     def count(self, **options: Unpack[RangeOptions]) -> int:
+        """Returns the number of records in the view, or in a `prefix` or a range of it."""
         self._select(options)
         return self.client.count(**options)
 
     def delete_range(self, *, dry_run: bool = False, **options: Unpack[RangeOptions]) -> int:
+        """Removes the records in a `prefix` or a range of the view, and returns their number. prefix="" is all."""
         start, end = options.get("start"), options.get("end")
         delete_range_request(options.get("prefix"), start, end, dry_run)  # checks it before the namespace fills it in
         self._select(options)
@@ -189,14 +205,20 @@ class View(Generic[Decoded]):
     def find(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[FindOptions]
     ) -> Matches[Record[Decoded]]:
-        """All namespaces share the indexes. The matches of others are fetched, too, and are left out here."""
+        """Finds the records of the view in index `name`, like `Client.find`.
+
+        All namespaces share the indexes. The matches of others are fetched, too, and are left out here.
+        """
         token = options.pop("page_token", None)
         return self.client.find(name, value, with_records=True, **options).within(self.prefix, token, self._match)
 
     def count_matches(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]
     ) -> int:
-        """With a prefix, the keys of all matches are fetched, because the nodes would count those of others, too."""
+        """Returns the number of matches that `find` has.
+
+        With a prefix, the keys of all matches are fetched, because the nodes would count those of others, too.
+        """
         if not self.prefix:
             return self.client.count_matches(name, value, **options)
         count = 0
@@ -211,6 +233,7 @@ class View(Generic[Decoded]):
         prefix: Text | None = None,
         **options: Unpack[WatchOptions],
     ) -> Watch[Decoded]:
+        """Watches a `key`, a `prefix` or an `index` entry within the view, or all of it. See `Client.watch`."""
         only = selector("key", key, prefix, options.get("index"))
         if prefix is not None or (only is None and options.get("index") is None):
             prefix = self.key(b"" if prefix is None else prefix)
@@ -256,19 +279,22 @@ class ViewTransaction(Generic[Decoded]):
         self._whole = view.client.transact()
 
     def when(self, *comparisons: Compare[Any]) -> Self:
-        """A value is compared as the bytes that the codec makes of it."""
+        """Adds comparisons. A value is compared as the bytes that the codec makes of it."""
         self._whole.when(*[whole_operation(self._view, each) for each in comparisons])
         return self
 
     def then(self, *operations: Get | Set[Decoded] | Delete | Increment | Touch) -> Self:
+        """Adds operations for the case that all comparisons hold."""
         self._whole.then(*[whole_operation(self._view, each) for each in operations])
         return self
 
     def otherwise(self, *operations: Get | Set[Decoded] | Delete | Increment | Touch) -> Self:
+        """Adds operations for the case that a comparison does not hold."""
         self._whole.otherwise(*[whole_operation(self._view, each) for each in operations])
         return self
 
     def commit(self, **options: Unpack[CommitOptions]) -> TransactionResult[Decoded]:
+        """Executes the transaction like `Transaction.commit`, and decodes the records that it has read."""
         done = self._whole.commit(**options)
         try:
             results = [self._decode(each) if isinstance(each, Record) else each for each in done.results]

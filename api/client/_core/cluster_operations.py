@@ -1,4 +1,4 @@
-"""The operations of `Client.change`. Nodes are identified by name."""
+"""The operations of `Admin.change`. Nodes are identified by name."""
 
 from dataclasses import dataclass
 from typing import ClassVar, TypeAlias
@@ -66,3 +66,4 @@ class RaiseFeatureLevel:
 
 
 ClusterOperation: TypeAlias = NodeOperation | SetReplicationFactor | AddNodes | RaiseFeatureLevel
+"""What `Admin.change` takes."""

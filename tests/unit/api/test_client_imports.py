@@ -1,5 +1,6 @@
 """What `ringhold` imports, and the names that it exports."""
 
+import inspect
 import json
 import subprocess
 import sys
@@ -7,6 +8,7 @@ import sys
 import pytest
 
 import ringhold
+import ringhold.api.client
 
 HEAVY = ["aiohttp", "typer", "pydantic", "uhashring", "sqlitedict", "structlog", "rich"]
 
@@ -43,6 +45,35 @@ def test_every_name_of_the_package_exists() -> None:
         assert getattr(ringhold, name) is not None
 
 
+def test_the_package_and_the_client_have_one_list_of_names() -> None:
+    """It has every error, and no name of the package is another object than that of the client."""
+    client, errors = ringhold.api.client, ringhold.api.errors
+    assert ringhold.__all__ is client.__all__
+    assert [name for name in client.__all__ if getattr(ringhold, name) is not getattr(client, name)] == []
+    assert {kind.__name__ for kind in errors.CLASS_BY_REASON.values()} <= set(client.__all__)
+
+
+def test_importing_a_package_of_the_product_does_not_load_the_client() -> None:
+    """Python asks `ringhold` for the attribute first."""
+    assert "ringhold.api.client" not in loaded_by("from ringhold import ring")
+
+
+def test_public_names_have_docstrings() -> None:
+    """They are the reference of the manual. A dataclass without one has its signature instead."""
+    found = {name: getattr(ringhold, name) for name in ringhold.__all__}
+    public = {name: each for name, each in found.items() if inspect.isclass(each) or inspect.isfunction(each)}
+    members = {
+        f"{base.__name__}.{name}": member
+        for kind in filter(inspect.isclass, public.values())
+        for base in kind.__mro__
+        if base.__module__.startswith("ringhold")
+        for name, member in vars(base).items()
+        if not name.startswith("_") and (inspect.isfunction(member) or isinstance(member, property))
+    }
+    docstrings = {name: each.__doc__ or "" for name, each in (public | members).items()}
+    assert [name for name, text in docstrings.items() if not text or text.startswith(f"{name}(")] == []
+
+
 def test_dir_lists_the_public_names() -> None:
     """Prompts can complete them before they are loaded."""
     program = "import sys, ringhold; sys.modules.update({f'has {name}': None for name in dir(ringhold)})"
@@ -52,6 +83,7 @@ def test_dir_lists_the_public_names() -> None:
 
 
 def test_an_unknown_name_raises_attribute_error() -> None:
-    """The same error as for any other module."""
+    """The same error as for any other module, also for a name that a private module has."""
     with pytest.raises(AttributeError, match="no attribute 'Nothing'"):
         ringhold.Nothing  # noqa: B018
+    assert not any(hasattr(ringhold, name) for name in ("Code", "error_for", "results", "a.b"))

@@ -13,7 +13,8 @@ GUIDES = ("namespaces-and-codecs", "queries-and-ranges", "recipes", "ttl-and-tra
 PAGES = (ROOT / "README.md", ROOT / "docs" / "client.md", *(ROOT / "docs" / "guide" / f"{name}.md" for name in GUIDES))
 
 WITHOUT_RECORDS = """
-from ringhold import AsyncClient, AsyncMatches, AsyncResults, Client, Match, Matches, Record
+from ringhold import AsyncClient, AsyncMatches, AsyncResults, Client, ClusterStatus, Match, Matches, Record
+from ringhold import Fate, KeyNotFound, Reason, RequestOutcome
 
 
 def texts(client: Client, wanted: bool) -> list[str]:
@@ -26,6 +27,15 @@ def texts(client: Client, wanted: bool) -> list[str]:
     assert_type(client.get("k", default=None), Record | None)
     assert_type(client.get_many(["k"]), list[Record | None])
     return [first.record.value.decode()]
+
+
+async def old_and_new(blocking: Client, client: AsyncClient, error: KeyNotFound) -> bool:
+    assert_type(blocking.admin.status(), ClusterStatus)
+    assert_type(blocking.status(timeout=1), ClusterStatus)
+    assert_type(await client.admin.create_user("ann"), str)
+    assert_type(await client.create_user("ann", roles=["admin"]), str)
+    assert_type(Fate("applied"), RequestOutcome)
+    return error.reason == Reason.KEY_NOT_FOUND
 
 
 async def values(client: AsyncClient) -> list[bytes]:
