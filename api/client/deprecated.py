@@ -3,7 +3,8 @@
 # ruff: noqa: TC004
 
 import sys
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import MISSING, dataclass, fields, is_dataclass
 from functools import update_wrapper
 from typing import TYPE_CHECKING, Any
 
@@ -13,6 +14,7 @@ from ._async.client import AsyncClient
 from ._blocking.client import Client
 from ._core import access, cluster_operations, config, retry_groups, value_codecs
 from ._transport import tls
+from .operations import Delete, Set
 from .results import Change, Match, MutationResult, NodeStatus, Resolution
 
 if TYPE_CHECKING:  # for `import *` in the modules that had these names
@@ -36,6 +38,14 @@ MODULES = {
 }
 """The modules in which a release defined public values. Its pickles name them."""
 
+CONDITIONS = ("if_absent", "if_present", "if_version")
+INSERTED_FIELDS: Mapping[tuple[type, int], tuple[str, ...]] = {
+    (Set, 5): CONDITIONS,
+    (Delete, 3): CONDITIONS,
+    (config.ClientConfig, 19): ("no_quorum_backoff_s", "watch_silence_s_max", "use_proxy"),
+}
+"""By class and number of fields in release 21e0793: the later fields that are not at the end."""
+
 
 def add_to_client(name: str) -> None:
     add_to_package(name)
@@ -57,8 +67,22 @@ def add_to_client(name: str) -> None:
     add_fields(NodeStatus, reluctant_for="leadership_blockers")
     add_fields(Resolution, fate="outcome", changes="results")
     add_resolved_changes(Change, Resolution)
+    for public in vars(sys.modules[name]).values():
+        if isinstance(public, type) and is_dataclass(public) and "__setstate__" in vars(public):
+            public.__setstate__ = load_fields  # type: ignore[attr-defined]
     create_match: Any = Match.__init__
     create_match.__defaults__ = (None, *create_match.__defaults__)  # `record` may be left out
+
+
+def load_fields(instance: Any, values: list[Any]) -> None:
+    """Restores a pickled dataclass, which is a list of values. Fields that its release lacked get their defaults."""
+    if isinstance(instance, Resolution) and len(values) == 2:  # its results were `Change(version, existed)`
+        values = [values[0], tuple(MutationResult(each.kind, each.key) for each in values[1])]
+    inserted, given = INSERTED_FIELDS.get((type(instance), len(values)), ()), iter(values)
+    for each in fields(instance):
+        value = each.default if each.name in inserted else next(given, each.default)
+        if value is not MISSING:
+            object.__setattr__(instance, each.name, value)
 
 
 def add_resolved_changes(change: Any, resolution: Any) -> None:
@@ -73,8 +97,8 @@ def add_resolved_changes(change: Any, resolution: Any) -> None:
         existed: bool
 
         def __eq__(self, other: object) -> bool:
-            fields = self.version, self.existed
-            return isinstance(other, ResolvedFields | MutationResult) and fields == (other.version, other.existed)
+            own = self.version, self.existed
+            return isinstance(other, ResolvedFields | MutationResult) and own == (other.version, other.existed)
 
         def __hash__(self) -> int:
             return hash(MutationResult(self.version, self.existed))

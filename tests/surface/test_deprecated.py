@@ -17,7 +17,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.command_line import runner_for
 from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes
 from support.ports import free_ports
-from support.releases import FORMAT_1
+from support.releases import FORMAT_1, FORMAT_2
 
 import ringhold
 from ringhold import AsyncClient, Change, Client, ClientConfig, InDoubt, Match, MutationResult, RequestOutcome
@@ -111,6 +111,39 @@ async def test_methods_that_moved_to_admin_stay_on_the_client(node):
         with pytest.warns(DeprecationWarning, match="is deprecated") as caught, pytest.raises(ringhold.TimedOut):
             await client.status(timeout_s=0)
     assert [each.filename for each in caught] == [__file__, __file__]
+
+
+VALUES = """
+    Record(b"k", b"v", 2, 1, {"i": [b"x"]}), Get("k"), Set("k", "v", {"i": "x"}, b"id", 7), Delete("k", b"id", 7),
+    CordonNode("a"), ClusterStatus("c", "id", 1, (), (3,)), Partition(0, ("a",), "a", 5),
+    KeyNotFound("KEY_NOT_FOUND", "no", {"key": "6b"}), InDoubt("IN_DOUBT", "maybe", {"anchor": "5"}),
+"""
+
+
+@pytest.mark.parametrize(
+    ("release", "own", "present"),
+    [
+        (
+            FORMAT_1,
+            "Resolution(Fate.APPLIED, (Change(3, True),))",
+            "Resolution(Fate.APPLIED, (MutationResult(3, True),))",
+        ),
+        (FORMAT_2, 'AccessChange(3, ("a",)), Tls("ca.pem"), Role("r"), Increment("k", 2), Between(1, 2)', None),
+    ],
+)
+def test_pickles_of_a_release_load(release, own, present):
+    """Task queues and caches keep values over an upgrade, although their classes have moved and got more fields."""
+    config = "ClientConfig(keepalive_s=3, coalesce=False, coalesced_wait_s_max=4)"
+    program = f"import pickle\nfrom ringhold import *\nprint(pickle.dumps([{config}, {VALUES} {own}]).hex())"
+    done = release.python("-c", program)
+    assert done.stderr == ""
+    loaded_config, *loaded = pickle.loads(bytes.fromhex(done.stdout))
+    names = {}
+    exec(f"from ringhold import *\nexpected = [{VALUES} {present or own}]", names)
+    assert repr(loaded) == repr(names["expected"])
+    assert [each.details for each in loaded if isinstance(each, Exception)] == [{"key": "6b"}, {"anchor": "5"}]
+    assert dataclasses.replace(loaded_config, keepalive_s=3) == loaded_config
+    assert (loaded_config.coalesce, loaded_config.coalesced_wait_s_max, loaded_config.use_proxy) == (False, 4, False)
 
 
 def test_methods_look_as_they_are_written():
