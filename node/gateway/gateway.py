@@ -92,7 +92,7 @@ class Gateway:
         self._coverage = Coverage(router=router, local_queries=self.local_queries, limits=limits)
         self._counts = Counts(self._coverage)
         feed = ChangeFeed(router=router, local_history=history, supervisor=host.supervisor, rng=rng)
-        self.watches = Watches(feed=feed, topology=host.topology, limits=limits, clock=clock, rng=rng)
+        self.watches = Watches(feed=feed, topology=host.topology, limits=limits, rng=rng)
 
     async def get(self, request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
         """Read a record, linearizably or stale. Raises KeyNotFound, Unavailable, InvalidRequest."""

@@ -344,7 +344,7 @@ def run_applications(seed: int, *, stops_at_violation: bool = False) -> RunResul
     """Run a seed with limits that its few changes reach."""
     with (
         patched(seams.HISTORY_BYTES_MAX, lambda _: HISTORY_CHANGES * CHANGE_BYTES_MIN),
-        patched(seams.CHANGE_FEED_CACHED_BYTES_MAX, lambda _: 4 * PARTITIONS * CHANGE_BYTES_MIN),
+        patched(seams.POSITIONS_CACHED_BYTES_MAX, lambda _: 4 * PARTITIONS * CHANGE_BYTES_MIN),
         patched(seams.WATCH_STREAM_UNREAD_BYTES_MAX, lambda _: 16 * CHANGE_BYTES_MIN),
         patched(seams.RECORDS_RANGE_KEYS_MAX, lambda _: 2),
     ):

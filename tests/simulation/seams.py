@@ -22,10 +22,9 @@ from ringhold.node.gateway.routing import router
 from ringhold.node.gateway.routing.leader_cache import LeaderCache
 from ringhold.node.gateway.routing.retries import Attempts
 from ringhold.node.gateway.routing.router import Router, propose_locally
-from ringhold.node.gateway.watch import change_feed
-from ringhold.node.gateway.watch.change_feed import ChangeFeed
-from ringhold.node.gateway.watch.selections import Watcher
-from ringhold.node.gateway.watch.streams import WatchStream
+from ringhold.node.gateway.watch.core import positions
+from ringhold.node.gateway.watch.core.positions import Positions
+from ringhold.node.gateway.watch.core.turns import Turns
 from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.peers import links
 from ringhold.node.peers.incarnations import Incarnations
@@ -103,8 +102,6 @@ def constant(module: ModuleType, name: str) -> Seam:
 
 
 ATTEMPTS_HANDLE_FAILURE = method(Attempts.handle_failure)
-CHANGE_FEED_ACCEPT = method(ChangeFeed._accept)
-CHANGE_FEED_CACHED_BYTES_MAX = constant(change_feed, "CACHED_BYTES_MAX")
 CHUNKS_CHUNK_BYTES_MAX = constant(chunks, "CHUNK_BYTES_MAX")
 CHUNKS_CHUNK_ROWS_MAX = constant(chunks, "CHUNK_ROWS_MAX")
 CHUNKS_SNAPSHOT_KINDS = constant(chunks, "SNAPSHOT_KINDS")
@@ -148,6 +145,8 @@ PAGE_TOKEN_QUERY_CHECKSUM = used_by(page_token, page_token.query_checksum)
 LEADER_SERVICE_PROPOSE_LOCALLY = used_by(service, propose_locally)
 PAGE_QUESTION_ASSIGN = method(PageQuestion.assign)
 PLACEMENT_SERVICE_CHANGE_REPLICAS = method(PlacementService.change_replicas)
+POSITIONS_ACCEPT = method(Positions.accept)
+POSITIONS_CACHED_BYTES_MAX = constant(positions, "CACHED_BYTES_MAX")
 QUERIES_MEETS = used_by(queries, queries._meets)
 RAFT_STORAGE_LOAD_HARD_STATE = used_by(raft_storage, raft_storage.load_hard_state)
 RAFT_STORAGE_SCAN_ENTRIES = used_by(raft_storage, raft_storage.scan_entries)
@@ -227,9 +226,8 @@ TOPOLOGY_CHANGES_IS_LEADER = method(TopologyChanges.is_leader)
 TOPOLOGY_CHANGES_PROPOSE = method(TopologyChanges._propose)
 TOPOLOGY_STORE_ADVANCE = method(TopologyStore._adopt_newer)
 TOPOLOGY_STORE_INIT = method(TopologyStore.__init__)
+TURNS_PROGRESS = method(Turns.progress)
 VERIFICATION_LOSS_AGAINST = used_by(verification, verification._find_missing_batches)
-WATCHER_FALL_BEHIND = method(Watcher.fall_behind)
-WATCH_STREAM_REPORT_PROGRESS = method(WatchStream._report_progress)
 WATCH_STREAM_UNREAD_BYTES_MAX = constant(watch_stream, "UNREAD_BYTES_MAX")
 WRITE_LOOP_ANSWER_READS = method(WriteLoop._answer_reads)
 WRITE_LOOP_APPLY_BACKLOG = method(WriteLoop._apply_backlog)

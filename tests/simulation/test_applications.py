@@ -38,29 +38,32 @@ def expire_early(original: Any) -> Any:
 
 
 def skip_after_failover(original: Any) -> Any:
-    async def accept(self: Any, group: int, tail: Any, answer: Any) -> None:
-        if self._clock.now() - tail.answered_at > 1:
+    def accept(self: Any, group: int, answer: Any, now: float) -> Any:
+        if now - self.tails[group].answered_at > 1:
             answer = answer._replace(changes=answer.changes[1:])
-        await original(self, group, tail, answer)
+        return original(self, group, answer, now)
 
     return accept
 
 
 def exclude_no_watch(original: Any) -> Any:
-    def report_progress(self: Any, hide: Any) -> Any:
-        if response := original(self, hide):
+    def progress(*arguments: Any) -> Any:
+        if response := original(*arguments):
             response.progress.ClearField("excluded_watch_ids")
         return response
 
-    return report_progress
+    return progress
 
 
 def forget_position(original: Any) -> Any:
-    def fall_behind(self: Any, group: int, revision: int) -> None:
-        self.positions.pop(group, None)
-        original(self, group, revision)
+    def accept(self: Any, group: int, answer: Any, now: float) -> Any:
+        before = self.tails[group].revision
+        selecting = [watcher for watcher, _ in self.watchers.selecting(before, answer.changes)]
+        for watcher in self.watchers if answer.compacted > before else selecting:
+            watcher.positions.pop(group, None)
+        return original(self, group, answer, now)
 
-    return fall_behind
+    return accept
 
 
 def forget_refusals(original: Any) -> Any:
@@ -134,9 +137,9 @@ BUGS: Mapping[str, tuple[seams.Seam, Replace]] = {
     "queries_see_expired_records": (seams.RECORD_EXPIRY_READ_TIMES, lambda _: lambda self, groups: {}),
     "expired_records_kept": (seams.RECORD_EXPIRY_TICK, lambda _: lambda *_: None),
     "expiry_keeps_index_entries": (seams.RECORD_STATE_MACHINE_REMOVE_EXPIRED, keep_index_entries),
-    "watch_skips_at_failover": (seams.CHANGE_FEED_ACCEPT, skip_after_failover),
-    "progress_passes_unsent_changes": (seams.WATCH_STREAM_REPORT_PROGRESS, exclude_no_watch),
-    "new_change_replaces_position": (seams.WATCHER_FALL_BEHIND, forget_position),
+    "watch_skips_at_failover": (seams.POSITIONS_ACCEPT, skip_after_failover),
+    "progress_passes_unsent_changes": (seams.TURNS_PROGRESS, exclude_no_watch),
+    "new_change_replaces_position": (seams.POSITIONS_ACCEPT, forget_position),
     "expiry_reported_as_delete": (seams.HISTORY_RECORD, forget_expiries),
     "snapshot_without_history": (seams.CHUNKS_SNAPSHOT_KINDS, lambda kinds: kinds[:-1]),
     "token_of_another_range_accepted": (seams.PAGE_TOKEN_QUERY_CHECKSUM, lambda _: lambda *_, **__: bytes(8)),

@@ -37,4 +37,4 @@ async def check(data: bytes) -> None:
             raise node.errors[0]
         assert not node.watches.count
         assert not node.watches.streams
-        assert not any(tail.watchers for tail in node.watches.feed.tails.values())
+        assert not any(tail.watchers for tail in node.watches.feed.positions.tails.values())

@@ -11,8 +11,8 @@ from ringhold.api.errors import CLASS_BY_REASON
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway import delete_range
-from ringhold.node.gateway.watch import change_feed
-from ringhold.node.gateway.watch import streams as watches
+from ringhold.node.gateway.watch import streams
+from ringhold.node.gateway.watch.core import positions
 from ringhold.node.server.grpc import watch_call
 from ringhold.node.statemachine import dedupe, history, queries, records
 
@@ -29,10 +29,10 @@ FIXED_LIMITS = [
     ("page of `DeleteRange`", delete_range.PARTITIONS_PER_PAGE),
     ("outcomes that a partition", dedupe.DEDUPE_RECORDS_MAX),
     ("size of these outcomes", dedupe.DEDUPE_BYTES_MAX),
-    ("page of changes", watches.PAGE_BYTES_MAX),
+    ("page of changes", positions.PAGE_BYTES_MAX),
     ("history of a partition", history.HISTORY_BYTES_MAX),
-    ("watches of a node", watches.PARTITIONS_PER_WATCH),
-    ("without a leader", change_feed.UNANSWERED_S_MAX),
+    ("watches of a node", streams.PARTITIONS_PER_WATCH),
+    ("without a leader", positions.UNANSWERED_S_MAX),
     ("that is not read", watch_call.WATCH_UNREAD_S_MAX),
 ]
 

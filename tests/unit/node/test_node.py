@@ -14,6 +14,7 @@ from support.node_settings import node_settings
 from support.virtual_time import eventually, pass_time, run_ready_tasks, virtual_time
 
 from ringhold.api.errors import Unavailable
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.gossip.ports import FakeGossipTransport, RequestHandler
 from ringhold.node.config import REPLICATION_FACTOR_DEFAULT
@@ -265,3 +266,10 @@ async def test_a_node_with_an_old_topology_fetches_the_new_one_from_any_member()
         await node.stop()
     assert world.failures == []
     assert tasks_left() == set()
+
+
+@virtual_time
+async def test_each_kind_of_peer_request_has_a_handler() -> None:
+    """The table has exactly the fields of `Request.body`."""
+    node = World().node("a", MemoryEngine())
+    assert node.peer_service.handlers.keys() == {each.name for each in Request.DESCRIPTOR.oneofs_by_name["body"].fields}

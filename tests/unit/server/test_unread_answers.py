@@ -12,7 +12,7 @@ from ringhold.api.errors import InDoubt, Overloaded
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.config import GrpcImplementation
-from ringhold.node.gateway.watch.selections import Selection
+from ringhold.node.gateway.watch.core.selections import Selection
 from ringhold.node.server import watch_call
 from ringhold.node.server.grpc import queue_call
 from ringhold.node.server.methods import KV, METHODS

@@ -1,20 +1,19 @@
-"""What a gateway knows of each watch, and the index that finds the watches of a change.
-
-A watcher has a position of its own only in groups where it is not at the end of the feed's tail. So a change costs
-nothing for watchers that do not select it, like the synced watchers of etcd.
-"""
+"""What each watch selects, its tokens, and the index that finds the watches of a change."""
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from ....api.errors import InvalidRequest, Reason
-from ....api.limits import Limits
-from ....api.proto.ringhold.v1 import kv_pb2
-from ...statemachine.history import StoredChange
-from ...storage.keyspace import Bounds
-from ..queries.page_token import query_checksum
+from .....api.errors import InvalidRequest, Reason
+from .....api.limits import Limits
+from .....api.proto.ringhold.v1 import kv_pb2
+from .....api.watch_token import decode_watch_token, token_bytes
+from .....ring.hashing import partition_of
+from .....ring.topology import Topology, group_of_partition, partition_of_group
+from ....statemachine.history import StoredChange
+from ....storage.keyspace import Bounds
+from ...queries.page_token import query_checksum
 
 INDEXED_PREFIX_BYTES_MAX = 64
 """Longer prefixes are indexed by their beginning. It limits the lookups for one change (P8)."""
@@ -42,20 +41,8 @@ class Selection(NamedTuple):
         return kv_pb2.WatchRequest(key=self.value) if self.match == "key" else kv_pb2.WatchRequest(prefix=self.value)
 
 
-def selection_of(request: kv_pb2.WatchRequest, limits: Limits) -> Selection:
-    """Raises InvalidRequest."""
-    match request.WhichOneof("match"):
-        case "key":
-            limits.check_key(request.key)
-            return Selection("key", request.key)
-        case "prefix":
-            if request.prefix:
-                limits.check_key(request.prefix)
-            return Selection("prefix", request.prefix)
-        case "index":
-            limits.check_indexes([(request.index.name, request.index.value)])
-            return Selection("index", request.index.value, request.index.name)
-    raise InvalidRequest(Reason.QUERY_INVALID, "the watch has no key, prefix or index entry")
+ANY_SELECTION = Selection("key", b"")
+"""That of the token of a whole stream. No key is empty."""
 
 
 def entries_of(change: StoredChange) -> list[tuple[str, bytes]]:
@@ -67,8 +54,7 @@ def entries_of(change: StoredChange) -> list[tuple[str, bytes]]:
 class Watcher:
     """One watch. `positions` has the last revision that it has passed, for groups where that is not the tail's.
 
-    `enqueue` tells its stream that it has something to do. `is_report_due`: its next response is sent even if it has no
-    changes.
+    Only `Positions` changes them. The shell calls `enqueue` to tell the watcher's stream that it has something to do.
     """
 
     watch_id: int
@@ -77,13 +63,39 @@ class Watcher:
     groups: Sequence[int]
     positions: dict[int, int]
     enqueue: Callable[["Watcher"], None]
-    is_report_due: bool = True
 
-    def fall_behind(self, group: int, revision: int) -> None:
-        """The tail of a group has moved on, and the watcher must read the changes after `revision`."""
-        if group in self.groups:
-            self.positions.setdefault(group, revision)
-            self.enqueue(self)
+
+def new_watcher(
+    request: kv_pb2.WatchRequest, limits: Limits, topology: Topology, enqueue: Callable[[Watcher], None]
+) -> Watcher:
+    """The watcher of a request, at the positions of its token if it has one. Raises InvalidRequest."""
+    groups = range(group_of_partition(0), group_of_partition(topology.partitions))
+    match request.WhichOneof("match"):
+        case "key":
+            limits.check_key(request.key)
+            selection = Selection("key", request.key)
+            groups = groups[partition_of(request.key, topology.partitions) :][:1]
+        case "prefix":
+            if request.prefix:
+                limits.check_key(request.prefix)
+            selection = Selection("prefix", request.prefix)
+        case "index":
+            limits.check_indexes([(request.index.name, request.index.value)])
+            selection = Selection("index", request.index.value, request.index.name)
+        case _:
+            raise InvalidRequest(Reason.QUERY_INVALID, "the watch has no key, prefix or index entry")
+    positions = positions_in(request.token, selection, groups, topology) if request.token else {}
+    return Watcher(request.watch_id, selection, request.with_previous, groups, positions, enqueue)
+
+
+def positions_in(token: bytes, selection: Selection, groups: Sequence[int], topology: Topology) -> dict[int, int]:
+    """The revisions of a token for the groups of a watch. Raises InvalidRequest."""
+    if len(token) <= token_bytes(topology.partitions):
+        checksum, revisions = decode_watch_token(token)
+        is_valid = any(checksum == each.checksum(topology.cluster_id) for each in (selection, ANY_SELECTION))
+        if is_valid and all(partition_of_group(group) in revisions for group in groups):
+            return {group: revisions[partition_of_group(group)] for group in groups}
+    raise InvalidRequest(Reason.BAD_WATCH_TOKEN, "the token belongs to another key, prefix, index entry or cluster")
 
 
 class WatcherIndex:
@@ -110,11 +122,8 @@ class WatcherIndex:
         if indexed.match == "prefix":
             self._prefix_sizes -= Counter([len(indexed.value)])
 
-    def notify(self, group: int, after: int, changes: Sequence[StoredChange]) -> int:
-        """Leave each watcher before the first of the changes that it may select. Returns the number of these watchers.
-
-        `changes` follow the revision `after`.
-        """
+    def selecting(self, after: int, changes: Sequence[StoredChange]) -> list[tuple[Watcher, int]]:
+        """The watchers that may select one of the changes after a revision, each with the revision before its first."""
         positions: dict[tuple[str, bytes, str], int] = {}
         for position, change in enumerate(changes, after):
             positions.setdefault(("key", change.key, ""), position)
@@ -122,12 +131,7 @@ class WatcherIndex:
                 positions.setdefault(("prefix", change.key[:size], ""), position)
             for name, value in entries_of(change):
                 positions.setdefault(("index", value, name), position)
-        notified = 0
-        for selection, position in positions.items():
-            for watcher in self._watchers.get(selection, ()):
-                watcher.fall_behind(group, position)
-                notified += 1
-        return notified
+        return [(each, at) for selection, at in positions.items() for each in self._watchers.get(selection, ())]
 
 
 def indexed_as(selection: Selection) -> Selection:
