@@ -13,7 +13,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway import delete_range
 from ringhold.node.gateway.watch import streams
 from ringhold.node.gateway.watch.core import positions
-from ringhold.node.server.grpc import watch_call
+from ringhold.node.server import watch_call
 from ringhold.node.statemachine import dedupe, history, queries, records
 
 PAGE = (Path(__file__).parents[3] / "docs/reference/data-api.md").read_text()
