@@ -92,7 +92,7 @@ class RangeDeletes:
 
     async def _first_cursor(self, partition: int, deadline: float) -> Cursor:
         answer = await self._router.read(group_of_partition(partition), (), deadline)
-        return Cursor(partition, max(1, answer.log_time_ms), LOWEST_KEY)
+        return Cursor(partition, max(1, answer.log_time_ms), LOWEST_KEY)  # an anchor of 0 would mean none
 
     async def _delete(
         self, position: Position, bounds: Bounds, owner: bytes | None, deadline: float

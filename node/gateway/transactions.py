@@ -26,11 +26,15 @@ def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list
     """The comparisons and the two branches, as the log stores them. Raises InvalidRequest."""
     check_transaction_size(request, limits)
     limits.check_request_id(request.request_id)
-    return (
-        [comparison_of(each, limits) for each in request.when],
-        [step_of(each, limits) for each in request.then],
-        [step_of(each, limits) for each in request.otherwise],
-    )
+    when = []
+    for each in request.when:
+        limits.check_key(each.key)
+        if each.HasField("value"):
+            limits.check_value(each.value)
+            when.append(encode_operation(CHECK_VALUE, each.key, each.value))
+        else:
+            when.append(encode_operation(CHECK, each.key, condition=condition_of(each.condition)))
+    return when, [step_of(each, limits) for each in request.then], [step_of(each, limits) for each in request.otherwise]
 
 
 def check_transaction_size(request: kv_pb2.TransactRequest, limits: Limits) -> None:
@@ -41,14 +45,6 @@ def check_transaction_size(request: kv_pb2.TransactRequest, limits: Limits) -> N
         raise InvalidRequest(Reason.TRANSACTION_INVALID, message, {"limit": str(MUTATIONS_PER_COMMAND_MAX)})
     if (size := request.ByteSize()) > limits.batch_bytes_max:
         raise too_large(Reason.TRANSACTION_INVALID, "the transaction", size, limits.batch_bytes_max)
-
-
-def comparison_of(comparison: kv_pb2.Comparison, limits: Limits) -> bytes:
-    limits.check_key(comparison.key)
-    if comparison.HasField("value"):
-        limits.check_value(comparison.value)
-        return encode_operation(CHECK_VALUE, comparison.key, comparison.value)
-    return encode_operation(CHECK, comparison.key, condition=condition_of(comparison.condition))
 
 
 def step_of(operation: kv_pb2.Operation, limits: Limits) -> bytes:

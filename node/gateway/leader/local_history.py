@@ -64,8 +64,14 @@ class LocalHistory:
         led = [group for group in asked if group != SYSTEM_GROUP and self._groups.is_leader(group)]
         after = dict(zip(request.groups, request.after, strict=False))
         await asyncio.gather(*(self._keep_history(group) for group in led if self._needs_renewal(group)))
-        if request.wait and led == asked:
-            await self._wait_for_change(after)
+        if request.wait and led == asked:  # else the gateway must learn at once that a leader has moved
+            with suppress(TimeoutError):
+                # All waits end at the same moments, so that a gateway joins its next requests.
+                async with asyncio.timeout(WAIT_S - self._clock.now() % WAIT_S):
+                    while self._is_unchanged(after):
+                        await self._groups.next_applied()
+                        if self._is_unchanged(after):
+                            await self._clock.sleep(CHECK_INTERVAL_S)
         reply = self._read(await self._local_queries.readable(led), after)
         for group in set(asked).difference(each.group for each in reply.groups):
             if leader := self._groups.leader_hint(group)[0]:
@@ -103,14 +109,6 @@ class LocalHistory:
             async with asyncio.timeout(KEEP_TIMEOUT_S):
                 await self._groups.propose(group, command.encode(), log_time_ms)
 
-    async def _wait_for_change(self, after: Mapping[int, int]) -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(WAIT_S - self._clock.now() % WAIT_S):  # together, so that a gateway joins them
-                while self._is_unchanged(after):
-                    await self._groups.next_applied()
-                    if self._is_unchanged(after):
-                        await self._clock.sleep(CHECK_INTERVAL_S)
-
     def _is_unchanged(self, after: Mapping[int, int]) -> bool:
         groups = self._groups
         return all(
@@ -121,7 +119,7 @@ class LocalHistory:
     def _read(self, groups: Sequence[int], after: Mapping[int, int]) -> HistoryReply:
         reply, size = HistoryReply(), 0
         for group in groups:
-            if self._kept_ms(group) <= 0:
+            if self._kept_ms(group) <= 0:  # its renewal has failed, so later changes would not be recorded
                 continue
             machine = self._groups.state_machine(group)
             assert isinstance(machine, RecordStateMachine)

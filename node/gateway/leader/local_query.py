@@ -114,47 +114,41 @@ class LocalQueries:
             self.refused += 1
             raise Overloaded(Reason.OVERLOADED, "too many queries wait on this node", {"retry_after_ms": "100"})
         self._backlog += 1
+        damaged: dict[int, None] = {}
+        views_closed = 0
         try:
-            return await self._query_when_free(groups, spec, select)
+            async with self._query_slots:
+                if spec.limit > MATCHES_PER_SLICE:
+                    await next_slice()
+                while views_closed < VIEWS_PER_QUERY_MAX:
+                    try:
+                        answer = await self._query(select([group for group in groups if group not in damaged]), spec)
+                    except ViewClosed:
+                        views_closed += 1
+                    except RowsDamaged as error:  # the other groups are read again without it
+                        damaged[error.group] = None
+                    else:
+                        lost = [*filter(self._groups.is_replica_lost, answer.refused), *damaged]
+                        return answer._replace(refused=[*answer.refused, *damaged], lost=lost)
+                    await asyncio.sleep(0)
+            raise Overloaded(Reason.OVERLOADED, "too many concurrent queries on this node", {"retry_after_ms": "100"})
         finally:
             self._backlog -= 1
             limit.record(backlog, (ended_at := now()) - arrived_at, ended_at)
 
-    async def _query_when_free(self, groups: Sequence[int], spec: QuerySpec, select: SelectGroups) -> NodeAnswer:
-        damaged: dict[int, None] = {}
-        views_closed = 0
-        async with self._query_slots:
-            if spec.limit > MATCHES_PER_SLICE:
-                await next_slice()
-            while views_closed < VIEWS_PER_QUERY_MAX:
-                try:
-                    answer = await self._query(select([group for group in groups if group not in damaged]), spec)
-                    return self._with_lost_groups(answer, damaged)
-                except ViewClosed:
-                    views_closed += 1
-                except RowsDamaged as error:
-                    damaged[error.group] = None
-                await asyncio.sleep(0)
-        raise Overloaded(Reason.OVERLOADED, "too many concurrent queries on this node", {"retry_after_ms": "100"})
-
-    def _with_lost_groups(self, answer: NodeAnswer, damaged: Iterable[int]) -> NodeAnswer:
-        """Add the groups whose replica here is lost or has damaged rows."""
-        refused = [*answer.refused, *damaged]
-        lost = [group for group in answer.refused if self._groups.is_replica_lost(group)]
-        return answer._replace(refused=refused, lost=[*lost, *damaged]) if refused else answer
-
     async def _confirm_leaders(self, unconfirmed: Sequence[int]) -> frozenset[int]:
         """Return the groups for which a majority has confirmed this leader. Views opened afterwards are up to date."""
         confirmed: list[int] = []
-        with suppress(TimeoutError):
-            async with asyncio.timeout(CONFIRM_S_MAX * self._groups.timeout_factor):
-                await asyncio.gather(*(self._confirm_leader(group, confirmed) for group in unconfirmed))
-        return frozenset(confirmed)
 
-    async def _confirm_leader(self, group: int, confirmed: list[int]) -> None:
-        with suppress(NotLeader):
-            await self._groups.confirm_leadership(group)
-            confirmed.append(group)
+        async def confirm(group: int) -> None:
+            with suppress(NotLeader):
+                await self._groups.confirm_leadership(group)
+                confirmed.append(group)
+
+        with suppress(TimeoutError):  # one group without a majority must not fail the others
+            async with asyncio.timeout(CONFIRM_S_MAX * self._groups.timeout_factor):
+                await asyncio.gather(*map(confirm, unconfirmed))
+        return frozenset(confirmed)
 
     def _select_with_lease(self, groups: Sequence[int]) -> SelectedGroups:
         """Raises LeaseMissing instead of refusing a group that this node may lead."""
@@ -199,7 +193,7 @@ class LocalQueries:
                     return NodeAnswer(end.value, refused, behind_ms)
                 except RowsDamaged as error:
                     is_same_replica = self._groups.replica_set.records[error.group] is records[error.group]
-                    if is_same_replica:
+                    if is_same_replica:  # else the view shows one that was replaced meanwhile
                         self._groups.rebuild_from_peers(error.group, error.reason)
                     raise
                 await next_slice()

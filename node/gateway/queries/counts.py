@@ -4,13 +4,12 @@ A count needs no order. It covers one partition after the other, so that nodes r
 token has the next group (4 bytes), and the last pair that was counted there, if there is one.
 """
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import NamedTuple
 
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology
-from ...statemachine.queries import GroupCount, QuerySpec, sum_indexes
+from ...statemachine.queries import QuerySpec, sum_indexes
 from ...storage.keyspace import Bounds, bounds_after
 from ..records import incomplete_error
 from . import page_token
@@ -79,44 +78,26 @@ class Counts:
             groups, last = decode_count_position(page_token.decode_position(request.page_token, checksum), groups)
         if last:
             spec = replace(spec, bounds=bounds_after(spec.bounds, last, descending=False))
-        asked = groups[:1] if last else groups
+        asked = groups[:1] if last else groups  # the narrowed bounds hold only for this group
         gathered = await self._coverage.gather(asked, spec, request, deadline)
-        counted = sum_counts(asked, gathered.counts, gathered.missing)
-        if not counted.groups and not counted.last:  # only an invalid answer of a node has no count for its groups
+        # The token can name only one position, so the page ends in the first group that was not counted completely.
+        total, complete, last = 0, 0, b""
+        for group in asked:
+            if group not in gathered.missing:  # else the page is partial, and the group counts as empty
+                if (count := gathered.counts.get(group)) is None:
+                    break
+                total, last = total + count.pairs, count.last
+                if last:
+                    break
+            complete += 1
+        if not complete and not last:  # only an invalid answer of a node has no count for its groups
             raise incomplete_error(asked[:1])
-        covered = set(asked[: counted.groups + bool(counted.last)])
+        covered = set(asked[: complete + bool(last)])
         gathered.missing = [group for group in gathered.missing if group in covered]
         gathered.counts = {group: count for group, count in gathered.counts.items() if group in covered}
-        left = groups[counted.groups :]
-        token = page_token.encode(left[0].to_bytes(GROUP_BYTES, "big") + counted.last, checksum) if left else b""
-        return counted.records, gathered, token
-
-
-class Counted(NamedTuple):
-    """The sum of a page: `records` in the first `groups` groups, and in the next one up to `last`, if it is set."""
-
-    records: int
-    groups: int
-    last: bytes = b""
-
-
-def sum_counts(groups: Sequence[int], counts: Mapping[int, GroupCount], missing: Container[int]) -> Counted:
-    """Add the counts up to the first group that was not counted completely. Missing groups count as empty.
-
-    >>> sum_counts([1, 2, 3], {1: GroupCount(1, 10), 2: GroupCount(2, 5, b"k")}, [])
-    Counted(records=15, groups=1, last=b'k')
-    """
-    records = 0
-    for position, group in enumerate(groups):
-        if group in missing:
-            continue
-        count = counts.get(group)
-        if count is None:
-            return Counted(records, position)
-        records += count.pairs
-        if count.last:
-            return Counted(records, position, count.last)
-    return Counted(records, len(groups))
+        left = groups[complete:]
+        token = page_token.encode(left[0].to_bytes(GROUP_BYTES, "big") + last, checksum) if left else b""
+        return total, gathered, token
 
 
 def decode_count_position(position: bytes, groups: Sequence[int]) -> tuple[Sequence[int], bytes]:

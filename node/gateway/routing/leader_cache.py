@@ -3,7 +3,7 @@
 If the leader is unknown, the router tries the replicas in turn: one of them is the leader, or knows it.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import TypeAlias
 
 import msgspec
@@ -135,16 +135,11 @@ class LeaderCache:
         changed meanwhile.
         """
         self._relays.pop(node, None)
-        cached = self._leaders[group]
-        others = [other for other in self._rotation(group) if other != node]
+        cached, replicas = self._leaders[group], self._replicas[group]
+        last = self._last_picked.get(group, cached.leader)
+        at = replicas.index(last) + 1 if last in replicas else 0
+        others = [other for other in replicas[at:] + replicas[:at] if other != node]
         if cached.leader == node and others:
             chosen = next(filter(is_reachable, others), others[0])
             self._last_picked[group] = chosen
             self._leaders[group] = replace(cached, leader=chosen, learned_at=None)
-
-    def _rotation(self, group: int) -> Sequence[str]:
-        """The replicas, starting after the one that was selected last."""
-        replicas = self._replicas[group]
-        last = self._last_picked.get(group, self._leaders[group].leader)
-        at = replicas.index(last) + 1 if last in replicas else 0
-        return replicas[at:] + replicas[:at]

@@ -4,7 +4,7 @@ import random
 from dataclasses import dataclass
 
 from ....api.backoff import longest_pause_s
-from ....api.errors import InDoubt, InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, in_doubt
+from ....api.errors import InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, in_doubt
 from ....ring.topology import SYSTEM_GROUP, partition_of_group
 from ...peers.exchange import RequestLost
 from ...replication.pending import AnchorOutOfRange, NotLeader
@@ -105,16 +105,25 @@ class Attempts:
         Raises the final error if no time is left, or if waiting does not help: no healthy replica is left, or this node
         is isolated (`is_hopeless`), so that every further attempt would fail too.
         """
+        group, cache = self._group, self._leader_cache
         if isinstance(error, RequestLost):
             self._unanswered += 1
             self.is_outcome_unknown = self.is_outcome_unknown or self._is_mutation
         if is_hopeless:
-            raise (self._in_doubt_error() if self.is_outcome_unknown else isolated_error(self._consequence)) from error
-        self._update_leader(error)
-        if self._lost_replicas.is_group_lost(self._group):
-            raise (self._in_doubt_error() if self.is_outcome_unknown else no_healthy_replica([self._group])) from error
+            raise self._unless_in_doubt(isolated_error(self._consequence)) from error
+        is_redirected = False
+        if isinstance(error, NotLeader):
+            self._lost_replicas.record(group, self.target, is_lost=error.is_replica_lost)
+            cache.record_relay(error.leader_hint, self.target, self._is_reachable)
+            is_redirected = cache.follow_redirect(group, error.leader_hint, error.term, self._clock.now())
+        if not is_redirected and isinstance(error, (*UNANSWERED, Unavailable)):  # other errors come from a leader
+            cache.mark_unreachable(group, self.target, self._is_reachable)
+        if self._lost_replicas.is_group_lost(group):
+            raise self._unless_in_doubt(no_healthy_replica([group])) from error
         if not await self.pause():
-            raise self._final_error(error) from error
+            message = f"no leader of {group_name(group)} answered in time; {self._consequence}"
+            no_quorum = self._unavailable_error(message, needed=len(cache.replicas(group)) // 2 + 1)
+            raise self._unless_in_doubt(error if isinstance(error, Overloaded) else no_quorum) from error
 
     async def pause(self) -> bool:
         """Pause before the next attempt. Returns False immediately if no time is left for one."""
@@ -128,34 +137,12 @@ class Attempts:
     def anchor_error(self, error: AnchorOutOfRange) -> RingholdError:
         """The error when a leader rejects the anchor: IN_DOUBT if an earlier attempt may have been applied."""
         log_time = {"log_time_ms": str(error.log_time_ms)}
-        if self.is_outcome_unknown:
-            return self._in_doubt_error()
         if self._is_resolve:
             return InvalidRequest(
                 Reason.ANCHOR_INVALID, "the anchor is far ahead of the partition's log time", log_time
             )
         message = "the anchor is outside the deduplication window; this attempt was not applied"
-        return InvalidRequest(Reason.REQUEST_EXPIRED, message, log_time)
-
-    def _update_leader(self, error: Exception) -> None:
-        """Follow a redirect. If the attempt reached no leader and was not redirected, select the next replica."""
-        if isinstance(error, NotLeader):
-            self._lost_replicas.record(self._group, self.target, is_lost=error.is_replica_lost)
-            self._leader_cache.record_relay(error.leader_hint, self.target, self._is_reachable)
-            if self._leader_cache.follow_redirect(self._group, error.leader_hint, error.term, self._clock.now()):
-                return
-        if isinstance(error, (*UNANSWERED, Unavailable)):
-            self._leader_cache.mark_unreachable(self._group, self.target, self._is_reachable)
-
-    def _final_error(self, error: Exception) -> RingholdError:
-        if self.is_outcome_unknown:
-            return self._in_doubt_error()
-        if isinstance(error, Overloaded):
-            return error
-        needed = len(self._leader_cache.replicas(self._group)) // 2 + 1
-        return self._unavailable_error(
-            f"no leader of {group_name(self._group)} answered in time; {self._consequence}", needed
-        )
+        return self._unless_in_doubt(InvalidRequest(Reason.REQUEST_EXPIRED, message, log_time))
 
     @property
     def _consequence(self) -> str:
@@ -168,14 +155,13 @@ class Attempts:
             details["partition"] = str(partition_of_group(self._group))
         return Unavailable(Reason.NO_QUORUM, message, details)
 
-    def _in_doubt_error(self) -> InDoubt:
+    def _unless_in_doubt(self, error: RingholdError) -> RingholdError:
+        """Every other error says that nothing was applied, so InDoubt replaces it if an attempt may have been (P3)."""
+        if not self.is_outcome_unknown:
+            return error
         assert self._command is not None, "only the outcome of a command can be unknown"
-        return in_doubt(
-            "no outcome in time: the mutation may or may not have been applied",
-            self._command.request_id,
-            self._command.anchor_ms,
-            changed_keys(self._command.operations)[0],
-        )
+        message, command = "no outcome in time: the mutation may or may not have been applied", self._command
+        return in_doubt(message, command.request_id, command.anchor_ms, changed_keys(command.operations)[0])
 
 
 def isolated_error(consequence: str) -> Unavailable:
