@@ -1,24 +1,22 @@
 """Runs batches: the reads of each partition in one request, and its mutations in as few commands as possible."""
 
 import asyncio
-import random
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext, suppress
 from typing import TypeAlias
 
 import msgspec
 
-from ...api.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
+from ...api.commands import MUTATIONS_PER_COMMAND_MAX, command_id
 from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_operation_error
-from ...ring.access import Permissions
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..replication.pending import Applied, RecordLost
 from ..runtime.event_loop import next_slice
-from ..statemachine.levels import check_enabled, owner_at
+from ..statemachine.levels import check_enabled
 from ..statemachine.operations import Command, key_of
 from .gathering import Gathering, GatheringRoom
 from .mutations import MUTATIONS, Mutation, MutationRequest, fill_result, operation_of, previous_not_allowed
@@ -65,44 +63,36 @@ class BatchCommand(msgspec.Struct):
 
 
 class BatchInProgress:
-    """The operations of a batch, grouped by partition, and their results by position."""
+    """One batch: its operations, grouped by partition, and their results by position."""
 
-    def __init__(self, *, operations: int, bytes_max: int, owner: bytes | None) -> None:
+    def __init__(
+        self, *, router: Router, topology: Callable[[], Topology], limits: Limits, owner: bytes | None, deadline: float
+    ) -> None:
+        self._router = router
+        self._topology = topology
+        self._limits = limits
         self._owner = owner
-        self.is_large = operations > OPERATIONS_PER_SLICE
-        self.response = kv_pb2.BatchResponse()
-        self.results = [self.response.results.add() for _ in range(operations)]
-        self.reads: dict[tuple[int, bool], KeysAt] = {}
-        self.bytes_max = bytes_max
-        self.response_bytes = 0
-        self.is_full = False
-        self.gathering: Gathering | None = None
-        self.large_read = asyncio.Lock()
-        self.read_in_slice = 0
-        self.commands: list[BatchCommand] = []
+        self._deadline = deadline
+        self._results: list[kv_pb2.OperationResult] = []
+        self._is_large = False
+        self._commands: list[BatchCommand] = []
         self._open: dict[tuple[int, bytes], BatchCommand] = {}
+        self._reads: dict[tuple[int, bool], KeysAt] = {}
+        self._bytes_max = limits.batch_bytes_max
+        self._response_bytes = 0
+        self._is_full = False
+        self._gathering: Gathering | None = None
+        self._large_read = asyncio.Lock()
+        self._read_in_slice = 0
 
-    def command_for(self, partition: int, request: MutationRequest, shared_id: bytes) -> BatchCommand:
-        """Return the command that a mutation belongs to. Its anchor is the first one that any of its mutations has.
-
-        A mutation that is rejected counts too: a client that received no response must be able to derive the same ids.
-        """
-        key = (partition, request.request_id or shared_id)
-        batch_command = self._open.get(key)
-        counted = batch_command.mutations_counted if batch_command else 0
-        if batch_command is None or counted % MUTATIONS_PER_COMMAND_MAX == 0:
-            batch_command = self._open[key] = BatchCommand(
-                partition, command_id(key[1], counted), request.anchor, counted, self._owner
-            )
-            self.commands.append(batch_command)
-        batch_command.mutations_counted += 1
-        batch_command.anchor = batch_command.anchor or request.anchor
-        return batch_command
-
-    def independent_and_ordered(self) -> tuple[list[BatchCommand], list[list[BatchCommand]]]:
-        """Return the commands that can run at once, and lists of commands that must run in order."""
+    async def run(self, request: kv_pb2.BatchRequest, shared_id: bytes, room: GatheringRoom) -> kv_pb2.BatchResponse:
+        """See `Gateway.batch`. The records that it reads take `room`."""
+        response = kv_pb2.BatchResponse()
+        self._results = [response.results.add() for _ in range(len(request.operations))]
+        self._is_large = len(self._results) > OPERATIONS_PER_SLICE
+        await self._sort_operations(request, shared_id)
         by_partition: dict[int, list[BatchCommand]] = {}
-        for each in self.commands:
+        for each in self._commands:
             if each.positions:  # else all of its mutations were rejected
                 by_partition.setdefault(each.partition, []).append(each)
         independent: list[BatchCommand] = []
@@ -113,80 +103,20 @@ class BatchInProgress:
                 ordered.append(commands)  # two change the same key, and a retry of the first could overtake the second
             else:
                 independent += commands
-        return independent, ordered
-
-    def reserve(self, rows: Sequence[bytes | None]) -> Sequence[bytes | None]:
-        """Reserve room in the response for the first rows that fit, and return them. Raises Overloaded."""
-        assert self.gathering is not None
-        size, fitting = 0, rows
-        for count, row in enumerate(rows):
-            if self.response_bytes + size + len(row or b"") > self.bytes_max:
-                fitting = rows[:count]
-                break
-            size += len(row or b"")
-        self.gathering.add(size)
-        self.response_bytes += size
-        self.is_full |= len(fitting) < len(rows)
-        return fitting
-
-    def fill(self, command: BatchCommand, applied: Applied | RingholdError, topology: Topology) -> None:
-        """Fill the results of the mutations of a command."""
-        try:
-            if isinstance(applied, RingholdError):
-                raise applied
-            outcome = applied_outcome(applied, len(command.operations))
-        except InDoubt as error:  # the client resolves each mutation by its own key
-            for position, operation in zip(command.positions, command.operations, strict=True):
-                self.fail((position,), error.with_key(key_of(operation)))
-        except RingholdError as error:
-            self.fail(command.positions, error)
-        else:
-            header = header_of(command.partition, topology, applied.log_time_ms)
-            for position, mutation, result in zip(command.positions, command.mutations, outcome.results, strict=True):
-                fill_result(self.results[position], mutation, result, header)
-
-    def fail(self, positions: Iterable[int], error: RingholdError) -> None:
-        encoded = to_operation_error(error)
-        for position in positions:
-            self.results[position].error.CopyFrom(encoded)
-
-
-class Batches:
-    """Runs the batches of one gateway, which share the room for the records that they have read."""
-
-    def __init__(self, *, router: Router, topology: Callable[[], Topology], limits: Limits, rng: random.Random) -> None:
-        self._router = router
-        self._topology = topology
-        self._limits = limits
-        self._rng = rng
-        self._room = GatheringRoom(limits.gathered_bytes_max)
-
-    async def run(
-        self, request: kv_pb2.BatchRequest, deadline: float, user: Permissions | None
-    ) -> kv_pb2.BatchResponse:
-        """See `Gateway.batch`."""
-        check_batch(request, self._limits)
-        owner = owner_at(self._topology().feature_level, user)
-        batch = BatchInProgress(operations=len(request.operations), bytes_max=self._limits.batch_bytes_max, owner=owner)
-        await self._sort_operations(request, batch)
-        independent, ordered = batch.independent_and_ordered()
-        async with self._room.enter() if batch.reads else nullcontext() as batch.gathering:
-            if len(batch.reads) > READS_PER_WAVE:
-                tasks = [self._read_in_waves(batch, deadline)]
+        async with room.enter() if self._reads else nullcontext() as self._gathering:
+            if len(self._reads) > READS_PER_WAVE:
+                reads = [self._read_in_waves()]
             else:
-                tasks = [self._read_partition(*where, items, batch, deadline) for where, items in batch.reads.items()]
-            tasks += [self._run_in_order(in_order, batch, deadline) for in_order in ordered]
-            tasks += [self._run_at_once(independent, batch, deadline)]
-            await asyncio.gather(*tasks)
-        return batch.response
+                reads = [self._read_partition(*where, items) for where, items in self._reads.items()]
+            await asyncio.gather(*reads, *map(self._run_in_order, ordered), self._run_at_once(independent))
+        return response
 
-    async def _sort_operations(self, request: kv_pb2.BatchRequest, batch: BatchInProgress) -> None:
-        """Group the operations by partition. Mutations without a request_id use the one of the batch."""
-        shared_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
+    async def _sort_operations(self, request: kv_pb2.BatchRequest, shared_id: bytes) -> None:
+        """Group the operations by partition. Mutations without a request_id use `shared_id`."""
         topology = self._topology()
         partitions = topology.partitions
         for position, operation in enumerate(request.operations):
-            if position % OPERATIONS_PER_SLICE == 0 and batch.is_large:
+            if position % OPERATIONS_PER_SLICE == 0 and self._is_large:
                 await next_slice()
             try:
                 match operation.WhichOneof("kind"):
@@ -194,14 +124,13 @@ class Batches:
                         read, key = operation.get, operation.get.key
                         self._limits.check_key(key)
                         where = partition_of(key, partitions), is_stale(read.consistency)
-                        batch.reads.setdefault(where, []).append((position, key))
+                        self._reads.setdefault(where, []).append((position, key))
                     case None:
-                        raise InvalidRequest(
-                            Reason.BATCH_OPERATION_EMPTY, f"operation {position} of the batch is empty"
-                        )
+                        message = f"operation {position} of the batch is empty"
+                        raise InvalidRequest(Reason.BATCH_OPERATION_EMPTY, message)
                     case kind:
                         asked: MutationRequest = getattr(operation, kind)
-                        command = batch.command_for(partition_of(asked.key, partitions), asked, shared_id)
+                        command = self._command_for(partition_of(asked.key, partitions), asked, shared_id)
                         if getattr(asked, "return_previous", False):
                             raise previous_not_allowed()
                         encoded = operation_of(asked, self._limits)
@@ -210,88 +139,136 @@ class Batches:
                         command.operations.append(encoded)
                         command.mutations.append(MUTATIONS[type(asked)])
             except RingholdError as error:
-                batch.fail((position,), error)
+                self._fail((position,), error)
 
-    async def _read_in_waves(self, batch: BatchInProgress, deadline: float) -> None:
+    def _command_for(self, partition: int, request: MutationRequest, shared_id: bytes) -> BatchCommand:
+        """Return the command that a mutation belongs to. Its anchor is the first one that any of its mutations has.
+
+        A mutation that is rejected counts too: a client that received no response must be able to derive the same ids.
+        """
+        key = (partition, request.request_id or shared_id)
+        command = self._open.get(key)
+        counted = command.mutations_counted if command else 0
+        if command is None or counted % MUTATIONS_PER_COMMAND_MAX == 0:
+            command = self._open[key] = BatchCommand(
+                partition, command_id(key[1], counted), request.anchor, counted, self._owner
+            )
+            self._commands.append(command)
+        command.mutations_counted += 1
+        command.anchor = command.anchor or request.anchor
+        return command
+
+    async def _read_in_waves(self) -> None:
         async with asyncio.TaskGroup() as tasks:
             wave: list[asyncio.Task[None]] = []
-            for where, items in batch.reads.items():
+            for where, items in self._reads.items():
                 if len(wave) == READS_PER_WAVE:
                     with suppress(TimeoutError):
                         async with asyncio.timeout(WAVE_S_MAX):
                             await asyncio.shield(asyncio.gather(*wave, return_exceptions=True))
                     wave = []
-                wave.append(tasks.create_task(self._read_partition(*where, items, batch, deadline)))
+                wave.append(tasks.create_task(self._read_partition(*where, items)))
 
-    async def _read_partition(
-        self, partition: int, stale: bool, items: KeysAt, batch: BatchInProgress, deadline: float
-    ) -> None:
+    async def _read_partition(self, partition: int, stale: bool, items: KeysAt) -> None:
         """Read the keys of a batch in one partition, while the response has room (P12).
 
         Partitions are read concurrently, each up to its share of the room. Those that need more then take turns. The
         first record that does not fit ends all reading.
         """
-        share = batch.bytes_max * READ_OVERCOMMIT // min(len(batch.reads), READS_PER_WAVE)
-        if unread := await self._read_within(share, partition, stale, items, batch, deadline):
-            async with batch.large_read:
-                unread = await self._read_within(batch.bytes_max, partition, stale, unread, batch, deadline)
-                batch.is_full |= bool(unread)
-            limit = batch.bytes_max  # the size of the records that were left out is not known
+        share = self._bytes_max * READ_OVERCOMMIT // min(len(self._reads), READS_PER_WAVE)
+        if unread := await self._read_within(share, partition, stale, items):
+            async with self._large_read:
+                unread = await self._read_within(self._bytes_max, partition, stale, unread)
+                self._is_full |= bool(unread)
+            limit = self._bytes_max  # the size of the records that were left out is not known
             message = f"the answer to this batch has no room for more records, at most {limit} bytes are allowed"
             error = InvalidRequest(Reason.ANSWER_TOO_LARGE, message, {"size": str(limit + 1), "limit": str(limit)})
-            batch.fail((position for position, _ in unread), error)
+            self._fail((position for position, _ in unread), error)
 
-    async def _read_within(
-        self, bytes_max: int, partition: int, stale: bool, items: KeysAt, batch: BatchInProgress, deadline: float
-    ) -> KeysAt:
+    async def _read_within(self, bytes_max: int, partition: int, stale: bool, items: KeysAt) -> KeysAt:
         """Fill the results of the first items, whose records fit into `bytes_max`. Returns the others."""
-        if batch.is_full:
+        if self._is_full:
             return items
         topology, read = self._topology(), self._router.read_stale if stale else self._router.read
-        bytes_max = max(1, min(bytes_max, batch.bytes_max - batch.response_bytes))  # 0 would mean no limit
+        bytes_max = max(1, min(bytes_max, self._bytes_max - self._response_bytes))  # 0 would mean no limit
         try:
-            answer = await read(group_of_partition(partition), [key for _, key in items], deadline, bytes_max)
-            rows = batch.reserve(answer.rows)
+            answer = await read(group_of_partition(partition), [key for _, key in items], self._deadline, bytes_max)
+            rows = self._reserve(answer.rows)
         except RingholdError as error:
             if len(items) > 1 and isinstance(error, RecordLost):
                 middle = len(items) // 2  # a lost record must not fail the reads of the others
-                unread = await self._read_within(bytes_max, partition, stale, items[:middle], batch, deadline)
-                return unread + await self._read_within(bytes_max, partition, stale, items[middle:], batch, deadline)
-            batch.fail((position for position, _ in items), error)
+                unread = await self._read_within(bytes_max, partition, stale, items[:middle])
+                return unread + await self._read_within(bytes_max, partition, stale, items[middle:])
+            self._fail((position for position, _ in items), error)
             return []
         if stale:
             header = stale_header_of(partition, topology, answer.behind_ms)
         else:
             header = header_of(partition, topology, answer.log_time_ms)
         for (position, _), row in zip(items, rows, strict=False):
-            if batch.read_in_slice == OPERATIONS_PER_SLICE:
+            if self._read_in_slice == OPERATIONS_PER_SLICE:
                 await next_slice()
-                batch.read_in_slice = 0
-            batch.read_in_slice += 1
+                self._read_in_slice = 0
+            self._read_in_slice += 1
             try:
-                batch.results[position].get.CopyFrom(get_response(row, header))
+                self._results[position].get.CopyFrom(get_response(row, header))
             except RingholdError as error:
-                batch.fail((position,), error)
+                self._fail((position,), error)
         return items[len(rows) :]
 
-    async def _run_in_order(self, commands: Sequence[BatchCommand], batch: BatchInProgress, deadline: float) -> None:
+    def _reserve(self, rows: Sequence[bytes | None]) -> Sequence[bytes | None]:
+        """Reserve room in the response for the first rows that fit, and return them. Raises Overloaded."""
+        assert self._gathering is not None
+        size, fitting = 0, rows
+        for count, row in enumerate(rows):
+            if self._response_bytes + size + len(row or b"") > self._bytes_max:
+                fitting = rows[:count]
+                break
+            size += len(row or b"")
+        self._gathering.add(size)
+        self._response_bytes += size
+        self._is_full |= len(fitting) < len(rows)
+        return fitting
+
+    async def _run_in_order(self, commands: Sequence[BatchCommand]) -> None:
         """Run the commands of one partition, some of which change the same keys."""
         topology, group = self._topology(), group_of_partition(commands[0].partition)
-        outcomes = await run_in_order(self._router, group, [each.command() for each in commands], deadline)
+        outcomes = await run_in_order(self._router, group, [each.command() for each in commands], self._deadline)
         for command, outcome in zip(commands, outcomes, strict=True):
-            batch.fill(command, outcome, topology)
+            self._fill(command, outcome, topology)
 
-    async def _run_at_once(self, commands: Sequence[BatchCommand], batch: BatchInProgress, deadline: float) -> None:
+    async def _run_at_once(self, commands: Sequence[BatchCommand]) -> None:
         """Run commands that are independent of each other."""
         topology = self._topology()
         proposed = [(group_of_partition(each.partition), each.command()) for each in commands]
         left_in_slice = 0
-        for command, outcome in zip(commands, await self._router.propose_many(proposed, deadline), strict=True):
-            if left_in_slice <= 0 and batch.is_large:
+        for command, outcome in zip(commands, await self._router.propose_many(proposed, self._deadline), strict=True):
+            if left_in_slice <= 0 and self._is_large:
                 await next_slice()
                 left_in_slice = OPERATIONS_PER_SLICE
             left_in_slice -= len(command.operations)
-            batch.fill(command, outcome, topology)
+            self._fill(command, outcome, topology)
+
+    def _fill(self, command: BatchCommand, applied: Applied | RingholdError, topology: Topology) -> None:
+        """Fill the results of the mutations of a command."""
+        try:
+            if isinstance(applied, RingholdError):
+                raise applied
+            outcome = applied_outcome(applied, len(command.operations))
+        except InDoubt as error:  # the client resolves each mutation by its own key
+            for position, operation in zip(command.positions, command.operations, strict=True):
+                self._fail((position,), error.with_key(key_of(operation)))
+        except RingholdError as error:
+            self._fail(command.positions, error)
+        else:
+            header = header_of(command.partition, topology, applied.log_time_ms)
+            for position, mutation, result in zip(command.positions, command.mutations, outcome.results, strict=True):
+                fill_result(self._results[position], mutation, result, header)
+
+    def _fail(self, positions: Iterable[int], error: RingholdError) -> None:
+        encoded = to_operation_error(error)
+        for position in positions:
+            self._results[position].error.CopyFrom(encoded)
 
 
 def check_batch(request: kv_pb2.BatchRequest, limits: Limits) -> None:

@@ -27,8 +27,9 @@ from ..statemachine.encoding import Outcome, Verdict, decode_row
 from ..statemachine.levels import check_enabled, owner_at
 from ..statemachine.operations import READ, Command, encode_operation, encode_transaction
 from ..storage.engine import Engine
-from .batches import Batches
+from .batches import BatchInProgress, check_batch
 from .delete_range import RangeDeletes
+from .gathering import GatheringRoom
 from .leader.local_history import LocalHistory
 from .leader.local_query import LocalQueries
 from .leader.service import LeaderService
@@ -87,7 +88,7 @@ class Gateway:
             node_id=host.node_id, groups=groups, exchange=host.exchange, retries=host.retries, clock=clock, rng=rng
         )
         self.leader_cache = router.leader_cache
-        self._batches = Batches(router=router, topology=host.topology, limits=limits, rng=rng)
+        self._batch_room = GatheringRoom(limits.gathered_bytes_max)
         self._range_deletes = RangeDeletes(router=router, limits=limits, rng=rng)
         self._coverage = Coverage(router=router, local_queries=self.local_queries, limits=limits)
         self._counts = Counts(self._coverage)
@@ -209,7 +210,12 @@ class Gateway:
         An error of one operation is reported in its result and does not affect the others. Raises InvalidRequest if the
         call as a whole exceeds a limit.
         """
-        return await self._batches.run(request, deadline, user)
+        check_batch(request, self._limits)
+        owner = owner_at(self._topology().feature_level, user)
+        batch = BatchInProgress(
+            router=self.router, topology=self._topology, limits=self._limits, owner=owner, deadline=deadline
+        )
+        return await batch.run(request, request.request_id or self._rng.randbytes(REQUEST_ID_BYTES), self._batch_room)
 
     async def _propose_transaction(
         self,

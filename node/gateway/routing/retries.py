@@ -36,12 +36,12 @@ class RetryPolicy:
 
     def __init__(self, *, config: RetryConfig, clock: Clock, rng: random.Random) -> None:
         self._config = config
-        self._clock = clock
+        self.clock = clock
         self._rng = rng
 
     def timeout_s(self, deadline: float, unanswered: int = 0) -> float:
         """The timeout of an attempt that starts now, after `unanswered` attempts without an answer."""
-        left_s = max(0.001, deadline - self._clock.now())
+        left_s = max(0.001, deadline - self.clock.now())
         return longest_pause_s(unanswered, self._config.attempt_s_max, left_s)
 
     async def pause(self, failures: int, deadline: float) -> bool:
@@ -51,9 +51,9 @@ class RetryPolicy:
         """
         bound_s = longest_pause_s(failures, self._config.backoff_s_min, self._config.backoff_s_max)
         pause_s = self._rng.uniform(0, bound_s)
-        if self._clock.now() + pause_s >= deadline:
+        if self.clock.now() + pause_s >= deadline:
             return False
-        await self._clock.sleep(pause_s)
+        await self.clock.sleep(pause_s)
         return True
 
 
@@ -68,7 +68,6 @@ class Attempts:
         self,
         *,
         policy: RetryPolicy,
-        clock: Clock,
         leader_cache: LeaderCache,
         is_reachable: IsReachable,
         group: int,
@@ -76,7 +75,7 @@ class Attempts:
         command: Command | None = None,
     ) -> None:
         self._policy = policy
-        self._clock = clock
+        self._clock = policy.clock
         self._leader_cache = leader_cache
         self._is_reachable = is_reachable
         self._group = group
@@ -86,7 +85,7 @@ class Attempts:
         self._is_mutation = command is not None and not command.is_resolve
         self._failures = 0
         self._unanswered = 0
-        self._lost_replicas = LostReplicas(clock, leader_cache)
+        self._lost_replicas = LostReplicas(policy.clock, leader_cache)
         self.is_outcome_unknown = False
         self.target = ""
 

@@ -309,7 +309,6 @@ class Router:
     def _attempts(self, group: int, deadline: float, command: Command | None = None) -> Attempts:
         return Attempts(
             policy=self.retry_policy,
-            clock=self.clock,
             leader_cache=self.leader_cache,
             is_reachable=self._is_connected,
             group=group,
