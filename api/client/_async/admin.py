@@ -27,12 +27,7 @@ from .._core.cluster_operations import (
     SetReplicationFactor,
     UncordonNode,
 )
-from ..results import (
-    ClusterChange,
-    ClusterStatus,
-    ClusterTopology,
-    Explanation,
-)
+from ..results import ClusterChange, ClusterStatus, ClusterTopology, Explanation
 from .base_client import AsyncRun
 
 

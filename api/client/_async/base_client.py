@@ -23,10 +23,7 @@ from ...index_values import IndexValue
 from ...proto.ringhold.v1.auth_pb2 import WhoAmIRequest
 from ...proto.ringhold.v1.kv_pb2 import ListIndexesRequest, SetRequest, TransactRequest, WatchRequest
 from .._core import wire
-from .._core.access import (
-    AuthenticatedUser,
-    authenticated_user_of,
-)
+from .._core.access import AuthenticatedUser, authenticated_user_of
 from .._core.calls import Call, Fail, Finish, SendRequest, Sleep, SleepEnded
 from .._core.client_core import ClientCore
 from .._core.config import ClientConfig
@@ -59,15 +56,7 @@ from ..operations import (
     fill_condition,
     fill_set,
 )
-from ..results import (
-    Found,
-    IndexSize,
-    Match,
-    Record,
-    Resolution,
-    TransactionResult,
-    WithPrevious,
-)
+from ..results import Found, IndexSize, Match, Record, Resolution, TransactionResult, WithPrevious
 from .connections import AsyncConnections
 from .watch import AsyncWatch, PresentPage
 

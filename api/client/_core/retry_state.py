@@ -88,14 +88,18 @@ class MutationRetryState:
     def record_error(self, error: RingholdError) -> RingholdError | None:
         self._last = more_informative(self._last, error)
         self._doubt = reason_for_doubt(self._doubt, error)
-        if isinstance(error, InDoubt):
+        if isinstance(error, InDoubt | Unavailable | Overloaded):
             return None
-        if isinstance(error, Unavailable | Overloaded):
-            return None
-        if error.reason == Reason.REQUEST_EXPIRED and self._replace_anchor(error):
+        if self.may_be_applied:
+            # Only the group's log ends the doubt. It has the outcome if the key has no record, another mutation has the
+            # request_id, it was resolved first, the record did not allow it, or a transaction's operation was refused.
+            is_logged = isinstance(error, KeyNotFound) or error.reason in LOGGED_REFUSALS or "branch" in error.details
+            return error if is_logged else self._unknown_outcome()
+        if error.reason == Reason.REQUEST_EXPIRED and self._may_replace_anchor and (anchor := log_time_in(error)):
+            self.anchor, self._may_replace_anchor = anchor, False
             self._last = TimedOut(Reason.TIMED_OUT, "the deadline passed before an attempt with a new anchor")
             return None
-        return self._unknown_outcome() if self.may_be_applied and not _is_logged(error) else error
+        return error
 
     def deadline_error(self) -> RingholdError:
         return self._unknown_outcome() if self.may_be_applied else self._last or no_attempt_error()
@@ -107,13 +111,6 @@ class MutationRetryState:
     def record_anchor_error(self, error: RingholdError) -> None:
         """Records that the log time could not be read. The mutation was not sent."""
         self._last = more_informative(self._last, error)
-
-    def _replace_anchor(self, error: RingholdError) -> bool:
-        anchor = log_time_in(error)
-        if self.may_be_applied or not self._may_replace_anchor or not anchor:
-            return False
-        self.anchor, self._may_replace_anchor = anchor, False
-        return True
 
     def _unknown_outcome(self) -> InDoubt:
         assert self.anchor, "a mutation is never sent without an anchor"
@@ -181,9 +178,3 @@ def no_attempt_error() -> TimedOut:
 def log_time_in(error: RingholdError) -> int:
     """The log time of the partition that an error carries, in milliseconds. 0 if it carries none."""
     return number_in(error.details, "log_time_ms") or 0
-
-
-def _is_logged(error: RingholdError) -> bool:
-    # The group's log has the outcome of this mutation: its key has no record, another mutation has its request_id, it
-    # was resolved before it was applied, the record did not allow it, or an operation of a transaction was refused.
-    return isinstance(error, KeyNotFound) or error.reason in LOGGED_REFUSALS or "branch" in error.details
