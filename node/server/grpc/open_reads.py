@@ -8,7 +8,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Callable
 
-from ....api.errors import Overloaded
+from ....api.errors import Overloaded, Reason
 from ...runtime.reclaiming import reclaim
 from .arrivals import Arrival
 
@@ -79,4 +79,4 @@ class OpenReads:
 
 def short_of_memory() -> Overloaded:
     text = "this node is short of memory; continue from the last token"
-    return Overloaded("OVERLOADED", text, {"retry_after_ms": str(int(1000 * PAUSE_S))})
+    return Overloaded(Reason.OVERLOADED, text, {"retry_after_ms": str(int(1000 * PAUSE_S))})
