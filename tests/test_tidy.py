@@ -386,7 +386,7 @@ def test_imported_distributions_are_required() -> None:
 
 
 INTERNALS = {
-    "node/cli/root.py": "typer",
+    "api/cli/program.py": "typer",
     "node/peers/raft_websocket.py": "aiohttp",
     "node/process/startup.py": "protobuf",
     "node/server/http_connections.py": "aiohttp",

@@ -39,6 +39,13 @@ class CommandFailed(Exception):
         self.exit_code = exit_code
 
 
+class UsageError(CommandFailed):
+    """The command line or its input is wrong."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, ExitCode.USAGE)
+
+
 def check_nodes_run_here() -> None:
     """Raises CommandFailed on Windows. Call it before importing the code of a node."""
     if not IS_POSIX:

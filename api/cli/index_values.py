@@ -5,23 +5,21 @@ import re
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+from ..index_values import IndexValue
 from ..json_forms import TypeName, parse_index_value, typed_text
-from .errors import CommandFailed, ExitCode
+from .errors import UsageError
 from .output import printable
 
 if TYPE_CHECKING:
     from ..client.operations import Where
-    from ..index_values import IndexValue
 
 
-def query_value(kind: TypeName | None, argument: str | None) -> "IndexValue | None":
-    """The value of an optional argument, which is a text unless it has a type. Raises InvalidRequest."""
-    if argument is None:
-        return None
+def query_value(kind: TypeName | None, argument: str) -> IndexValue:
+    """The value of an argument, which is a text unless it has a type. Raises InvalidRequest."""
     return os.fsencode(argument) if kind is None else parse_index_value(kind, argument)
 
 
-def indexes_of(entries: Iterable[str], typed_entries: Iterable[str]) -> "dict[str, list[IndexValue]]":
+def indexes_of(entries: Iterable[str], typed_entries: Iterable[str]) -> dict[str, list[IndexValue]]:
     """Index entries from `NAME=VALUE` and `NAME=TYPE:VALUE` arguments. Several values of one name keep their order.
 
     >>> indexes_of(["city=Paris", "tag=a", "tag=b"], ["age=number:36"])
@@ -58,26 +56,26 @@ def conditions_of(terms: Iterable[str], typed_terms: Iterable[str]) -> "Where":
                 conditions[name] = Between(values.get(">="), values["<="], include_end=True)
             case _:
                 message = f"--where: {name} can have one `=`, one `^=` with a text, or a range of `>=` and `<` or `<=`"
-                raise CommandFailed(message, ExitCode.USAGE)
+                raise UsageError(message)
     return conditions
 
 
 def parse_terms(
     option: str, signs: str, terms: Iterable[str], typed_terms: Iterable[str]
-) -> "list[tuple[str, str, IndexValue]]":
+) -> list[tuple[str, str, IndexValue]]:
     """Name, sign and value of each argument of `--OPTION` and `--typed-OPTION`. `signs` is a regular expression."""
     parsed: list[tuple[str, str, IndexValue]] = []
     for term in terms:
         name, *rest = re.split(f"({signs})", term, maxsplit=1)
         if not name or not rest:
-            raise CommandFailed(f"--{option}: {term!r} is not of the form NAME=VALUE", ExitCode.USAGE)
+            raise UsageError(f"--{option}: {term!r} is not of the form NAME=VALUE")
         parsed.append((name, rest[0], os.fsencode(rest[1])))
     for term in typed_terms:
         name, *rest = re.split(f"({signs})", term, maxsplit=1)
         kind, colon, value = rest[1].partition(":") if rest else ("", "", "")
         if not name or not colon or kind not in tuple(TypeName):
             form = f"NAME=TYPE:VALUE, with a TYPE of {', '.join(TypeName)}"
-            raise CommandFailed(f"--typed-{option}: {term!r} is not of the form {form}", ExitCode.USAGE)
+            raise UsageError(f"--typed-{option}: {term!r} is not of the form {form}")
         parsed.append((name, rest[0], parse_index_value(TypeName(kind), value)))
     return parsed
 

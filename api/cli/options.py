@@ -1,132 +1,46 @@
-"""The options that client commands share, the client that is made from them, and the examples in the help."""
+"""The options that client commands share, the client that is made from them, and the input that they name."""
 
-import inspect
 import os
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, fields, replace
-from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, Concatenate, ParamSpec, TypeVar
-
-import typer
-from typer.core import HAS_RICH
+from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, NamedTuple, TypeVar
 
 from ..files import plain_utf8
 from ..limits import MIB
 from .endpoints import check_endpoints
-from .errors import CommandFailed, ExitCode, cannot_read
+from .errors import UsageError, cannot_read
 from .output import OutputFormat, OutputView, show
-from .parsers import set_options
+from .parsers import common_option
 
 if TYPE_CHECKING:
     from ..client import AsyncClient, Client
     from ..client._transport.contexts import ConnectionSettings
 
-OwnOptions = ParamSpec("OwnOptions")
 AnyClient = TypeVar("AnyClient", "Client", "AsyncClient")
 
-PANEL = "Common options"
 INPUT_BYTES_MAX = 8 * MIB  # above every default limit of a node
 
-Endpoints = Annotated[
-    str | None,
-    typer.Option(
-        "--endpoints",
-        envvar="RINGHOLD_ENDPOINTS",
-        metavar="HOST:PORT,…",
-        help="gRPC addresses of nodes. One is enough; more are used if it is down. Default: 127.0.0.1:50051.",
-        rich_help_panel=PANEL,
-    ),
-]
-Output = Annotated[
-    OutputFormat,
-    typer.Option(
-        "--output",
-        "-o",
-        metavar="FORMAT",
-        help="Output format: table, json (one object per line) or plain.",
-        rich_help_panel=PANEL,
-    ),
-]
-Timeout = Annotated[
-    float,
-    typer.Option(
-        "--timeout", metavar="SECONDS", min=0.001, help="Time limit, including retries.", rich_help_panel=PANEL
-    ),
-]
-Context = Annotated[
-    str | None,
-    typer.Option(
-        "--context",
-        envvar="RINGHOLD_CONTEXT",
-        metavar="NAME",
-        help="A context in your configuration file, which names endpoints, certificates and a token.",
-        rich_help_panel=PANEL,
-    ),
-]
-TlsCaFile = Annotated[
-    str | None,
-    typer.Option(
-        "--tls-ca-file",
-        envvar="RINGHOLD_TLS_CA_FILE",
-        metavar="FILE",
-        help="Connect with TLS. Certificate of the CA of the nodes, or `system` for the CAs of this machine.",
-        rich_help_panel=PANEL,
-    ),
-]
-TlsCertFile = Annotated[
-    str | None,
-    typer.Option(
-        "--tls-cert-file",
-        envvar="RINGHOLD_TLS_CERT_FILE",
-        metavar="FILE",
-        help="Your certificate, if the nodes ask for one.",
-        rich_help_panel=PANEL,
-    ),
-]
-TlsKeyFile = Annotated[
-    str | None,
-    typer.Option(
-        "--tls-key-file",
-        envvar="RINGHOLD_TLS_KEY_FILE",
-        metavar="FILE",
-        help="Key of your certificate.",
-        rich_help_panel=PANEL,
-    ),
-]
-
-
-TokenFile = Annotated[
-    str | None,
-    typer.Option(
-        "--token-file",
-        envvar="RINGHOLD_TOKEN_FILE",
-        metavar="FILE",
-        help="File with the token of a user. If omitted, the token is RINGHOLD_TOKEN.",
-        rich_help_panel=PANEL,
-    ),
-]
-
+Output = Annotated[OutputFormat, common_option("output")]
 
 CONNECTION_SETTINGS = ("endpoints", "tls_ca_file", "tls_cert_file", "tls_key_file", "token_file")
 CONNECTION_OPTIONS = (*CONNECTION_SETTINGS, "context")
 
 
-@dataclass(frozen=True, slots=True)
-class ClientOptions:
+class ClientOptions(NamedTuple):
     """The options that all client commands have. docs/client.md says how contexts work.
 
     Each field is an option, except `shell_client`, which the commands of a shell share.
     """
 
-    endpoints: Endpoints = None
+    endpoints: Annotated[str | None, common_option("endpoints", envvar="RINGHOLD_ENDPOINTS")] = None
     output: Output = OutputFormat.TABLE
-    timeout_s: Timeout = 10.0
-    context: Context = None
-    tls_ca_file: TlsCaFile = None
-    tls_cert_file: TlsCertFile = None
-    tls_key_file: TlsKeyFile = None
-    token_file: TokenFile = None
+    timeout_s: Annotated[float, common_option("timeout", min=0.001)] = 10.0
+    context: Annotated[str | None, common_option("context", envvar="RINGHOLD_CONTEXT")] = None
+    tls_ca_file: Annotated[str | None, common_option("tls_ca_file", envvar="RINGHOLD_TLS_CA_FILE")] = None
+    tls_cert_file: Annotated[str | None, common_option("tls_cert_file", envvar="RINGHOLD_TLS_CERT_FILE")] = None
+    tls_key_file: Annotated[str | None, common_option("tls_key_file", envvar="RINGHOLD_TLS_KEY_FILE")] = None
+    token_file: Annotated[str | None, common_option("token_file", envvar="RINGHOLD_TOKEN_FILE")] = None
     shell_client: "Client | None" = None
 
     def connection(self) -> "ConnectionSettings":
@@ -160,8 +74,8 @@ class ClientOptions:
         """These options of a shell, with those that were typed for one of its commands. Raises CommandFailed."""
         for name in set(CONNECTION_OPTIONS).intersection(typed):
             message = f"--{name.replace('_', '-')} is an option of `ringhold shell` itself, which keeps its connection"
-            raise CommandFailed(message, ExitCode.USAGE)
-        return replace(self, **typed, shell_client=None if "timeout_s" in typed else self.shell_client)
+            raise UsageError(message)
+        return self._replace(**typed, shell_client=None if "timeout_s" in typed else self.shell_client)
 
     def show(self, view: OutputView) -> None:
         """Print the result of the command to stdout."""
@@ -173,26 +87,6 @@ def addresses_of(settings: "ConnectionSettings") -> tuple[str, ...]:
     from ..arguments import parse_endpoints
 
     return parse_endpoints([each for each in settings.endpoints.split(",") if each.strip()] or settings.endpoints)
-
-
-def with_client_options(command: Callable[Concatenate[ClientOptions, OwnOptions], None]) -> Callable[..., None]:
-    """Add the shared options to a command, after its own. The command gets their values as its first argument."""
-    shared = [
-        inspect.Parameter(each.name, inspect.Parameter.KEYWORD_ONLY, default=each.default, annotation=each.type)
-        for each in fields(ClientOptions)
-        if each.name != "shell_client"
-    ]
-
-    def run(ctx: Any, **given: Any) -> None:
-        values = {each.name: given.pop(each.name) for each in shared}
-        typed = {name: value for name, value in values.items() if ctx.get_parameter_source(name).name == "COMMANDLINE"}
-        options = ClientOptions(**values) if ctx.obj is None else ctx.obj.in_shell(typed)
-        command(options, **given)  # type: ignore[call-arg]
-
-    _, *own = inspect.signature(command).parameters.values()
-    context = inspect.Parameter("ctx", inspect.Parameter.KEYWORD_ONLY, annotation=typer.Context)
-    set_options(run, command, [*own, context, *shared])
-    return run
 
 
 def as_bytes(argument: str) -> bytes:
@@ -210,7 +104,7 @@ def read_input(path: str, what: str) -> bytes:
         content = file.read(INPUT_BYTES_MAX + 1)
     if len(content) > INPUT_BYTES_MAX:
         name = "stdin" if path == "-" else path
-        raise CommandFailed(f"{what} in {name} is larger than {INPUT_BYTES_MAX // MIB} MiB", ExitCode.USAGE)
+        raise UsageError(f"{what} in {name} is larger than {INPUT_BYTES_MAX // MIB} MiB")
     return content
 
 
@@ -230,10 +124,3 @@ def open_input(path: str) -> AbstractContextManager[BinaryIO]:
         return open(path, "rb")
     except OSError as error:
         raise cannot_read(path, error) from error
-
-
-def examples(*lines: str) -> str:
-    """Command lines at the end of a help text, not re-wrapped: Markdown if Rich renders it, else Click's `\\b`."""
-    if not HAS_RICH:
-        return "\n".join(["\b", "Examples:", *(f"  {line}" for line in lines)])
-    return "\n".join(["Examples:", "", "```shell", *lines, "```"])

@@ -40,6 +40,11 @@ class OutputView:
     plain: Callable[[], bytes]
 
 
+def number_view(number: int, sentence: str, fields: Json) -> OutputView:
+    """A result whose table is one sentence, and whose plain output is one number."""
+    return OutputView(table=lambda: styled(sentence), json=lambda: fields, plain=lambda: b"%d\n" % number)
+
+
 def show(form: OutputFormat, view: OutputView) -> None:
     """Print a result to stdout."""
     match form:

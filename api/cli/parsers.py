@@ -1,9 +1,8 @@
-"""Command groups that accept the common options before the subcommand, too, as kubectl and etcdctl do."""
+"""How command lines are parsed: common options may precede the command, as in kubectl, and numbers may be negative."""
 
-import inspect
 import re
-from collections.abc import Callable, Mapping, Sequence
-from typing import Annotated, Any, NamedTuple
+from collections.abc import Sequence
+from typing import Any, NamedTuple
 
 import typer
 from typer.core import TyperCommand, TyperGroup
@@ -11,38 +10,75 @@ from typer.core import TyperCommand, TyperGroup
 from .deprecated import present_command
 from .terminal_encoding import as_shown
 
-PANEL = "Common options, also accepted after the command"
+PANEL = "Common options"
 
 
-def shared_option(*names: str, metavar: str, text: str) -> Any:
-    return typer.Option(*names, metavar=metavar, help=text, rich_help_panel=PANEL)
+class CommonOption(NamedTuple):
+    """The help of a group shows the `summary`, that of a command the `details` if there are any."""
+
+    metavar: str
+    summary: str
+    details: str = ""
 
 
-SHARED_OPTIONS: Mapping[str, Any] = {
-    "endpoints": shared_option("--endpoints", metavar="HOST:PORT,…", text="gRPC addresses of one or more nodes."),
-    "output": shared_option("--output", "-o", metavar="FORMAT", text="Output format: table, json or plain."),
-    "timeout": shared_option("--timeout", metavar="SECONDS", text="Time limit, including retries."),
-    "tls_ca_file": shared_option("--tls-ca-file", metavar="FILE", text="Connect with TLS. Certificate of the CA."),
-    "tls_cert_file": shared_option(
-        "--tls-cert-file", metavar="FILE", text="Your certificate, if the nodes ask for one."
+COMMON_OPTIONS = {
+    "endpoints": CommonOption(
+        "HOST:PORT,…",
+        "gRPC addresses of one or more nodes.",
+        "gRPC addresses of nodes. One is enough; more are used if it is down. Default: 127.0.0.1:50051.",
     ),
-    "tls_key_file": shared_option("--tls-key-file", metavar="FILE", text="Key of your certificate."),
-    "token_file": shared_option("--token-file", metavar="FILE", text="File with the token of a user."),
-    "context": shared_option("--context", metavar="NAME", text="A context in your configuration file."),
+    "output": CommonOption(
+        "FORMAT", "Output format: table, json or plain.", "Output format: table, json (one object per line) or plain."
+    ),
+    "timeout": CommonOption("SECONDS", "Time limit, including retries."),
+    "tls_ca_file": CommonOption(
+        "FILE",
+        "Connect with TLS. Certificate of the CA.",
+        "Connect with TLS. Certificate of the CA of the nodes, or `system` for the CAs of this machine.",
+    ),
+    "tls_cert_file": CommonOption("FILE", "Your certificate, if the nodes ask for one."),
+    "tls_key_file": CommonOption("FILE", "Key of your certificate."),
+    "token_file": CommonOption(
+        "FILE",
+        "File with the token of a user.",
+        "File with the token of a user. If omitted, the token is RINGHOLD_TOKEN.",
+    ),
+    "context": CommonOption(
+        "NAME",
+        "A context in your configuration file.",
+        "A context in your configuration file, which names endpoints, certificates and a token.",
+    ),
 }
-"""Options that a group passes to the subcommand. A subcommand without such an option rejects it."""
+"""The options of all client commands. A group passes them to its subcommand, which rejects one that it lacks."""
 
-SharedOutput = Annotated[str | None, SHARED_OPTIONS["output"]]
+
+def flags_of(name: str) -> list[str]:
+    return [f"--{name.replace('_', '-')}", *(["-o"] if name == "output" else [])]
+
+
+def common_option(name: str, **more: Any) -> Any:
+    """The option of a command. `more` are arguments of `typer.Option`."""
+    metavar, summary, details = COMMON_OPTIONS[name]
+    return typer.Option(*flags_of(name), metavar=metavar, help=details or summary, rich_help_panel=PANEL, **more)
+
+
+def group_option(name: str) -> Any:
+    metavar, summary, _ = COMMON_OPTIONS[name]
+    panel = f"{PANEL}, also accepted after the command"
+    return typer.Option(*flags_of(name), metavar=metavar, help=summary, rich_help_panel=panel)
 
 
 class CommandGroup(TyperGroup):
-    """Passes its shared options to the subcommand, before the subcommand's own options, which take precedence."""
+    """Passes the common options to the subcommand, before the subcommand's own options, which take precedence."""
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         name, command, rest = super().resolve_command(ctx, [present_command(ctx.info_name, args[0]), *args[1:]])
         if command is not None:
             prepare_help(command, ctx)
-        return name, command, [*shared_arguments(ctx.params), *rest]
+        common = [
+            f"{flags_of(each)[0]}={ctx.params[each]}" for each in COMMON_OPTIONS if ctx.params.get(each) is not None
+        ]
+        return name, command, [*common, *rest]
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
         prepare_help(self, ctx)
@@ -56,15 +92,6 @@ def prepare_help(command: Any, ctx: Any) -> None:
             parameter.metavar = ""
         parameter.metavar = parameter.metavar and as_shown(parameter.metavar)
         parameter.help = parameter.help and as_shown(parameter.help)
-
-
-def shared_arguments(options: Mapping[str, str | None]) -> list[str]:
-    """Options of the group as arguments for the subcommand.
-
-    >>> shared_arguments({"endpoints": "a:1,b:1", "output": None, "tls_ca_file": "ca.crt"})
-    ['--endpoints=a:1,b:1', '--tls-ca-file=ca.crt']
-    """
-    return [f"--{name.replace('_', '-')}={options[name]}" for name in SHARED_OPTIONS if options.get(name) is not None]
 
 
 class SplitArguments(NamedTuple):
@@ -109,30 +136,3 @@ class RecordCommand(TyperCommand):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         split = split_arguments(self, args)
         return super().parse_args(ctx, split.options if split.missing else [*split.options, "--", *split.positional])
-
-
-def set_options(run: Callable[..., None], command: Callable[..., None], options: Sequence[inspect.Parameter]) -> None:
-    """Make Typer see `run` as a command with these options and the help text of `command`."""
-    run.__doc__ = command.__doc__
-    run.__signature__ = inspect.Signature(options)  # type: ignore[attr-defined] # Typer reads it
-    run.__annotations__ = {each.name: each.annotation for each in options}
-
-
-def with_shared_options(callback: Callable[..., None]) -> Callable[..., None]:
-    """Add the shared options to the callback of a group, after its own. `CommandGroup` handles them."""
-    own = inspect.signature(callback).parameters
-    shared = [
-        inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=None, annotation=Annotated[str | None, option])
-        for name, option in SHARED_OPTIONS.items()
-    ]
-
-    def run(**given: Any) -> None:
-        callback(**{name: given[name] for name in own})
-
-    set_options(run, callback, [*own.values(), *shared])
-    return run
-
-
-@with_shared_options
-def accept_shared_options() -> None:
-    """Callback for groups that have only the shared options."""

@@ -1,4 +1,4 @@
-"""Polls the status of the cluster until it is settled or a node is removed. Imported by the commands that wait."""
+"""Polls the status of the cluster until it is settled or a node is removed."""
 
 import sys
 import time

@@ -2,14 +2,16 @@
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import timedelta
+from typing import Any, NamedTuple
 
-from ..client.operations import Compare, Delete, Get, Increment, Operation, Set, Touch
+from ..client.operations import Compare, Operation
 from ..durations import NEVER, parse_ttl
 from ..errors import InvalidRequest
-from .errors import CommandFailed, ExitCode
-from .index_values import indexes_of
+from .errors import CommandFailed, UsageError
+from .output import OutputView
 from .words import QUOTED, split_words, unquoted
 
 SECTIONS = ("compares", "success", "failure")
@@ -23,14 +25,29 @@ COMPARISON = re.compile(
 )
 NUMBER = re.compile(r"[-+]?[0-9]{1,20}")
 
-USAGES = {
-    "get": "get KEY",
-    "set": "set KEY VALUE [--ttl TIME] [--keep-ttl] [--index NAME=VALUE] [--typed-index NAME=TYPE:VALUE]",
-    "delete": "delete KEY",
-    "incr": "incr KEY [BY] [--ttl TIME]",
-    "touch": "touch KEY --ttl TIME",
-}
 ETCDCTL_VERBS = {"put": "set", "del": "delete"}
+
+
+class OperationWords(NamedTuple):
+    """The words after a verb, which fit its usage."""
+
+    key: bytes
+    arguments: list[str]
+    options: dict[str, list[str]]
+    ttl: timedelta | None
+
+
+class Verb(NamedTuple):
+    """An operation as a line of a transaction, and its result.
+
+    `usage` is its grammar: what stands in brackets may be left out. `make` returns an operation of the class `kind`.
+    `view` gets the key, the operation and its result.
+    """
+
+    usage: str
+    kind: type[Operation]
+    make: Callable[[OperationWords], Operation]
+    view: Callable[[bytes, Any, Any], OutputView]
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,13 +59,8 @@ class TransactionParts:
     otherwise: list[Operation] = field(default_factory=list)
 
 
-def parse_transaction(text: bytes) -> TransactionParts:
-    r"""Raises CommandFailed, with the number of the line.
-
-    >>> parts = parse_transaction(b'value("a") = "1"\n\nput a 2\n\nget a\n')
-    >>> parts.when[0].value, parts.then[0].value, parts.otherwise[0].key
-    (b'1', b'2', b'a')
-    """
+def parse_transaction(text: bytes, verbs: Mapping[str, Verb]) -> TransactionParts:
+    """Raises UsageError, with the number of the line."""
     parts, section = TransactionParts(), 0
     for number, content in enumerate(text.split(b"\n"), 1):
         line = os.fsdecode(content.strip())
@@ -56,32 +68,32 @@ def parse_transaction(text: bytes) -> TransactionParts:
             section += 1
         elif not line.startswith("#"):
             try:
-                add_line(parts, section, line)
+                add_line(parts, section, line, verbs)
             except (CommandFailed, InvalidRequest) as error:
-                raise invalid_line(f"line {number} of the transaction: {error}") from error
+                raise UsageError(f"line {number} of the transaction: {error}") from error
     return parts
 
 
-def add_line(parts: TransactionParts, section: int, line: str) -> None:
+def add_line(parts: TransactionParts, section: int, line: str, verbs: Mapping[str, Verb]) -> None:
     if section >= len(SECTIONS):
-        raise invalid_line("the transaction has ended with its third empty line")
+        raise UsageError("the transaction has ended with its third empty line")
     if heading := HEADING.fullmatch(line):
         if heading[1] != SECTIONS[section]:
-            raise invalid_line(f"this is the section `{SECTIONS[section]}`; one empty line ends each section")
+            raise UsageError(f"this is the section `{SECTIONS[section]}`; one empty line ends each section")
     elif section == 0:
         parts.when.append(parse_comparison(line))
     elif section == 1:
-        parts.then.append(parse_operation(split_words(line)))
+        parts.then.append(parse_operation(split_words(line), verbs))
     elif parts.when:
-        parts.otherwise.append(parse_operation(split_words(line)))
+        parts.otherwise.append(parse_operation(split_words(line), verbs))
     else:
-        raise invalid_line("an operation after the second empty line is never executed, because nothing is compared")
+        raise UsageError("an operation after the second empty line is never executed, because nothing is compared")
 
 
 def parse_comparison(line: str) -> Compare:
     match = COMPARISON.fullmatch(line)
     if match is None:
-        raise invalid_line('expected a comparison such as value("KEY") = "VALUE", or an empty line before operations')
+        raise UsageError('expected a comparison such as value("KEY") = "VALUE", or an empty line before operations')
     key, sign = os.fsencode(unquoted(match["key"])), match["sign"].replace("==", "=")
     match match["target"], sign, split_words(match["wanted"]):
         case "value", "=", [value]:
@@ -91,33 +103,22 @@ def parse_comparison(line: str) -> Compare:
         case "version" | "mod", "=", [version]:
             return Compare(key, version=parse_number(version))
         case _:
-            raise invalid_line("a comparison is one of value(KEY) = VALUE, version(KEY) = N and version(KEY) > 0")
+            raise UsageError("a comparison is one of value(KEY) = VALUE, version(KEY) = N and version(KEY) > 0")
 
 
-def parse_operation(words: Sequence[str]) -> Operation:
-    verb = ETCDCTL_VERBS.get(words[0], words[0])
-    if verb not in USAGES:
-        raise invalid_line(f"expected one of {', '.join(USAGES)}")
+def parse_operation(words: Sequence[str], verbs: Mapping[str, Verb]) -> Operation:
+    verb = verbs.get(ETCDCTL_VERBS.get(words[0], words[0]))
+    if verb is None:
+        raise UsageError(f"expected one of {', '.join(verbs)}")
     arguments, options = split_options(words[1:])
-    if options.keys() - re.findall(r"--[a-z-]+", USAGES[verb]) or any(options.get("--keep-ttl", ())):
-        raise invalid_line(f"expected {USAGES[verb]}")
+    all_arguments, all_options = split_options(re.sub(r"[][]", "", verb.usage).split()[1:])
+    required_arguments, required_options = split_options(verb.usage.partition("[")[0].split()[1:])
+    if options.keys() - all_options or any(options.get("--keep-ttl", ())):
+        raise UsageError(f"expected {verb.usage}")
     ttl = parse_ttl(options.get("--ttl", [NEVER])[-1])
-    match verb, list(map(os.fsencode, arguments)):
-        case "get", [key]:
-            return Get(key)
-        case "set", [key, value]:
-            indexes = indexes_of(options.get("--index", []), options.get("--typed-index", []))
-            return Set(key, value, indexes, ttl=ttl, keep_ttl="--keep-ttl" in options)
-        case "delete", [key]:
-            return Delete(key)
-        case "incr", [key]:
-            return Increment(key, ttl=ttl)
-        case "incr", [key, _]:
-            return Increment(key, parse_number(arguments[1]), ttl=ttl)
-        case "touch", [key] if options:
-            return Touch(key, ttl)
-        case _:
-            raise invalid_line(f"expected {USAGES[verb]}")
+    if required_options.keys() - options or not len(required_arguments) <= len(arguments) <= len(all_arguments):
+        raise UsageError(f"expected {verb.usage}")
+    return verb.make(OperationWords(os.fsencode(arguments[0]), arguments[1:], options, ttl))
 
 
 def split_options(words: Sequence[str]) -> tuple[list[str], dict[str, list[str]]]:
@@ -142,9 +143,5 @@ def split_options(words: Sequence[str]) -> tuple[list[str], dict[str, list[str]]
 
 def parse_number(word: str) -> int:
     if not NUMBER.fullmatch(word):
-        raise invalid_line(f"{word!r} is not a whole number")
+        raise UsageError(f"{word!r} is not a whole number")
     return int(word)
-
-
-def invalid_line(message: str) -> CommandFailed:
-    return CommandFailed(message, ExitCode.USAGE)

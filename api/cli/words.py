@@ -5,7 +5,7 @@ import re
 import string
 
 from ..escaping import escaped
-from .errors import CommandFailed, ExitCode
+from .errors import UsageError
 
 QUOTED = r"""(?:"(?:[^"\\]|\\.)*+"|\$'(?:[^'\\]|\\.)*+'|'[^']*+')"""
 """`$'…'` is how error messages quote a key for bash. It has the same escapes as `"…"`."""
@@ -29,9 +29,9 @@ def split_words(line: str) -> list[str]:
     while match := WORD.match(line, at):
         at = match.end()
         if match["open"]:
-            raise CommandFailed("a quote is not closed", ExitCode.USAGE)
+            raise UsageError("a quote is not closed")
         if line[at : at + 1].strip():
-            raise CommandFailed("a closing quote must be followed by a space", ExitCode.USAGE)
+            raise UsageError("a closing quote must be followed by a space")
         words.append(match["bare"] or match["name"] + unquoted(match["quoted"]))
     return words
 
@@ -63,7 +63,7 @@ def bytes_of_escape(match: re.Match[bytes]) -> bytes:
         number = int(code[1:], 16)
         return bytes([number]) if code.startswith(b"x") else chr(number).encode()
     if code not in ESCAPED_BYTES:
-        raise CommandFailed(f"{escaped(match[0])} is not an escape; write \\\\ for a backslash", ExitCode.USAGE)
+        raise UsageError(f"{escaped(match[0])} is not an escape; write \\\\ for a backslash")
     return ESCAPED_BYTES[code]
 
 

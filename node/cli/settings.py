@@ -14,7 +14,7 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from ...api.cli.errors import CommandFailed, ExitCode
+from ...api.cli.errors import CommandFailed, UsageError
 from ...api.files import read_plain_utf8
 from ..config import ConfigError, NodeConfig
 from . import deprecated
@@ -82,11 +82,11 @@ def settings_in_file(file: Path) -> dict[str, Given]:
         text = read_plain_utf8(file, FILE_BYTES_MAX).decode()
         document, lines = tomllib.loads(text), key_lines(text)
     except OSError as error:
-        raise usage_error(f"{file} can't be read: {error.strerror}") from error
+        raise UsageError(f"{file} can't be read: {error.strerror}") from error
     except UnicodeDecodeError as error:
-        raise usage_error(f"{file} is not TOML: it is not encoded as UTF-8") from error
+        raise UsageError(f"{file} is not TOML: it is not encoded as UTF-8") from error
     except (ValueError, RecursionError) as error:  # tomllib doesn't convert the error of a number that is too long
-        raise usage_error(f"{file} is not TOML: {error}") from error
+        raise UsageError(f"{file} is not TOML: {error}") from error
     given = {key: Given(value, f"{file}:{lines[key]}", key) for key, value in flattened(document)}
     for key, setting in given.items():
         if key not in deprecated.SETTINGS:
@@ -144,7 +144,7 @@ def settings_in_environment(environment: Mapping[str, str]) -> dict[str, Given]:
 def check_is_setting(name: str, origin: str, known: Iterable[str]) -> None:
     if name not in known:
         close = difflib.get_close_matches(name, list(known), n=1) or [each for each in known if each.startswith(name)]
-        raise usage_error(f"{origin} is not a setting{f', did you mean {close[0]}?' if close else ''}")
+        raise UsageError(f"{origin} is not a setting{f', did you mean {close[0]}?' if close else ''}")
 
 
 def api_server_in(environment: Mapping[str, str]) -> str | None:
@@ -179,16 +179,12 @@ def first_problem(error: ValidationError, given: Mapping[str, Given]) -> Command
     name = cause.field if isinstance(cause, ConfigError) else ".".join(p for p in problem["loc"] if isinstance(p, str))
     setting = described_settings()[name]
     if problem["type"] == "missing":
-        return usage_error(f"{name} is missing: set {setting.flag}, {setting.variable} or {name} in the file")
+        return UsageError(f"{name} is missing: set {setting.flag}, {setting.variable} or {name} in the file")
     if cause:
         origin = given[name].origin if name in given else setting.flag or name
-        return usage_error(f"{origin}: {cause}")
+        return UsageError(f"{origin}: {cause}")
     return invalid_value(name, given[name])
 
 
 def invalid_value(name: str, given: Given) -> CommandFailed:
-    return usage_error(f"{given.origin}: must be {described_settings()[name].allowed}, not {given.value!r}")
-
-
-def usage_error(message: str) -> CommandFailed:
-    return CommandFailed(message, ExitCode.USAGE)
+    return UsageError(f"{given.origin}: must be {described_settings()[name].allowed}, not {given.value!r}")

@@ -16,7 +16,7 @@ from ringhold import Client
 from ringhold.api.cli import options
 from ringhold.api.cli.shell import completion
 from ringhold.api.cli.shell.completion import ClusterNames, ShellCompleter
-from ringhold.node.cli.root import parser_for
+from ringhold.node.cli.root import PROGRAM
 
 PROMPT = "ringhold>"
 
@@ -130,7 +130,7 @@ def test_ctrl_c_and_a_transaction(shared_one: NodeProcess, client: Client, tmp_p
 def test_what_is_offered(text: str, offered: list[str], client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """It depends on the place in the line. Of many keys, the first ones and the last one are offered."""
     monkeypatch.setattr(completion, "KEYS_MAX", 1)
-    completer = ShellCompleter(parser_for(None), ClusterNames(client, wait_s=60))
+    completer = ShellCompleter(PROGRAM.parser_for(None), ClusterNames(client, wait_s=60))
     assert [each.text for each in completer.get_completions(Document(text), CompleteEvent())] == offered
 
 

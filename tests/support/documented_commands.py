@@ -5,7 +5,8 @@ import shlex
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
-from ringhold.node.cli.root import CommandLineError, parser_for
+from ringhold.api.cli.program import CommandLineError
+from ringhold.node.cli import root
 
 FENCED = re.compile(r"^ *```(\w*)\n(.*?)^ *```", re.DOTALL | re.MULTILINE)
 INLINE = re.compile(r"(?<!`)(`+)(?!`)((?:(?!\n\n).)+?)(?<!`)\1(?!`)", re.DOTALL)
@@ -58,13 +59,13 @@ def calls_in(script: str) -> Iterator[list[str]]:
 
 def problem_of(line: CommandLine) -> str | None:
     """Why `ringhold` would refuse the command line; None if it would not."""
-    problem = unknown_name(parser_for(None), line.arguments)
+    problem = unknown_name(root.PROGRAM.parser_for(None), line.arguments)
     is_literal = not any(
         PLACEHOLDER.fullmatch(word) or word in {"-h", "--help", "--version"} for word in line.arguments
     )
     if problem or not line.is_whole or not is_literal:
         return problem
-    name, command, rest, context = "ringhold", parser_for(None), line.arguments, None
+    name, command, rest, context = "ringhold", root.PROGRAM.parser_for(None), line.arguments, None
     try:
         while hasattr(command, "commands"):
             context = command.make_context(name, list(rest), context)

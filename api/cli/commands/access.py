@@ -6,19 +6,22 @@ import stat
 import sys
 import time
 from contextlib import suppress
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from ...durations import parse_duration
 from ...system import set_mode
-from ..errors import CommandFailed, ExitCode, print_error
-from ..options import ClientOptions, examples, with_client_options
-from ..parsers import CommandGroup, accept_shared_options
+from ..declarations import Commands
+from ..errors import CommandFailed, UsageError, print_error
+from ..options import ClientOptions, as_bytes
+from ..output import number_view
+from ..views.access import identity_view, roles_view, token_view, tokens_view, users_view
 
 if TYPE_CHECKING:
     from ....ring.access import AccessOperation
-    from ...client import AccessList, Grant
+    from ...client import AccessList, Client, Grant
 
 PANEL = "Access"
 
@@ -27,37 +30,25 @@ RoleName = Annotated[str, typer.Argument(metavar="NAME", help="The name of the r
 Roles = Annotated[list[str] | None, typer.Option("--role", metavar="NAME", help="A role of the user. Repeatable.")]
 Force = Annotated[bool, typer.Option("--force", help="Go on even if no administrator has a valid token afterwards.")]
 
-user = typer.Typer(
-    name="user",
-    cls=CommandGroup,
-    callback=accept_shared_options,
-    help="Manage users. Without users, everything is allowed.",
-    epilog=examples("ringhold user create root --role admin", "ringhold user list"),
-    no_args_is_help=True,
+app = Commands(PANEL)
+user = app.group(
+    "user",
+    "Manage users. Without users, everything is allowed.",
+    "ringhold user create root --role admin",
+    "ringhold user list",
 )
-role = typer.Typer(
-    name="role",
-    cls=CommandGroup,
-    callback=accept_shared_options,
-    help="Manage roles, which are sets of rights.",
-    epilog=examples("ringhold role set shop read,write:orders/ query:orders_"),
-    no_args_is_help=True,
+role = app.group(
+    "role", "Manage roles, which are sets of rights.", "ringhold role set shop read,write:orders/ query:orders_"
 )
-token = typer.Typer(
-    name="token",
-    cls=CommandGroup,
-    callback=accept_shared_options,
-    help="Manage tokens, by which users are recognised.",
-    epilog=examples("ringhold token create shop --expires-in 90d", "ringhold token revoke 1f0c3a9be2d4"),
-    no_args_is_help=True,
+token = app.group(
+    "token",
+    "Manage tokens, by which users are recognised.",
+    "ringhold token create shop --expires-in 90d",
+    "ringhold token revoke 1f0c3a9be2d4",
 )
-app = typer.Typer()
-for group in (user, role, token):
-    app.add_typer(group, rich_help_panel=PANEL)
 
 
-@user.command("create", epilog=examples("ringhold user create root --role admin -o plain > token"))
-@with_client_options
+@user.subcommand("create", "ringhold user create root --role admin -o plain > token")
 def create_user(options: ClientOptions, name: UserName, role: Roles = None) -> None:
     """Create a user and print its first token.
 
@@ -71,19 +62,15 @@ def create_user(options: ClientOptions, name: UserName, role: Roles = None) -> N
     show_token(options, f"user {name} created", created)
 
 
-@user.command("set", epilog=examples("ringhold user set shop --role orders --role metrics"))
-@with_client_options
+@user.subcommand("set", "ringhold user set shop --role orders --role metrics")
 def set_roles(options: ClientOptions, name: UserName, role: Roles = None, force: Force = False) -> None:
     """Replace the roles of a user."""
     from ...client import User
 
-    changed = User(name, tuple(role or ()))
-    check_change(options, changed, force=force)
-    change(options, f"user {name} changed", changed)
+    change(options, f"user {name} changed", User(name, tuple(role or ())), force=force)
 
 
-@user.command("delete", epilog=examples("ringhold user delete shop"))
-@with_client_options
+@user.subcommand("delete", "ringhold user delete shop")
 def delete_user(options: ClientOptions, name: UserName, force: Force = False) -> None:
     """Delete a user with all tokens.
 
@@ -91,12 +78,10 @@ def delete_user(options: ClientOptions, name: UserName, force: Force = False) ->
     """
     from ...client import DeleteUser
 
-    check_change(options, DeleteUser(name), force=force)
-    change(options, f"user {name} deleted", DeleteUser(name))
+    change(options, f"user {name} deleted", DeleteUser(name), force=force)
 
 
-@user.command("delete-all", epilog=examples("ringhold user delete-all"))
-@with_client_options
+@user.subcommand("delete-all", "ringhold user delete-all")
 def delete_all_users(options: ClientOptions) -> None:
     """Delete all users and tokens. Everything is then allowed to everybody, without a token."""
     from ...client import DeleteAllUsers
@@ -104,30 +89,25 @@ def delete_all_users(options: ClientOptions) -> None:
     change(options, "all users deleted: every request is allowed", DeleteAllUsers())
 
 
-@user.command("list", epilog=examples("ringhold user list"))
-@with_client_options
+@user.subcommand("list", "ringhold user list")
 def list_users(options: ClientOptions) -> None:
     """Show all users and their roles."""
-    from ..views.access import users_view
-
     with options.connect() as client:
         options.show(users_view(client.admin.list_access()))
 
 
-@role.command(
+@role.subcommand(
     "set",
-    epilog=examples(
-        "ringhold role set shop read,write:orders/ query:orders_ cluster.view",
-        "ringhold role set jobs read,write:jobs/ --requests-per-s-max 500",
-    ),
+    "ringhold role set shop read,write:orders/ query:orders_ cluster.view",
+    "ringhold role set jobs read,write:jobs/ --requests-per-s-max 500",
 )
-@with_client_options
 def set_role(
     options: ClientOptions,
     name: RoleName,
     grants: Annotated[
         list[str], typer.Argument(metavar="RIGHT[,RIGHT][:PREFIX]", help="What the role allows.", show_default=False)
     ],
+    *,
     requests_per_s_max: Annotated[
         int, typer.Option(min=0, metavar="N", help="Requests per second, of each user on each node. 0: no limit.")
     ] = 0,
@@ -147,33 +127,26 @@ def set_role(
     try:
         changed = Role(name, parsed, requests_per_s_max, written_bytes_per_s_max)
     except InvalidAccessRules as error:
-        raise CommandFailed(str(error), ExitCode.USAGE) from error
-    check_change(options, changed, force=force)
-    change(options, f"role {name} set", changed)
+        raise UsageError(str(error)) from error
+    change(options, f"role {name} set", changed, force=force)
 
 
-@role.command("delete", epilog=examples("ringhold role delete shop"))
-@with_client_options
+@role.subcommand("delete", "ringhold role delete shop")
 def delete_role(options: ClientOptions, name: RoleName) -> None:
     """Delete a role that no user has."""
     from ...client import DeleteRole
 
-    check_change(options, DeleteRole(name), force=False)
     change(options, f"role {name} deleted", DeleteRole(name))
 
 
-@role.command("list", epilog=examples("ringhold role list"))
-@with_client_options
+@role.subcommand("list", "ringhold role list")
 def list_roles(options: ClientOptions) -> None:
     """Show all roles, their rights and their limits."""
-    from ..views.access import roles_view
-
     with options.connect() as client:
         options.show(roles_view(client.admin.list_access()))
 
 
-@token.command("create", epilog=examples("ringhold token create shop --expires-in 90d -o plain > token"))
-@with_client_options
+@token.subcommand("create", "ringhold token create shop --expires-in 90d -o plain > token")
 def create_token(
     options: ClientOptions,
     name: UserName,
@@ -189,8 +162,7 @@ def create_token(
     show_token(options, f"token for user {name} created", created)
 
 
-@token.command("revoke", epilog=examples("ringhold token revoke 1f0c3a9be2d4"))
-@with_client_options
+@token.subcommand("revoke", "ringhold token revoke 1f0c3a9be2d4")
 def revoke_token(
     options: ClientOptions,
     token_id: Annotated[str, typer.Argument(metavar="ID", help="The id from `token list`.", show_default=False)],
@@ -199,51 +171,45 @@ def revoke_token(
     """Revoke a token. When the command returns, all nodes refuse it, except for those that it names."""
     from ...client import RevokeToken
 
-    check_change(options, RevokeToken(token_id), force=force)
-    change(options, f"token {token_id} revoked", RevokeToken(token_id))
+    change(options, f"token {token_id} revoked", RevokeToken(token_id), force=force)
 
 
-@token.command("list", epilog=examples("ringhold token list"))
-@with_client_options
+@token.subcommand("list", "ringhold token list")
 def list_tokens(options: ClientOptions) -> None:
     """Show the ids, users and expiry of all tokens."""
-    from ..views.access import tokens_view
-
     with options.connect() as client:
         options.show(tokens_view(client.admin.list_access()))
 
 
-@app.command("whoami", rich_help_panel=PANEL, epilog=examples("ringhold whoami"))
-@with_client_options
+@app.subcommand("whoami", "ringhold whoami")
 def show_identity(options: ClientOptions) -> None:
     """Show your user, its rights and its limits."""
-    from ..views.access import identity_view
-
     with options.connect() as client:
         options.show(identity_view(client.whoami()))
 
 
-def change(options: ClientOptions, what: str, *operations: "AccessOperation") -> None:
+def change(options: ClientOptions, what: str, operation: "AccessOperation", *, force: bool = False) -> None:
     """Change the access rules. `what` says in words what was changed."""
-    from ..views.access import access_change_view
+    from ...client import DeleteAllUsers
 
     with options.connect() as client:
-        changed = client.admin.change_access(*operations)
-    options.show(access_change_view(what, changed))
+        if not isinstance(operation, DeleteAllUsers):
+            check_change(client, operation, force=force)
+        changed = client.admin.change_access(operation)
+    options.show(number_view(changed.epoch, what, asdict(changed)))
     if changed.unconfirmed_nodes:
         late = ", ".join(changed.unconfirmed_nodes)
         print_error(f"warning: not confirmed by {late}, where the old rules may hold for a few more seconds")
 
 
-def check_change(options: ClientOptions, operation: "AccessOperation", *, force: bool) -> None:
+def check_change(client: "Client", operation: "AccessOperation", *, force: bool) -> None:
     """Raises CommandFailed if the operation names something that does not exist, or locks the administrators out.
 
     Nodes accept both: a change must be repeatable, and programs may take the last token on purpose.
     """
     from ....ring.access import ADMIN_ROLE, DeleteRole, DeleteUser, RevokeToken, User
 
-    with options.connect() as client:
-        access = client.admin.list_access()
+    access = client.admin.list_access()
     match operation:
         case User(name) | DeleteUser(name) if all(user.name != name for user in access.users):
             raise CommandFailed(f"there is no user {name}")
@@ -279,8 +245,6 @@ def takes_last_admin_token(access: "AccessList", operation: "AccessOperation", n
 
 def show_token(options: ClientOptions, what: str, token: str) -> None:
     """Print a new token. If stdout is a file, only its owner can read it afterwards: a shell creates it for all."""
-    from ..views.access import token_view
-
     try:
         with suppress(io.UnsupportedOperation):  # stdout has no descriptor
             if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
@@ -297,16 +261,13 @@ def parse_grants(text: str) -> "list[Grant]":
     [('read', b'orders/'), ('write', b'orders/')]
     """
     from ....ring.access import Grant, InvalidAccessRules, Right
-    from ..options import as_bytes
 
     names, colon, prefix = text.partition(":")
     if colon and not prefix:  # as after `read:$PREFIX` with an unset variable
-        raise CommandFailed(
-            f"{text!r} has an empty prefix; to grant all keys or indexes, write {names!r}", ExitCode.USAGE
-        )
+        raise UsageError(f"{text!r} has an empty prefix; to grant all keys or indexes, write {names!r}")
     try:
         return [Grant(Right(name), as_bytes(prefix)) for name in names.split(",")]
     except InvalidAccessRules as error:
-        raise CommandFailed(f"{text!r}: {error}", ExitCode.USAGE) from error
+        raise UsageError(f"{text!r}: {error}") from error
     except ValueError as error:
-        raise CommandFailed(f"{text!r} has an unknown right; known are {', '.join(Right)}", ExitCode.USAGE) from error
+        raise UsageError(f"{text!r} has an unknown right; known are {', '.join(Right)}") from error

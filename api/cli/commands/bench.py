@@ -9,8 +9,9 @@ import typer
 
 from ...durations import parse_duration
 from ...limits import MIB
-from ..errors import CommandFailed, ExitCode
-from ..options import ClientOptions, as_bytes, examples, with_client_options
+from ..declarations import Commands
+from ..errors import ExitCode, UsageError
+from ..options import ClientOptions, as_bytes
 from .cluster import PANEL
 
 DURATION = "10s"
@@ -45,22 +46,19 @@ Concurrency = Annotated[
     ),
 ]
 
-app = typer.Typer()
+app = Commands(PANEL)
 
 
-@app.command(
+@app.subcommand(
     "bench",
-    rich_help_panel=PANEL,
-    epilog=examples(
-        "ringhold bench a",
-        "ringhold bench c --records 100000 --concurrency 128 --duration 1m",
-        "ringhold bench b --rate 2000 -o json",
-    ),
+    "ringhold bench a",
+    "ringhold bench c --records 100000 --concurrency 128 --duration 1m",
+    "ringhold bench b --rate 2000 -o json",
 )
-@with_client_options
 def run_bench(
     options: ClientOptions,
     name: WorkloadArgument = WorkloadName.A,
+    *,
     records: Annotated[int, typer.Option(metavar="N", min=1, help="Records to load before the run.")] = 10_000,
     value_bytes: Annotated[int, typer.Option(metavar="N", min=1, max=MIB, help="Size of each value.")] = 1_000,
     duration: Annotated[str | None, typer.Option(metavar="TIME", help=f"Time to run. Default: {DURATION}.")] = None,
@@ -78,7 +76,7 @@ def run_bench(
     waited to be sent, which shows what users would see. The exit code is 1 if an operation has failed.
     """
     if rate is not None and isnan(rate):
-        raise CommandFailed("--rate is not a number", ExitCode.USAGE)
+        raise UsageError("--rate is not a number")
     import asyncio
 
     from ..bench.measurement import BenchPace

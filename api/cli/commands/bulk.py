@@ -6,98 +6,81 @@ import signal
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from typing import Annotated
+from functools import partial
+from typing import Annotated, NamedTuple
 
 import typer
 
 from ... import bulk
 from ...bulk.formats import EXPORT_FORMATS, STANDARD_STREAM, Format, Quotes, format_of
-from ..errors import CommandFailed, ExitCode, error_message, exit_code_of, print_note
-from ..options import ClientOptions, as_bytes, examples, open_input, optional_bytes, with_client_options
-from ..output import OutputView, count_text, size_text
-from ..views.records import number_view
-from .records import KeyEnd, KeyPrefix, KeyStart, check_key_range
+from ..declarations import Commands
+from ..errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of, print_note
+from ..options import ClientOptions, as_bytes, open_input
+from ..output import OutputView, count_text, number_view, size_text
+from .records import PANEL, KeySelection
 
 PROBLEM_CHARACTERS_MAX = 300
 YOUNG_OBJECTS_MAX = 100_000
 """More than the records of an import or an export have at a time. They have no cycles, and need no collection."""
 
-TABLE = "Any table"
-
-KeyFields = Annotated[
-    list[str] | None,
-    typer.Option(
-        "--key",
-        metavar="FIELD",
-        rich_help_panel=TABLE,
-        help="Field or dotted path with the key, if FILE is not an export. Several are joined with `/`.",
-    ),
-]
-IndexFields = Annotated[
-    list[str] | None,
-    typer.Option(
-        "--index",
-        metavar="FIELD[:TYPE]",
-        rich_help_panel=TABLE,
-        help="Field to index, as text or as a number, bool, date, datetime or uuid. Repeatable.",
-    ),
-]
-AddedPrefix = Annotated[
-    str | None, typer.Option("--prefix", metavar="TEXT", rich_help_panel=TABLE, help="Put this before each key.")
-]
-Trim = Annotated[
-    bool, typer.Option("--trim", rich_help_panel=TABLE, help="Remove spaces around cells, keys and index values.")
-]
-QuoteStyle = Annotated[
-    Quotes | None,
-    typer.Option(
-        "--quotes",
-        metavar="STYLE",
-        rich_help_panel=TABLE,
-        help="Quotes in CSV: double (RFC 4180), backslash (Spark), or none if they are part of the text.",
-    ),
-]
-Sheet = Annotated[
-    str | None, typer.Option("--sheet", metavar="NAME", rich_help_panel=TABLE, help="The sheet of a workbook.")
-]
-DecimalComma = Annotated[
-    bool, typer.Option("--decimal-comma", rich_help_panel=TABLE, help="Numbers to index are written as 1.234,5.")
-]
-TimeZone = Annotated[
-    str | None,
-    typer.Option(
-        "--time-zone", metavar="NAME", rich_help_panel=TABLE, help="The zone of datetimes to index that have none."
-    ),
-]
-
-app = typer.Typer()
+table_option = partial(typer.Option, rich_help_panel="Any table")
 
 
-@app.command(
+class TableOptions(NamedTuple):
+    """The options that make records of the rows of a table. They are fields of `FileLayout`."""
+
+    keys: Annotated[
+        list[str] | None,
+        table_option(
+            "--key",
+            metavar="FIELD",
+            help="Field or dotted path with the key, if FILE is not an export. Several are joined with `/`.",
+        ),
+    ] = None
+    indexes: Annotated[
+        list[str] | None,
+        table_option(
+            "--index",
+            metavar="FIELD[:TYPE]",
+            help="Field to index, as text or as a number, bool, date, datetime or uuid. Repeatable.",
+        ),
+    ] = None
+    prefix: Annotated[str | None, table_option(metavar="TEXT", help="Put this before each key.")] = None
+    trim: Annotated[bool, table_option("--trim", help="Remove spaces around cells, keys and index values.")] = False
+    quotes: Annotated[
+        Quotes | None,
+        table_option(
+            metavar="STYLE",
+            help="Quotes in CSV: double (RFC 4180), backslash (Spark), or none if they are part of the text.",
+        ),
+    ] = None
+    sheet: Annotated[str | None, table_option(metavar="NAME", help="The sheet of a workbook.")] = None
+    decimal_comma: Annotated[bool, table_option("--decimal-comma", help="Numbers to index are written as 1.234,5.")] = (
+        False
+    )
+    time_zone: Annotated[
+        str | None, table_option(metavar="NAME", help="The zone of datetimes to index that have none.")
+    ] = None
+
+
+app = Commands(PANEL)
+
+
+@app.subcommand(
     "import",
-    rich_help_panel="Records",
-    epilog=examples(
-        "ringhold import all.jsonl",
-        "ringhold import all.jsonl --resume",
-        "ringhold import cities.csv --key country --key name --index people:number",
-        "zcat users.json.gz | ringhold import - --key id --prefix user/",
-    ),
+    "ringhold import all.jsonl",
+    "ringhold import all.jsonl --resume",
+    "ringhold import cities.csv --key country --key name --index people:number",
+    "zcat users.json.gz | ringhold import - --key id --prefix user/",
 )
-@with_client_options
 def import_file(
     options: ClientOptions,
     file: Annotated[
         str,
         typer.Argument(metavar="FILE", help="A JSON, CSV, Parquet or xlsx file. `-` is stdin.", show_default=False),
     ],
-    key: KeyFields = None,
-    index: IndexFields = None,
-    prefix: AddedPrefix = None,
-    trim: Trim = False,
-    quotes: QuoteStyle = None,
-    sheet: Sheet = None,
-    decimal_comma: DecimalComma = False,
-    time_zone: TimeZone = None,
+    *,
+    table: TableOptions,
     form: Annotated[
         Format | None,
         typer.Option("--format", metavar="FORMAT", help="jsonl, json, csv, parquet or xlsx, if FILE does not say."),
@@ -120,18 +103,8 @@ def import_file(
 
     if os.path.isdir(file):
         raise CommandFailed(f"{file} is a folder: import each file in it")
-    layout = bulk.FileLayout(
-        form,
-        keys=key or [],
-        indexes=index or [],
-        encoding=encoding,
-        prefix=as_bytes(prefix or ""),
-        trim=trim,
-        quotes=quotes,
-        sheet=sheet,
-        decimal_comma=decimal_comma,
-        time_zone=time_zone,
-    )
+    given = table._asdict() | {"keys": table.keys or [], "indexes": table.indexes or []}
+    layout = bulk.FileLayout(form, encoding=encoding, **given | {"prefix": as_bytes(table.prefix or "")})
     stop = bulk.ImportStop(lambda: print_note("storing the lines read so far; press Ctrl-C again to stop immediately"))
     with running_bulk() as stack:
         layout = layout.checked(file)
@@ -160,26 +133,21 @@ def import_view(stored: int, replaced: int, bad: int) -> OutputView:
     return number_view(stored, sentence, {"imported": stored, "bad_lines": bad, "replaced": replaced})
 
 
-@app.command(
+@app.subcommand(
     "export",
-    rich_help_panel="Records",
-    epilog=examples(
-        "ringhold export all.jsonl",
-        "ringhold export users.parquet --prefix user:",
-        "ringhold export all.jsonl --resume",
-        "ringhold export - | gzip > all.jsonl.gz",
-    ),
+    "ringhold export all.jsonl",
+    "ringhold export users.parquet --prefix user:",
+    "ringhold export all.jsonl --resume",
+    "ringhold export - | gzip > all.jsonl.gz",
 )
-@with_client_options
 def export_file(
     options: ClientOptions,
     file: Annotated[
         str,
         typer.Argument(metavar="FILE", help="A .jsonl, .csv or .parquet file. `-` is stdout.", show_default=False),
     ],
-    prefix: KeyPrefix = None,
-    start: KeyStart = None,
-    end: KeyEnd = None,
+    *,
+    selection: KeySelection,
     form: Annotated[
         Format | None, typer.Option("--format", metavar="FORMAT", help="jsonl, csv or parquet, if FILE does not say.")
     ] = None,
@@ -193,18 +161,17 @@ def export_file(
     from ...bulk.exporting import is_stream
     from ..progress import export_progress
 
-    check_key_range(prefix, start, end)
-    keys = {"prefix": optional_bytes(prefix), "start": optional_bytes(start), "end": optional_bytes(end)}
+    keys = selection.arguments()
     try:
         with running_bulk() as stack:
             form, stream = format_of(file, form, EXPORT_FORMATS), None
             if file == STANDARD_STREAM or is_stream(file):
                 if resume:
-                    raise CommandFailed("--resume needs a regular file", ExitCode.USAGE)
+                    raise UsageError("--resume needs a regular file")
                 stream = sys.stdout.buffer if file == STANDARD_STREAM else stack.enter_context(open(file, "wb"))  # noqa: SIM115
             is_terminal = stream is not None and stream.isatty()
             if is_terminal and form is Format.PARQUET:
-                raise CommandFailed("Parquet is not for a terminal: name a file, or use a pipe", ExitCode.USAGE)
+                raise UsageError("Parquet is not for a terminal: name a file, or use a pipe")
             client = stack.enter_context(options.connect())
             progress = (lambda _: None) if is_terminal else stack.enter_context(export_progress())
             records = bulk.export_file(

@@ -6,41 +6,35 @@ import typer
 
 from ...errors import InvalidRequest, Reason, error_for
 from ...escaping import escaped
-from ..errors import CommandFailed, ExitCode
-from ..options import ClientOptions, examples, with_client_options
+from ..declarations import Commands
+from ..errors import UsageError
+from ..options import ClientOptions
 from ..output import OutputFormat
-from ..parsers import CommandGroup, accept_shared_options
+from ..status_polling import wait_until_removed
+from ..views.changes import change_view, plan_view, upgrade_view
+from ..views.cluster import settings_view
 
 if TYPE_CHECKING:
     from ...client import ClusterOperation
 
 Name = Annotated[str, typer.Argument(metavar="NAME", help="The name of the node.", show_default=False)]
 
-node = typer.Typer(
-    name="node",
-    cls=CommandGroup,
-    callback=accept_shared_options,
-    help="Decommission, remove or cordon nodes.",
-    epilog=examples("ringhold node decommission node-3 --wait", "ringhold node cordon node-2"),
-    no_args_is_help=True,
+app = Commands("Cluster")
+node = app.group(
+    "node",
+    "Decommission, remove or cordon nodes.",
+    "ringhold node decommission node-3 --wait",
+    "ringhold node cordon node-2",
 )
-cluster = typer.Typer(
-    name="cluster",
-    cls=CommandGroup,
-    callback=accept_shared_options,
-    help="Show or change cluster-wide settings, or complete an upgrade.",
-    epilog=examples("ringhold cluster get", "ringhold cluster set rf=5"),
-    no_args_is_help=True,
+cluster = app.group(
+    "cluster",
+    "Show or change cluster-wide settings, or complete an upgrade.",
+    "ringhold cluster get",
+    "ringhold cluster set rf=5",
 )
-app = typer.Typer()
-app.add_typer(node, rich_help_panel="Cluster")
-app.add_typer(cluster, rich_help_panel="Cluster")
 
 
-@node.command(
-    "decommission", epilog=examples("ringhold node decommission node-3", "ringhold node decommission node-3 --wait")
-)
-@with_client_options
+@node.subcommand("decommission", "ringhold node decommission node-3", "ringhold node decommission node-3 --wait")
 def decommission_node(
     options: ClientOptions,
     name: Name,
@@ -52,22 +46,17 @@ def decommission_node(
 
     The node keeps serving until its last replica has moved. Then it leaves the cluster, and its process exits.
     """
-    from ..views.changes import change_view
-
     with options.connect() as client:
         change = client.admin.decommission(name)
         options.show(change_view(f"{name} is being decommissioned", change))
         if not wait:
             return
-        from ..status_polling import wait_until_removed
-
         wait_until_removed(client, name, change.epoch)
     if options.output is OutputFormat.TABLE:
         typer.echo(f"{escaped(name)} is decommissioned")
 
 
-@node.command("recommission", epilog=examples("ringhold node recommission node-3"))
-@with_client_options
+@node.subcommand("recommission", "ringhold node recommission node-3")
 def recommission_node(options: ClientOptions, name: Name) -> None:
     """Cancel the decommission of a node.
 
@@ -78,8 +67,7 @@ def recommission_node(options: ClientOptions, name: Name) -> None:
     apply_changes(options, f"{name} recommissioned", RecommissionNode(name))
 
 
-@node.command("remove", epilog=examples("ringhold node remove node-3 --force"))
-@with_client_options
+@node.subcommand("remove", "ringhold node remove node-3 --force")
 def remove_node(
     options: ClientOptions,
     name: Name,
@@ -95,16 +83,14 @@ def remove_node(
 
     check_node_name(name)
     if not force:
-        raise CommandFailed(
+        raise UsageError(
             f"this removes {name} permanently, and data that only {name} has is lost. If the node can still run, use "
-            f"`ringhold node decommission {name}` instead. If it will never come back, add --force",
-            ExitCode.USAGE,
+            f"`ringhold node decommission {name}` instead. If it will never come back, add --force"
         )
     apply_changes(options, f"{name} removed", RemoveNode(name))
 
 
-@node.command("cordon", epilog=examples("ringhold node cordon node-3"))
-@with_client_options
+@node.subcommand("cordon", "ringhold node cordon node-3")
 def cordon_node(options: ClientOptions, name: Name) -> None:
     """Stop placing new replicas on a node.
 
@@ -115,8 +101,7 @@ def cordon_node(options: ClientOptions, name: Name) -> None:
     apply_changes(options, f"{name} cordoned", CordonNode(name))
 
 
-@node.command("uncordon", epilog=examples("ringhold node uncordon node-3"))
-@with_client_options
+@node.subcommand("uncordon", "ringhold node uncordon node-3")
 def uncordon_node(options: ClientOptions, name: Name) -> None:
     """Allow new replicas on a cordoned node again."""
     from ...client import UncordonNode
@@ -124,8 +109,7 @@ def uncordon_node(options: ClientOptions, name: Name) -> None:
     apply_changes(options, f"{name} uncordoned", UncordonNode(name))
 
 
-@cluster.command("set", epilog=examples("ringhold cluster set rf=5"))
-@with_client_options
+@cluster.subcommand("set", "ringhold cluster set rf=5")
 def set_settings(
     options: ClientOptions,
     settings: Annotated[
@@ -145,39 +129,31 @@ def parse_setting(setting: str) -> "ClusterOperation":
 
     name, equals, value = setting.partition("=")
     if not equals:
-        raise CommandFailed(f"{setting!r} is not of the form NAME=VALUE, such as rf=5", ExitCode.USAGE)
+        raise UsageError(f"{setting!r} is not of the form NAME=VALUE, such as rf=5")
     if name != "rf":
-        raise CommandFailed(f"unknown setting {name!r}; known settings: rf", ExitCode.USAGE)
+        raise UsageError(f"unknown setting {name!r}; known settings: rf")
     if not (value.isascii() and value.isdecimal() and len(value) < 10):
-        raise CommandFailed(f"{setting}: the replication factor must be a whole number, such as rf=5", ExitCode.USAGE)
+        raise UsageError(f"{setting}: the replication factor must be a whole number, such as rf=5")
     return SetReplicationFactor(int(value))
 
 
 def apply_changes(options: ClientOptions, what: str, *operations: "ClusterOperation") -> None:
     """Change the cluster and show the result. `what` says in words what was changed."""
-    from ..views.changes import change_view
-
     with options.connect() as client:
-        change = client.admin.change(*operations)
-    options.show(change_view(what, change))
+        options.show(change_view(what, client.admin.change(*operations)))
 
 
-@cluster.command("get", epilog=examples("ringhold cluster get", "ringhold cluster get -o plain | cut -f2"))
-@with_client_options
+@cluster.subcommand("get", "ringhold cluster get", "ringhold cluster get -o plain | cut -f2")
 def get_settings(options: ClientOptions) -> None:
     """Show cluster-wide settings.
 
     Shows the configured value and the effective one, which may be lower while nodes are missing.
     """
-    from ..views.cluster import settings_view
-
     with options.connect() as client:
-        status = client.admin.status()
-    options.show(settings_view(status))
+        options.show(settings_view(client.admin.status()))
 
 
-@cluster.command("upgrade", epilog=examples("ringhold cluster upgrade --dry-run", "ringhold cluster upgrade"))
-@with_client_options
+@cluster.subcommand("upgrade", "ringhold cluster upgrade --dry-run", "ringhold cluster upgrade")
 def upgrade_cluster(
     options: ClientOptions,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check whether the level can be raised.")] = False,
@@ -188,7 +164,6 @@ def upgrade_cluster(
     the previous release; afterwards it can't. Rejected while a node does not answer.
     """
     from ...client import RaiseFeatureLevel
-    from ..views.changes import upgrade_view
 
     with options.connect() as client:
         level = client.admin.status().feature_level or 1  # only the releases of level 1 don't report it
@@ -203,16 +178,12 @@ def upgrade_cluster(
     options.show(upgrade_view(level, change, is_dry_run=dry_run))
 
 
-@app.command(
-    "plan",
-    rich_help_panel="Cluster",
-    epilog=examples(
-        "ringhold plan --add 2", "ringhold plan --decommission node-1 --add 1", "ringhold plan --rf 5 -o json"
-    ),
+@app.subcommand(
+    "plan", "ringhold plan --add 2", "ringhold plan --decommission node-1 --add 1", "ringhold plan --rf 5 -o json"
 )
-@with_client_options
 def show_plan(
     options: ClientOptions,
+    *,
     add: Annotated[int | None, typer.Option("--add", metavar="N", help="Add N nodes, each on its own host.")] = None,
     remove: Annotated[
         list[str] | None, typer.Option("--remove", metavar="NAME", help="Remove this dead node. Repeatable.")
@@ -228,14 +199,12 @@ def show_plan(
     combined.
     """
     from ...client import AddNodes, DecommissionNode, RemoveNode, SetReplicationFactor
-    from ..views.changes import plan_view
 
     operations: list[ClusterOperation] = [] if add is None else [AddNodes(add)]
     operations += map(RemoveNode, remove or ())
     operations += map(DecommissionNode, decommission or ())
     operations += [] if rf is None else [SetReplicationFactor(rf)]
     if not operations:
-        raise CommandFailed("give at least one of --add, --remove, --decommission and --rf", ExitCode.USAGE)
+        raise UsageError("give at least one of --add, --remove, --decommission and --rf")
     with options.connect() as client:
-        plan = client.admin.change(*operations, dry_run=True)
-    options.show(plan_view(plan))
+        options.show(plan_view(client.admin.change(*operations, dry_run=True)))

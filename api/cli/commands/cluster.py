@@ -6,8 +6,12 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ...errors import InvalidRequest, RingholdError
-from ..errors import CommandFailed, ExitCode, error_message
-from ..options import ClientOptions, as_bytes, examples, with_client_options
+from ..declarations import Commands
+from ..errors import UsageError, error_message
+from ..options import ClientOptions, as_bytes
+from ..status_polling import watch as watch_cluster
+from ..views.cluster import explanation_view, ring_view, status_view
+from ..views.health import health_view
 
 if TYPE_CHECKING:
     from ...client import ClusterStatus
@@ -18,15 +22,10 @@ HEALTH_EXIT_CODES = {"HEALTHY": 0, "DEGRADED": 1, "NOT_SERVING": 2}
 HEALTH_POLL_INTERVAL_S = 0.5
 """Pause between two status requests of `health --wait`. Each request reaches every node."""
 
-app = typer.Typer()
+app = Commands(PANEL)
 
 
-@app.command(
-    "health",
-    rich_help_panel=PANEL,
-    epilog=examples("ringhold health", "ringhold health -o json", "ringhold health --wait 60"),
-)
-@with_client_options
+@app.subcommand("health", "ringhold health", "ringhold health -o json", "ringhold health --wait 60")
 def show_health(
     options: ClientOptions,
     wait: Annotated[
@@ -39,13 +38,11 @@ def show_health(
     Prints one line. The exit code is 0 if the cluster is healthy, 1 if it is degraded but serves all keys, and 2 if
     some keys are unavailable or no node answers.
     """
-    from ..views.health import health_view
-
     end = time.monotonic() + wait
     while (status := status_or_outage(options)).health in ("DEGRADED", "NOT_SERVING") and time.monotonic() < end:
         time.sleep(HEALTH_POLL_INTERVAL_S)
     if status.health not in HEALTH_EXIT_CODES:
-        raise CommandFailed("the node that answered runs another release and does not report health", ExitCode.USAGE)
+        raise UsageError("the node that answered runs another release and does not report health")
     options.show(health_view(status))
     raise typer.Exit(HEALTH_EXIT_CODES[status.health])
 
@@ -64,17 +61,13 @@ def status_or_outage(options: ClientOptions) -> "ClusterStatus":
         return ClusterStatus("", "", 0, (), (), health="NOT_SERVING", problems=(problem,))
 
 
-@app.command(
+@app.subcommand(
     "status",
-    rich_help_panel=PANEL,
-    epilog=examples(
-        "ringhold status",
-        "ringhold status --wide",
-        "ringhold status --watch",
-        "ringhold status --endpoints 10.0.0.1:50051,10.0.0.2:50051 -o json",
-    ),
+    "ringhold status",
+    "ringhold status --wide",
+    "ringhold status --watch",
+    "ringhold status --endpoints 10.0.0.1:50051,10.0.0.2:50051 -o json",
 )
-@with_client_options
 def show_status(
     options: ClientOptions,
     watch: Annotated[bool, typer.Option("--watch", help="Follow all moves until the cluster is settled.")] = False,
@@ -84,34 +77,21 @@ def show_status(
 
     The cluster is settled when all replicas are where they should be and no node is joining or leaving.
     """
-    from ..views.cluster import status_view
-
     with options.connect() as client:
         if watch:
-            from ..status_polling import watch as watch_cluster
-
             watch_cluster(client, options.output, wide)
         else:
             options.show(status_view(client.admin.status(), wide))
 
 
-@app.command(
-    "ring",
-    rich_help_panel=PANEL,
-    epilog=examples("ringhold ring", "ringhold ring -o plain | cut -f2 | sort | uniq -c"),
-)
-@with_client_options
+@app.subcommand("ring", "ringhold ring", "ringhold ring -o plain | cut -f2 | sort | uniq -c")
 def show_ring(options: ClientOptions) -> None:
     """Show the leader and the replicas of each partition."""
-    from ..views.cluster import ring_view
-
     with options.connect() as client:
-        topology = client.admin.topology()
-    options.show(ring_view(topology))
+        options.show(ring_view(client.admin.topology()))
 
 
-@app.command("explain", rich_help_panel=PANEL, epilog=examples("ringhold explain user:7"))
-@with_client_options
+@app.subcommand("explain", "ringhold explain user:7")
 def explain_key(
     options: ClientOptions,
     key: Annotated[str, typer.Argument(metavar="KEY", help="The key. It need not exist.", show_default=False)],
@@ -121,8 +101,5 @@ def explain_key(
     The hash of the key determines its partition; the topology determines the nodes that store the partition. If the key
     exists, its version, size and index entries are shown, too.
     """
-    from ..views.cluster import explanation_view
-
     with options.connect() as client:
-        explanation = client.admin.explain(as_bytes(key))
-    options.show(explanation_view(explanation))
+        options.show(explanation_view(client.admin.explain(as_bytes(key))))

@@ -1,30 +1,55 @@
-"""`set`, `get`, `delete`, `incr`, `touch` and `resolve`: commands that read and write records by their keys."""
+"""`set`, `get`, `delete`, `incr`, `touch` and `resolve`: commands for records by their keys, with their views."""
 
 import sys
-from typing import TYPE_CHECKING, Annotated
+from datetime import timedelta
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import typer
 
 from ...durations import NEVER, parse_ttl
 from ...errors import format_key
 from ...json_forms import TypeName
-from ..errors import CommandFailed, ExitCode
+from ..declarations import Commands
+from ..errors import CommandFailed, ExitCode, UsageError
 from ..index_values import indexes_of
-from ..options import ClientOptions, as_bytes, examples, optional_bytes, read_input, with_client_options
-from ..output import OutputFormat, count_text, json_line, show_table, write_stdout
+from ..options import ClientOptions, as_bytes, optional_bytes, read_input
+from ..output import (
+    OutputFormat,
+    OutputView,
+    count_text,
+    json_line,
+    number_view,
+    printable,
+    show_table,
+    styled,
+    tab_separated,
+    write_stdout,
+)
 from ..parsers import RecordCommand
+from ..views.records import (
+    age_line,
+    previous_view,
+    record_fields,
+    record_plain,
+    record_view,
+    resolution_view,
+    scan_table,
+    ttl_text,
+)
 
 if TYPE_CHECKING:
-    from ...client import Consistency
-    from ...client.operations import IncrementOptions, RangeOptions, SetOptions
+    from ...arguments import Duration
+    from ...client import Consistency, Record
+    from ...client.operations import IncrementOptions, SetOptions
 
 PANEL = "Records"
 ANSWER_BYTES_MAX = 4_096  # of the answer to a question: a line of a terminal
 
+COMMAND_BY_HABIT = {"put": "set", "del": "delete", "mget": "get", "keys": "scan", "expire": "touch", "dbsize": "count"}
+"""Commands of etcdctl and redis-cli, and what an error message suggests for them."""
+
 Key = Annotated[str, typer.Argument(metavar="KEY", help="The key of the record.", show_default=False)]
 KeyPrefix = Annotated[str | None, typer.Option("--prefix", metavar="P", help="Select keys that start with P.")]
-KeyStart = Annotated[str | None, typer.Option("--from", metavar="A", help="Select keys from A, inclusive.")]
-KeyEnd = Annotated[str | None, typer.Option("--to", metavar="B", help="Select keys up to B, exclusive.")]
 Stale = Annotated[
     bool,
     typer.Option("--stale", help="Read from any replica. The answer may be out of date and says by how much."),
@@ -32,29 +57,55 @@ Stale = Annotated[
 Ttl = Annotated[
     str, typer.Option("--ttl", metavar="TIME", help=f"Expire after this time: 500ms, 2s, 5m, 1h, 7d, or `{NEVER}`.")
 ]
-IfAbsent = Annotated[bool, typer.Option("--if-absent", help="Only if the key does not exist.")]
 IfPresent = Annotated[bool, typer.Option("--if-present", help="Only if the key exists.")]
 IfVersion = Annotated[
     int | None, typer.Option("--if-version", metavar="N", min=1, help="Only if the record has version N.")
 ]
 Previous = Annotated[bool, typer.Option("--previous", help="Also show the record before the change.")]
 
-app = typer.Typer()
+
+class KeySelection(NamedTuple):
+    """The options that select keys."""
+
+    prefix: KeyPrefix = None
+    start: Annotated[str | None, typer.Option("--from", metavar="A", help="Select keys from A, inclusive.")] = None
+    end: Annotated[str | None, typer.Option("--to", metavar="B", help="Select keys up to B, exclusive.")] = None
+
+    def arguments(self) -> dict[str, Any]:
+        """For the client. Raises UsageError if there are two selections."""
+        given = {name: as_bytes(key) for name, key in self._asdict().items() if key is not None}
+        if "prefix" in given and len(given) > 1:
+            raise UsageError("give either --prefix, or --from and --to")
+        return given
 
 
-@app.command(
+class WriteConditions(NamedTuple):
+    """The options that make a write depend on the record."""
+
+    if_absent: Annotated[bool, typer.Option("--if-absent", help="Only if the key does not exist.")] = False
+    if_present: IfPresent = False
+    if_version: IfVersion = None
+
+    def arguments(self, ttl: str) -> "IncrementOptions":
+        """For the client, with the TTL. Raises UsageError if there are several conditions."""
+        if_absent, if_present, if_version = self
+        if if_absent + if_present + (if_version is not None) > 1:
+            raise UsageError("give only one of --if-absent, --if-present and --if-version")
+        return {"ttl": parse_ttl(ttl), "if_absent": if_absent, "if_present": if_present, "if_version": if_version}
+
+
+app = Commands(PANEL)
+
+
+@app.subcommand(
     "set",
+    "ringhold set greeting hello",
+    "ringhold set session:9 ada --ttl 5m --if-absent",
+    "ringhold set user:7 @user.json --index city=Paris --index tag=new",
+    "ringhold set user:8 Ada --typed-index age=number:36",
+    "date | ringhold set now -",
     cls=RecordCommand,
-    rich_help_panel=PANEL,
-    epilog=examples(
-        "ringhold set greeting hello",
-        "ringhold set session:9 ada --ttl 5m --if-absent",
-        "ringhold set user:7 @user.json --index city=Paris --index tag=new",
-        "ringhold set user:8 Ada --typed-index age=number:36",
-        "date | ringhold set now -",
-    ),
 )
-@with_client_options
 def set_record(
     options: ClientOptions,
     key: Key,
@@ -64,6 +115,7 @@ def set_record(
             metavar="VALUE", help="The value. `-` reads it from stdin, `@path` from a file.", show_default=False
         ),
     ],
+    *,
     index: Annotated[
         list[str] | None,
         typer.Option("--index", metavar="NAME=VALUE", help="Index entry of the record. Repeatable."),
@@ -80,19 +132,15 @@ def set_record(
     keep_ttl: Annotated[
         bool, typer.Option("--keep-ttl", help="Keep the TTL of the record. `--ttl` is then only for a new one.")
     ] = False,
-    if_absent: IfAbsent = False,
-    if_present: IfPresent = False,
-    if_version: IfVersion = None,
+    conditions: WriteConditions,
     previous: Previous = False,
 ) -> None:
     """Store a record: a value and its index entries under a key.
 
     Replaces an existing record, including its index entries and its TTL. The exit code is 6 if a condition is not met.
     """
-    from ..views.records import previous_view, set_view
-
     indexes = indexes_of(index or [], typed_index or [])
-    given: SetOptions = {**write_options(ttl, if_absent, if_present, if_version), "keep_ttl": keep_ttl}
+    given: SetOptions = {**conditions.arguments(ttl), "keep_ttl": keep_ttl}
     content = read_input(value.removeprefix("@"), "the value") if value == "-" or value[:1] == "@" else as_bytes(value)
     name = as_bytes(key)
     with options.connect() as client:
@@ -103,26 +151,19 @@ def set_record(
             options.show(set_view(name, client.set(name, content, indexes, **given)))
 
 
-def write_options(ttl: str, if_absent: bool, if_present: bool, if_version: int | None) -> "IncrementOptions":
-    """The TTL and the condition as arguments for the client. Raises CommandFailed if there are several conditions."""
-    if if_absent + if_present + (if_version is not None) > 1:
-        raise CommandFailed("give only one of --if-absent, --if-present and --if-version", ExitCode.USAGE)
-    return {"ttl": parse_ttl(ttl), "if_absent": if_absent, "if_present": if_present, "if_version": if_version}
+def set_view(key: bytes, version: int) -> OutputView:
+    return number_view(version, f"stored {printable(key)} as version {version}", {"key": key, "version": version})
 
 
-@app.command(
+@app.subcommand(
     "get",
+    "ringhold get greeting",
+    "ringhold get user:7 user:8",
+    "ringhold get photo -o plain > photo.jpg",
+    "ringhold get user:7 -o json | jq -r .value",
+    "ringhold get user:7 --stale",
     cls=RecordCommand,
-    rich_help_panel=PANEL,
-    epilog=examples(
-        "ringhold get greeting",
-        "ringhold get user:7 user:8",
-        "ringhold get photo -o plain > photo.jpg",
-        "ringhold get user:7 -o json | jq -r .value",
-        "ringhold get user:7 --stale",
-    ),
 )
-@with_client_options
 def get_records(
     options: ClientOptions,
     keys: Annotated[list[str], typer.Argument(metavar="KEY...", help="One or more keys.", show_default=False)],
@@ -132,8 +173,6 @@ def get_records(
 
     With one key and `-o plain`, prints only the bytes of the value. The exit code is 3 if a key does not exist.
     """
-    from ..views.records import age_line, record_plain, record_view, scan_table
-
     names = list(map(as_bytes, keys))
     with options.connect() as client:
         if len(names) == 1:
@@ -155,31 +194,36 @@ def get_records(
         raise CommandFailed(f"{count_text(len(missing), 'key')} not found: {', '.join(missing)}", ExitCode.NOT_FOUND)
 
 
+def operation_read_view(key: bytes, record: "Record | None") -> OutputView:
+    """The result of a `get` in a transaction, on one line."""
+    found = "does not exist" if record is None else f"is {printable(record.value)} (version {record.version})"
+    return OutputView(
+        table=lambda: styled(f"{printable(key)} {found}"),
+        json=lambda: {"key": key, "record": record and record_fields(record)},
+        plain=lambda: tab_separated([[key]]) if record is None else record_plain(record),
+    )
+
+
 def consistency_of(stale: bool) -> "Consistency":
     return "stale" if stale else "linearizable"
 
 
-@app.command(
+@app.subcommand(
     "delete",
+    "ringhold delete greeting",
+    "ringhold delete lock --if-version 7",
+    "ringhold delete --prefix session:",
+    "ringhold delete --from log/2025 --to log/2026 --yes",
     cls=RecordCommand,
-    rich_help_panel=PANEL,
-    epilog=examples(
-        "ringhold delete greeting",
-        "ringhold delete lock --if-version 7",
-        "ringhold delete --prefix session:",
-        "ringhold delete --from log/2025 --to log/2026 --yes",
-    ),
 )
-@with_client_options
 def delete_records(
     options: ClientOptions,
     key: Annotated[str | None, typer.Argument(metavar="KEY", help="The key of the record.", show_default=False)] = None,
+    *,
     if_present: IfPresent = False,
     if_version: IfVersion = None,
     previous: Previous = False,
-    prefix: KeyPrefix = None,
-    start: KeyStart = None,
-    end: KeyEnd = None,
+    keys: KeySelection,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only count the selected records.")] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Delete the selected records without asking.")] = False,
 ) -> None:
@@ -188,17 +232,15 @@ def delete_records(
     Succeeds if the key does not exist. The exit code is 6 if a condition is not met. The records of a prefix or a range
     are counted first, and deleted if you confirm it. They are not deleted in one atomic step.
     """
-    from ..views.records import delete_range_view, delete_view, dry_run_view, previous_view
-
-    if (key is None) == ((prefix, start, end) == (None, None, None)):
-        raise CommandFailed("give either a KEY, or --prefix, or --from and --to", ExitCode.USAGE)
+    if (key is None) == (keys == KeySelection()):
+        raise UsageError("give either a KEY, or --prefix, or --from and --to")
     if key is None and (if_present or if_version or previous):
-        raise CommandFailed("--if-present, --if-version and --previous need a KEY", ExitCode.USAGE)
+        raise UsageError("--if-present, --if-version and --previous need a KEY")
     if key is not None and dry_run:
-        raise CommandFailed("--dry-run needs --prefix, or --from and --to", ExitCode.USAGE)
+        raise UsageError("--dry-run needs --prefix, or --from and --to")
     if if_present and if_version:
-        raise CommandFailed("give only one of --if-present and --if-version", ExitCode.USAGE)
-    name, selection = optional_bytes(key), key_range(prefix, start, end)
+        raise UsageError("give only one of --if-present and --if-version")
+    name, selection = optional_bytes(key), keys.arguments()
     with options.connect() as client:
         if name is not None and previous:
             version, before = client.delete(name, if_present=if_present, if_version=if_version, return_previous=True)
@@ -206,28 +248,18 @@ def delete_records(
         elif name is not None:
             options.show(delete_view(name, client.delete(name, if_present=if_present, if_version=if_version)))
         elif dry_run:
-            options.show(dry_run_view(client.delete_range(**selection, dry_run=True)))
-        elif yes or is_deletion_confirmed(client.delete_range(**selection, dry_run=True)):
-            options.show(delete_range_view(client.delete_range(**selection)))
+            count = client.delete_range(**selection, dry_run=True)
+            options.show(number_view(count, f"would delete {count_text(count, 'record')}", {"count": count}))
         else:
-            options.show(delete_range_view(0))
+            is_confirmed = yes or is_deletion_confirmed(client.delete_range(**selection, dry_run=True))
+            count = client.delete_range(**selection) if is_confirmed else 0
+            options.show(number_view(count, f"deleted {count_text(count, 'record')}", {"deleted": count}))
 
 
-def check_key_range(prefix: str | None, start: str | None, end: str | None) -> None:
-    """Raises CommandFailed if there are two selections."""
-    if prefix is not None and (start is not None or end is not None):
-        raise CommandFailed("give either --prefix, or --from and --to", ExitCode.USAGE)
-
-
-def key_range(prefix: str | None, start: str | None, end: str | None) -> "RangeOptions":
-    """The selection as arguments for the client. Raises CommandFailed if there are two."""
-    check_key_range(prefix, start, end)
-    selection: RangeOptions = {"prefix": optional_bytes(prefix)}
-    if start is not None:
-        selection["start"] = as_bytes(start)
-    if end is not None:
-        selection["end"] = as_bytes(end)
-    return selection
+def delete_view(key: bytes, version: int) -> OutputView:
+    existed = version > 0
+    what = f"deleted {printable(key)}" if existed else f"{printable(key)} does not exist"
+    return number_view(version, what, {"key": key, "existed": existed, "version": version})
 
 
 def is_deletion_confirmed(count: int) -> bool:
@@ -243,32 +275,27 @@ def is_deletion_confirmed(count: int) -> bool:
     return True
 
 
-@app.command(
+@app.subcommand(
     "incr",
+    "ringhold incr visits",
+    "ringhold incr stock:7 -3 --if-present",
+    "ringhold incr logins:ada --ttl 1h",
     cls=RecordCommand,
-    rich_help_panel=PANEL,
-    epilog=examples(
-        "ringhold incr visits", "ringhold incr stock:7 -3 --if-present", "ringhold incr logins:ada --ttl 1h"
-    ),
 )
-@with_client_options
 def increment_record(
     options: ClientOptions,
     key: Key,
     by: Annotated[int, typer.Argument(metavar="BY", help="The number to add. It may be negative.")] = 1,
+    *,
     ttl: Ttl = NEVER,
-    if_absent: IfAbsent = False,
-    if_present: IfPresent = False,
-    if_version: IfVersion = None,
+    conditions: WriteConditions,
     previous: Previous = False,
 ) -> None:
     """Add to the number in a record, and print the new number.
 
     A key that does not exist counts from 0, and gets the `--ttl`. One that exists keeps its index entries and its TTL.
     """
-    from ..views.records import increment_view, previous_view
-
-    name, given = as_bytes(key), write_options(ttl, if_absent, if_present, if_version)
+    name, given = as_bytes(key), conditions.arguments(ttl)
     with options.connect() as client:
         if previous:
             number, before = client.increment(name, by, return_previous=True, **given)
@@ -277,32 +304,31 @@ def increment_record(
             options.show(increment_view(name, client.increment(name, by, **given)))
 
 
-@app.command(
-    "touch",
-    cls=RecordCommand,
-    rich_help_panel=PANEL,
-    epilog=examples("ringhold touch session:9 --ttl 30m", f"ringhold touch session:9 --ttl {NEVER}"),
+def increment_view(key: bytes, number: int) -> OutputView:
+    return number_view(number, str(number), {"key": key, "number": number})
+
+
+@app.subcommand(
+    "touch", "ringhold touch session:9 --ttl 30m", f"ringhold touch session:9 --ttl {NEVER}", cls=RecordCommand
 )
-@with_client_options
 def touch_record(options: ClientOptions, key: Key, ttl: Ttl, if_version: IfVersion = None) -> None:
     """Set, renew or remove the TTL of a record.
 
     Its value and version do not change. The exit code is 3 if the key does not exist.
     """
-    from ..views.records import touch_view
-
     lifetime = parse_ttl(ttl)
     with options.connect() as client:
         version = client.touch(as_bytes(key), lifetime, if_version=if_version)
     options.show(touch_view(as_bytes(key), version, lifetime))
 
 
-@app.command(
-    "resolve",
-    rich_help_panel=PANEL,
-    epilog=examples("ringhold resolve greeting --request-id 5f1c77b09a2e4d38 --anchor 81234"),
-)
-@with_client_options
+def touch_view(key: bytes, version: int, ttl: "Duration | None") -> OutputView:
+    ttl_s = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
+    expiry = "does not expire" if ttl_s is None else f"expires in {ttl_text(ttl_s)}"
+    return number_view(version, f"{printable(key)} {expiry}", {"key": key, "version": version, "ttl_s": ttl_s})
+
+
+@app.subcommand("resolve", "ringhold resolve greeting --request-id 5f1c77b09a2e4d38 --anchor 81234")
 def resolve_outcome(
     options: ClientOptions,
     key: Key,
@@ -321,12 +347,11 @@ def resolve_outcome(
     and the exit code is 5.
     """
     from ...client import RequestOutcome
-    from ..views.records import resolution_view
 
     try:
         identity = bytes.fromhex(request_id)
     except ValueError as error:
-        raise CommandFailed(f"--request-id: {request_id!r} is not a hexadecimal number", ExitCode.USAGE) from error
+        raise UsageError(f"--request-id: {request_id!r} is not a hexadecimal number") from error
     with options.connect() as client:
         resolution = client.resolve(request_id=identity, anchor=anchor, key=as_bytes(key))
     options.show(resolution_view(as_bytes(key), resolution))

@@ -5,30 +5,29 @@ from typing import Annotated
 
 import typer
 
-from ..errors import CommandFailed, ExitCode
+from ...arguments import NoDefault
+from ..declarations import Commands
+from ..errors import UsageError
 from ..index_values import query_value
-from ..options import ClientOptions, as_bytes, examples, optional_bytes, with_client_options
+from ..options import ClientOptions, as_bytes, optional_bytes
 from .queries import ValueType
 from .records import PANEL, KeyPrefix
 
-app = typer.Typer()
+app = Commands(PANEL)
 
 
-@app.command(
+@app.subcommand(
     "watch",
-    rich_help_panel=PANEL,
-    epilog=examples(
-        "ringhold watch greeting",
-        "ringhold watch --prefix config/ --previous -o json",
-        "ringhold watch --prefix config/ --present",
-        "ringhold watch --index state queued --limit 1",
-        "ringhold watch --prefix orders/ --resume-file orders.position",
-    ),
+    "ringhold watch greeting",
+    "ringhold watch --prefix config/ --previous -o json",
+    "ringhold watch --prefix config/ --present",
+    "ringhold watch --index state queued --limit 1",
+    "ringhold watch --prefix orders/ --resume-file orders.position",
 )
-@with_client_options
 def watch_records(
     options: ClientOptions,
     key: Annotated[str | None, typer.Argument(metavar="KEY", help="Watch this key.", show_default=False)] = None,
+    *,
     prefix: KeyPrefix = None,
     index: Annotated[
         tuple[str, str] | None,
@@ -50,18 +49,16 @@ def watch_records(
     Give a KEY, a prefix or an index entry. If omitted, watches all records. The changes of a key are in order. The
     watch continues by itself when nodes fail.
     """
-    from ...arguments import NoDefault
     from ..change_stream import parse_watch_token, print_changes, stored_token
 
     if (key, prefix, index).count(None) < 2:
-        raise CommandFailed("give either a KEY, or --prefix, or --index", ExitCode.USAGE)
+        raise UsageError("give either a KEY, or --prefix, or --index")
     if kind is not None and index is None:
-        raise CommandFailed("--type needs --index", ExitCode.USAGE)
+        raise UsageError("--type needs --index")
     if resume is not None and resume_file is not None:
-        raise CommandFailed("give either --resume or --resume-file", ExitCode.USAGE)
+        raise UsageError("give either --resume or --resume-file")
     token = stored_token(resume_file) if resume is None else parse_watch_token(resume)
-    value = query_value(kind, index[1] if index else None)
-    entry = (index[0], value) if index and value is not None else None
+    entry = (index[0], query_value(kind, index[1])) if index else None
     with (
         options.connect() as client,
         client.watch(

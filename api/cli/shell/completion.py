@@ -10,10 +10,11 @@ from prompt_toolkit.document import Document
 
 from ...client import Client
 from ...errors import RingholdError
+from ..commands.transactions import verbs
 from ..errors import CommandFailed
 from ..options import CONNECTION_OPTIONS
 from ..parsers import split_arguments
-from ..transaction_format import SECTIONS, USAGES
+from ..transaction_format import SECTIONS
 from ..words import quoted_word, split_last_word
 from .entries import command_words, named_command, open_section, shell_commands
 
@@ -77,7 +78,8 @@ class ShellCompleter(Completer):
         if section == SECTIONS[0]:
             yield from (Completion(text, start) for text in COMPARISON_STARTS if not words and text.startswith(typed))
             return
-        candidates = USAGES if section and not words else self._candidates(words, typed)
+        usages = {name: verb.usage for name, verb in verbs().items()}
+        candidates = usages if section and not words else self._candidates(words, typed)
         for text, summary in candidates.items():
             if os.fsencode(text).startswith(os.fsencode(typed)):
                 yield Completion(quoted_word(os.fsencode(text)), start, display_meta=summary or None)

@@ -11,7 +11,7 @@ from typing import Any
 from ...errors import RingholdError
 from ...files import UTF_16_MARKS
 from ...limits import MIB
-from ..errors import CommandFailed, ExitCode, report_failure
+from ..errors import CommandFailed, ExitCode, UsageError, report_failure
 from ..options import INPUT_BYTES_MAX, edited_text, read_input
 from ..output import field_table, show_table
 from .entries import OUTSIDE_ONLY, ShellEntry, command_words, entries_of, named_command, shell_commands
@@ -51,7 +51,7 @@ class ShellSession:
                 return self._run_command([*names, "--help"])
         names = named_command(self.parser, words).names
         if names and names[0] in OUTSIDE_ONLY:
-            raise CommandFailed(f"`ringhold {names[0]}` can't run in the shell", ExitCode.USAGE)
+            raise UsageError(f"`ringhold {names[0]}` can't run in the shell")
         if entry.transaction is None:
             return self._run_command(words)
         with stdin_of(entry.transaction):
@@ -82,7 +82,7 @@ def lines_of_stdin() -> Iterator[str]:
     """Raises CommandFailed if a line is too long. Does not read ahead, because a command may read the rest."""
     while line := sys.stdin.buffer.readline(INPUT_BYTES_MAX + 1):
         if len(line) > INPUT_BYTES_MAX:
-            raise CommandFailed(f"a line is longer than {INPUT_BYTES_MAX // MIB} MiB", ExitCode.USAGE)
+            raise UsageError(f"a line is longer than {INPUT_BYTES_MAX // MIB} MiB")
         if line.startswith(UTF_16_MARKS):  # its lines don't end at the byte of a line feed
             script = line + read_input("-", "a script in UTF-16")
             yield from map(os.fsdecode, edited_text(script, "the script").splitlines())

@@ -10,7 +10,7 @@ from ..output import OutputView, Unwrapped, borderless_table, printable, stacked
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from ...client import AccessChange, AccessList, AuthenticatedUser, Grant, Role
+    from ...client import AccessList, AuthenticatedUser, Grant, Role
 
 YEAR_10000_MS = 253_402_300_800_000
 """`datetime` ends here."""
@@ -24,14 +24,6 @@ def token_view(what: str, token: str) -> OutputView:
         ),
         json=lambda: {"token": token},
         plain=f"{token}\n".encode,
-    )
-
-
-def access_change_view(what: str, change: "AccessChange") -> OutputView:
-    return OutputView(
-        table=lambda: styled(what),
-        json=lambda: asdict(change),
-        plain=lambda: tab_separated([[change.epoch]]),
     )
 
 

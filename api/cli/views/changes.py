@@ -3,7 +3,17 @@
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
-from ..output import OutputView, Unwrapped, borderless_table, count_text, size_text, stacked, styled, tab_separated
+from ..output import (
+    OutputView,
+    Unwrapped,
+    borderless_table,
+    count_text,
+    number_view,
+    size_text,
+    stacked,
+    styled,
+    tab_separated,
+)
 from .cluster import natural_order
 from .moves import group_field, group_name
 
@@ -38,10 +48,8 @@ def upgrade_view(level_before: int, change: "ClusterChange", *, is_dry_run: bool
         text = f"all nodes support feature level {level}; the cluster has {level_before}. Nothing was changed."
     else:
         text = f"the feature level was raised from {level_before} to {level}"
-    return OutputView(
-        table=lambda: styled(text),
-        json=lambda: {"epoch": change.epoch, "feature_level_before": level_before, "feature_level": level},
-        plain=lambda: tab_separated([[level]]),
+    return number_view(
+        level, text, {"epoch": change.epoch, "feature_level_before": level_before, "feature_level": level}
     )
 
 

@@ -1,8 +1,7 @@
 """Formats running moves, and the events between two statuses of the cluster. See docs/cli.md."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from ..output import borderless_table, count_text, size_text, stacked, styled
 from .health import HEALTH_STYLES, health_text, reasons_text
@@ -17,8 +16,7 @@ STEP_ORDER = ("COPYING", "REMOVING", "UNKNOWN", "WAITING")
 STABLE_STATES = ("NORMAL", "REMOVED")
 
 
-@dataclass(frozen=True, slots=True)
-class StatusEvent:
+class StatusEvent(NamedTuple):
     """A change between two statuses: as fields for scripts and as a sentence for people."""
 
     fields: Sequence[object]

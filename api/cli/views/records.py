@@ -1,8 +1,7 @@
-"""Formats the results of the commands that read, write and watch records. See docs/cli.md."""
+"""Formats records, lists of them and their changes. See docs/cli.md."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict
-from datetime import timedelta
 from itertools import chain
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
@@ -29,8 +28,7 @@ if TYPE_CHECKING:
     from rich.table import Table
     from rich.text import Text
 
-    from ...arguments import Duration
-    from ...client import Change, IndexSize, Match, MutationResult, Record, Resolution, Results
+    from ...client import Change, IndexSize, Match, Record, Resolution, Results
 
 Item = TypeVar("Item")
 
@@ -43,43 +41,6 @@ class ListView(NamedTuple, Generic[Item]):
     table: Callable[[Sequence[Item]], "RenderableType"]
 
 
-def set_view(key: bytes, version: int) -> OutputView:
-    return number_view(version, f"stored {printable(key)} as version {version}", {"key": key, "version": version})
-
-
-def delete_view(key: bytes, version: int) -> OutputView:
-    existed = version > 0
-    what = f"deleted {printable(key)}" if existed else f"{printable(key)} does not exist"
-    return number_view(version, what, {"key": key, "existed": existed, "version": version})
-
-
-def delete_range_view(count: int) -> OutputView:
-    return number_view(count, f"deleted {count_text(count, 'record')}", {"deleted": count})
-
-
-def dry_run_view(count: int) -> OutputView:
-    return number_view(count, f"would delete {count_text(count, 'record')}", {"count": count})
-
-
-def count_view(count: int, noun: str) -> OutputView:
-    return number_view(count, count_text(count, noun), {"count": count})
-
-
-def increment_view(key: bytes, number: int) -> OutputView:
-    return number_view(number, str(number), {"key": key, "number": number})
-
-
-def touch_view(key: bytes, version: int, ttl: "Duration | None") -> OutputView:
-    ttl_s = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
-    expiry = "does not expire" if ttl_s is None else f"expires in {ttl_text(ttl_s)}"
-    return number_view(version, f"{printable(key)} {expiry}", {"key": key, "version": version, "ttl_s": ttl_s})
-
-
-def number_view(number: int, sentence: str, fields: Json) -> OutputView:
-    """A result whose plain output is one number."""
-    return OutputView(table=lambda: styled(sentence), json=lambda: fields, plain=lambda: b"%d\n" % number)
-
-
 def previous_view(mutation: OutputView, previous: "Record | None") -> OutputView:
     """The result of a mutation with the record before it. Plain output is only its value, as that of `get`."""
     before = "none" if previous is None else f"{printable(previous.value)} (version {previous.version})"
@@ -87,16 +48,6 @@ def previous_view(mutation: OutputView, previous: "Record | None") -> OutputView
         table=lambda: stacked(mutation.table(), styled(f"previous: {before}")),
         json=lambda: {**mutation.json(), "previous": previous and record_fields(previous)},
         plain=lambda: b"" if previous is None else raw_value(previous.value),
-    )
-
-
-def operation_read_view(key: bytes, record: "Record | None") -> OutputView:
-    """The result of a `get` in a transaction, on one line."""
-    found = "does not exist" if record is None else f"is {printable(record.value)} (version {record.version})"
-    return OutputView(
-        table=lambda: styled(f"{printable(key)} {found}"),
-        json=lambda: {"key": key, "record": record and record_fields(record)},
-        plain=lambda: tab_separated([[key]]) if record is None else record_plain(record),
     )
 
 
@@ -115,29 +66,25 @@ def ttl_text(ttl_s: float) -> str:
 
 def resolution_view(key: bytes, resolution: "Resolution") -> OutputView:
     outcome, changes = resolution.outcome.value, resolution.results
+    effects = [f"version {each.version}" if each.error is None else f"had no effect: {each.error}" for each in changes]
+    fields = [
+        {"error": each.error.reason, "message": each.error.message}
+        if each.error is not None
+        else {"version": each.version, "existed": each.existed}
+        for each in changes
+    ]
     what = {
-        "applied": f"applied: the write to {printable(key)} has {', '.join(map(mutation_text, changes))}",
+        "applied": f"applied: the write to {printable(key)} has {', '.join(effects)}",
         "aborted": f"not applied: the write to {printable(key)} was not applied and never will be",
         "unknown": f"unknown: it is too late to determine whether the write to {printable(key)} was applied",
     }
     return OutputView(
         table=lambda: styled(what[outcome]),
         json=lambda: deprecated.with_old_keys(
-            {"key": key, "outcome": outcome, "changes": [mutation_json(change) for change in changes]},
-            deprecated.RESOLUTION,
+            {"key": key, "outcome": outcome, "changes": fields}, deprecated.RESOLUTION
         ),
         plain=lambda: b" ".join([outcome.encode(), *(b"%d" % change.version for change in changes)]) + b"\n",
     )
-
-
-def mutation_text(change: "MutationResult") -> str:
-    return f"version {change.version}" if change.error is None else f"had no effect: {change.error}"
-
-
-def mutation_json(change: "MutationResult") -> Json:
-    if change.error is not None:
-        return {"error": change.error.reason, "message": change.error.message}
-    return {"version": change.version, "existed": change.existed}
 
 
 def record_view(record: "Record") -> OutputView:
@@ -194,10 +141,6 @@ def with_hint_if_cut(table: "Table", cells: Iterable[bytes]) -> "RenderableType"
     return stacked(table, styled("Long values are cut here. `-o plain` and `-o json` print them whole.", "dim"))
 
 
-def matches_view() -> "ListView[Match[Record | None]]":
-    return ListView(match_json, match_plain, match_table)
-
-
 def match_json(match: "Match[Record | None]") -> Json:
     found = {"key": match.key, "index_value": index_value_json(match.index_value), **age_json(match)}
     return found if match.record is None else {**found, "record": record_fields(match.record)}
@@ -222,11 +165,7 @@ def match_table(matches: Sequence["Match[Record | None]"]) -> "RenderableType":
 def scan_view(results: "Results[Record | bytes]") -> "ListView[Record | bytes]":
     """Keys, or records. A key does not say how old it may be, but the results do."""
     return ListView(
-        lambda found: (
-            {"key": found, **age_json(results)}
-            if isinstance(found, bytes)
-            else {**record_fields(found), **age_json(found)}
-        ),
+        lambda found: {"key": found, **age_json(results)} if isinstance(found, bytes) else record_view(found).json(),
         lambda found: tab_separated([[found]]) if isinstance(found, bytes) else record_plain(found),
         scan_table,
     )

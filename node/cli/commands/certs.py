@@ -1,12 +1,14 @@
 """`certs`: creates the certificates for TLS. See docs/guide/tls.md."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ....api.cli.errors import CommandFailed, ExitCode
-from ....api.cli.options import examples
+from ....api.cli.declarations import Commands
+from ....api.cli.errors import CommandFailed, UsageError
 
 if TYPE_CHECKING:
     from ...tls.creation import CertificateAuthority, CreatedCertificate
@@ -15,21 +17,18 @@ Folder = Annotated[Path, typer.Option("--dir", metavar="DIR", help="Directory of
 Days = Annotated[int, typer.Option("--days", metavar="N", min=1, max=36_500, help="Days until it expires.")]
 Replace = Annotated[bool, typer.Option("--replace", help="Replace an existing certificate and its key.")]
 
-certs = typer.Typer(
-    name="certs",
-    help="Create certificates for TLS.",
-    epilog=examples(
-        "ringhold certs create-ca",
-        "ringhold certs create-node node-1 10.0.0.1 db1.example.com",
-        "ringhold certs create-user alice",
-    ),
-    no_args_is_help=True,
+app = Commands("Nodes")
+certs = app.group(
+    "certs",
+    "Create certificates for TLS.",
+    "ringhold certs create-ca",
+    "ringhold certs create-node node-1 10.0.0.1 db1.example.com",
+    "ringhold certs create-user alice",
+    common=[],
 )
-app = typer.Typer()
-app.add_typer(certs, rich_help_panel="Nodes")
 
 
-@certs.command("create-ca", epilog=examples("ringhold certs create-ca", "ringhold certs create-ca --cluster shop"))
+@certs.subcommand("create-ca", "ringhold certs create-ca", "ringhold certs create-ca --cluster shop")
 def create_ca(
     cluster: Annotated[
         str, typer.Option("--cluster", metavar="NAME", help="Name of the cluster, as in `serve --cluster`.")
@@ -50,7 +49,7 @@ def create_ca(
     except CertificateError as error:
         raise CommandFailed(str(error)) from error
     except ValueError as error:
-        raise CommandFailed(f"--cluster: {error}", ExitCode.USAGE) from error
+        raise UsageError(f"--cluster: {error}") from error
     report(
         f"the CA of the cluster {cluster}",
         created,
@@ -59,11 +58,10 @@ def create_ca(
     )
 
 
-@certs.command(
+@certs.subcommand(
     "create-node",
-    epilog=examples(
-        "ringhold certs create-node node-1 10.0.0.1 db1.example.com", "ringhold certs create-node node-1 --replace"
-    ),
+    "ringhold certs create-node node-1 10.0.0.1 db1.example.com",
+    "ringhold certs create-node node-1 --replace",
 )
 def create_node(
     name: Annotated[str, typer.Argument(metavar="NAME", help="Name of the node, as in `serve --name`.")],
@@ -75,6 +73,7 @@ def create_node(
             show_default=False,
         ),
     ] = None,
+    *,
     folder: Folder = Path("certs"),
     days: Days = 365,
     replace: Replace = False,
@@ -84,16 +83,12 @@ def create_node(
     With `--replace` and without HOST, the new certificate has the same hosts as the old one. The node uses it without a
     restart.
     """
-    from ...tls.errors import CertificateError
-
-    try:
-        created = authority(folder, name).create_node(name, hosts or [], days, replace=replace)
-    except CertificateError as error:
-        raise CommandFailed(str(error)) from error
+    with authority(folder, name) as signer:
+        created = signer.create_node(name, hosts or [], days, replace=replace)
     report(f"the certificate of the node {name}", created, certificate="", key="keep it secret")
 
 
-@certs.command("create-user", epilog=examples("ringhold certs create-user alice"))
+@certs.subcommand("create-user", "ringhold certs create-user alice")
 def create_user(
     name: Annotated[str, typer.Argument(metavar="NAME", help="Name of the user.")],
     folder: Folder = Path("certs"),
@@ -104,25 +99,26 @@ def create_user(
 
     Nodes that run with `--tls-client-auth` accept only clients with a certificate.
     """
-    from ...tls.errors import CertificateError
-
-    try:
-        created = authority(folder, name).create_user(name, days, replace=replace)
-    except CertificateError as error:
-        raise CommandFailed(str(error)) from error
+    with authority(folder, name) as signer:
+        created = signer.create_user(name, days, replace=replace)
     report(f"the certificate of the user {name}", created, certificate="", key="keep it secret")
 
 
-def authority(folder: Path, name: str) -> "CertificateAuthority":
-    """The CA in `folder`, to sign a certificate for `name`. Raises CommandFailed, CertificateError."""
+@contextmanager
+def authority(folder: Path, name: str) -> "Iterator[CertificateAuthority]":
+    """The CA in `folder`, to sign a certificate for `name`. Raises CommandFailed, also for the block."""
     from ...config import check_name
     from ...tls.creation import CertificateAuthority
+    from ...tls.errors import CertificateError
 
     try:
         check_name(name)
     except ValueError as error:
-        raise CommandFailed(str(error), ExitCode.USAGE) from error
-    return CertificateAuthority.load(folder)
+        raise UsageError(str(error)) from error
+    try:
+        yield CertificateAuthority.load(folder)
+    except CertificateError as error:
+        raise CommandFailed(str(error)) from error
 
 
 def report(what: str, created: "CreatedCertificate", *, certificate: str, key: str) -> None:

@@ -4,36 +4,28 @@ import json
 
 import typer
 
+from ....api.cli.declarations import Commands
 from ....api.cli.errors import print_error
-from ....api.cli.options import Output, examples
+from ....api.cli.options import Output
 from ....api.cli.output import OutputFormat, show
-from ....api.cli.parsers import CommandGroup, SharedOutput
 from .. import deprecated
 from ..setting_flags import CommandWithSettings, ConfigFile, given_flags
 
-
-def accept_output(output: SharedOutput = None) -> None:
-    """Callback of the group, which passes the option to the subcommand."""
-
-
-config = typer.Typer(
-    name="config",
-    cls=CommandGroup,
-    callback=accept_output,
-    help="Check the settings of a node.",
-    epilog=examples("ringhold config show --config /etc/ringhold.toml", "ringhold config schema"),
-    no_args_is_help=True,
+app = Commands("Nodes")
+config = app.group(
+    "config",
+    "Check the settings of a node.",
+    "ringhold config show --config /etc/ringhold.toml",
+    "ringhold config schema",
+    common=["output"],
 )
-app = typer.Typer()
-app.add_typer(config, rich_help_panel="Nodes")
 
 
-@config.command(
+@config.subcommand(
     "show",
+    "ringhold config show --config /etc/ringhold.toml",
+    "ringhold config show --data-dir d --weight 2 -o plain",
     cls=CommandWithSettings,
-    epilog=examples(
-        "ringhold config show --config /etc/ringhold.toml", "ringhold config show --data-dir d --weight 2 -o plain"
-    ),
 )
 def show_settings(
     context: typer.Context,
@@ -45,8 +37,8 @@ def show_settings(
     Takes the same options, environment variables and file as `serve`. If a setting is invalid, fails with the same
     message. No node is started.
     """
+    from ..config_view import config_view
     from ..settings import given_settings, make_config
-    from ..views.config import config_view
 
     given = given_settings(given_flags(context), config)
     for warning in deprecated.warnings_about(given):
@@ -54,7 +46,7 @@ def show_settings(
     show(output, config_view(make_config(given), {name: setting.source for name, setting in given.items()}))
 
 
-@config.command("schema", epilog=examples("ringhold config schema > ringhold.schema.json"))
+@config.subcommand("schema", "ringhold config schema > ringhold.schema.json")
 def show_schema() -> None:
     """Print the JSON schema of the configuration file.
 

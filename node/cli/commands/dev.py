@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ....api.cli.errors import CommandFailed, ExitCode, cannot_read, check_nodes_run_here
-from ....api.cli.options import examples
+from ....api.cli.declarations import Commands
+from ....api.cli.errors import CommandFailed, ExitCode, UsageError, cannot_read, check_nodes_run_here
 from ....api.cli.output import count_text
 
 if TYPE_CHECKING:
@@ -23,17 +23,14 @@ HOST = "127.0.0.1"
 COLOURS = (36, 33, 35, 32, 34, 31)  # ANSI colour codes, one per node
 
 
-app = typer.Typer()
+app = Commands("Nodes")
 
 
-@app.command(
+@app.subcommand(
     "dev",
-    rich_help_panel="Nodes",
-    epilog=examples(
-        "ringhold dev",
-        "ringhold dev --nodes 5 --data-dir ~/ringhold-data",
-        "RINGHOLD_LOG_LEVEL=debug ringhold dev --nodes 1 --base-port 6000",
-    ),
+    "ringhold dev",
+    "ringhold dev --nodes 5 --data-dir ~/ringhold-data",
+    "RINGHOLD_LOG_LEVEL=debug ringhold dev --nodes 1 --base-port 6000",
 )
 def dev(
     nodes: Annotated[int, typer.Option(metavar="N", min=1, max=9, help="Number of nodes.")] = 3,
@@ -52,7 +49,7 @@ def dev(
     """
     check_nodes_run_here()
     if base_port + 2 * nodes - 1 > 65_535:
-        raise CommandFailed(f"from port {base_port} on, the nodes need ports above 65535", ExitCode.USAGE)
+        raise UsageError(f"from port {base_port} on, the nodes need ports above 65535")
     import asyncio
 
     with data_folder(data_dir, nodes) as folder:
@@ -120,9 +117,8 @@ def check_node_count(folder: Path, nodes: int) -> None:
     except OSError as error:
         raise cannot_read(str(folder), error) from error
     if existing and len(existing) != nodes:
-        raise CommandFailed(
-            f"{folder} holds a cluster of {count_text(len(existing), 'node')}: add --nodes {len(existing)}",
-            ExitCode.USAGE,
+        raise UsageError(
+            f"{folder} holds a cluster of {count_text(len(existing), 'node')}: add --nodes {len(existing)}"
         )
 
 

@@ -6,12 +6,12 @@ from typing import Annotated
 
 import typer
 
+from ....api.cli.declarations import Commands
 from ....api.cli.errors import CommandFailed, check_nodes_run_here
-from ....api.cli.options import examples
 from .. import deprecated
 from ..setting_flags import CommandWithSettings, ConfigFile, given_flags
 
-app = typer.Typer()
+app = Commands("Nodes")
 
 
 def watch_stdin(wanted: bool) -> None:
@@ -25,15 +25,12 @@ def watch_stdin(wanted: bool) -> None:
         interrupt_at_end_of_stdin()
 
 
-@app.command(
+@app.subcommand(
     "serve",
+    "ringhold serve --data-dir /var/lib/ringhold",
+    "ringhold serve --config /etc/ringhold.toml --log-format json",
+    "ringhold serve --data-dir d --grpc b:50051 --http b:50052 --seeds a:50052 --insecure",
     cls=CommandWithSettings,
-    rich_help_panel="Nodes",
-    epilog=examples(
-        "ringhold serve --data-dir /var/lib/ringhold",
-        "ringhold serve --config /etc/ringhold.toml --log-format json",
-        "ringhold serve --data-dir d --grpc b:50051 --http b:50052 --seeds a:50052 --insecure",
-    ),
 )
 def serve(
     context: typer.Context,

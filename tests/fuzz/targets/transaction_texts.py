@@ -3,6 +3,7 @@
 import os
 from contextlib import suppress
 
+from ringhold.api.cli.commands.transactions import verbs
 from ringhold.api.cli.errors import CommandFailed
 from ringhold.api.cli.transaction_format import parse_transaction
 from ringhold.api.cli.words import quoted_word, split_words
@@ -14,7 +15,7 @@ def check(data: bytes) -> None:
     """A text becomes a request or is refused with a message. Any bytes can be typed as one word."""
     assert [os.fsencode(word) for word in split_words(quoted_word(data))] == [data]
     with suppress(CommandFailed, InvalidRequest):
-        parts = parse_transaction(data)
+        parts = parse_transaction(data, verbs())
         for comparison in parts.when:
             comparison_of(comparison)
         branch_of([*parts.then, *parts.otherwise])

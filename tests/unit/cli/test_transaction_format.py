@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ringhold import Compare, Delete, Get, Increment, Set, Touch
+from ringhold.api.cli.commands.transactions import verbs
 from ringhold.api.cli.errors import CommandFailed, ExitCode, shell_quote
 from ringhold.api.cli.transaction_format import TransactionParts, parse_operation, parse_transaction
 from ringhold.api.cli.words import quoted_word, split_words
@@ -34,7 +35,7 @@ def test_a_transaction_of_etcdctl() -> None:
         [Set(b"key1", b"created-key1"), Delete(b"key2")],
     )
     for text in (bare, prompted, bare.replace(b"\n", b"\r\n")):
-        assert parse_transaction(text) == expected
+        assert parse_transaction(text, verbs()) == expected
 
 
 @pytest.mark.parametrize(
@@ -51,7 +52,7 @@ def test_a_transaction_of_etcdctl() -> None:
 )
 def test_comparisons(line: bytes, comparison: Compare) -> None:
     """Version 0 stands for a key that does not exist."""
-    assert parse_transaction(line).when == [comparison]
+    assert parse_transaction(line, verbs()).when == [comparison]
 
 
 def test_operations() -> None:
@@ -62,7 +63,7 @@ def test_operations() -> None:
         incr k
         incr k -5
         touch --ttl never -- --k"""
-    assert parse_transaction(text).then == [
+    assert parse_transaction(text, verbs()).then == [
         Get(b"k"),
         Set(b"k", b"@v", {"a": [b"b"], "n": [Decimal(1)]}, ttl=timedelta(seconds=2)),
         Increment(b"k"),
@@ -98,7 +99,7 @@ def test_operations() -> None:
 def test_mistakes(text: bytes, problem: str) -> None:
     """The message names the line, and what was expected."""
     with pytest.raises(CommandFailed, match=re.escape(problem)) as caught:
-        parse_transaction(text)
+        parse_transaction(text, verbs())
     assert caught.value.exit_code is ExitCode.USAGE
 
 
@@ -111,7 +112,7 @@ def test_any_bytes_can_be_typed(word: bytes) -> None:
 
 def test_operations_keep_or_begin_a_ttl():
     """`--keep-ttl` takes no value, so the next word is an argument."""
-    assert parse_operation(["set", "--keep-ttl", "k", "v"]) == Set(b"k", b"v", {}, keep_ttl=True)
-    assert parse_operation(["incr", "k", "2", "--ttl", "1m"]) == Increment(b"k", 2, ttl=timedelta(minutes=1))
+    assert parse_operation(["set", "--keep-ttl", "k", "v"], verbs()) == Set(b"k", b"v", {}, keep_ttl=True)
+    assert parse_operation(["incr", "k", "2", "--ttl", "1m"], verbs()) == Increment(b"k", 2, ttl=timedelta(minutes=1))
     with pytest.raises(CommandFailed, match="expected set"):
-        parse_operation(["set", "k", "v", "--keep-ttl=no"])
+        parse_operation(["set", "k", "v", "--keep-ttl=no"], verbs())

@@ -1,11 +1,11 @@
 """Shows the settings of a node."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from ....api.cli.output import Json, OutputView, borderless_table, styled, tab_separated
-from ...config import NodeConfig
-from ..described_settings import described_settings
+from ...api.cli.output import OutputView, borderless_table, styled, tab_separated
+from ..config import NodeConfig
+from .described_settings import described_settings
 
 if TYPE_CHECKING:
     from rich.table import Table
@@ -13,19 +13,15 @@ if TYPE_CHECKING:
 
 def config_view(config: NodeConfig, sources: Mapping[str, str]) -> OutputView:
     """The value and the source of each setting. A setting without a source has its default."""
-    rows = [(name, value, sources.get(name, "default")) for name, value in values_of(config)]
-    return OutputView(
-        table=lambda: config_table(rows),
-        json=lambda: config_json(rows),
-        plain=lambda: tab_separated((name, value_text(value) or "-", source) for name, value, source in rows),
-    )
-
-
-def values_of(config: NodeConfig) -> Iterator[tuple[str, Any]]:
-    values = config.model_dump(mode="json")  # writes asterisks for a SecretStr
+    values, rows = config.model_dump(mode="json"), []  # writes asterisks for a SecretStr
     for name in described_settings():
         table, _, key = name.rpartition(".")
-        yield name, (values[table] if table else values)[key]
+        rows.append((name, (values[table] if table else values)[key], sources.get(name, "default")))
+    return OutputView(
+        table=lambda: config_table(rows),
+        json=lambda: {name: {"value": value, "source": source} for name, value, source in rows},
+        plain=lambda: tab_separated((name, value_text(value) or "-", source) for name, value, source in rows),
+    )
 
 
 def config_table(rows: list[tuple[str, Any, str]]) -> "Table":
@@ -33,10 +29,6 @@ def config_table(rows: list[tuple[str, Any, str]]) -> "Table":
     for name, value, source in rows:
         table.add_row(name, styled(value_text(value) or described_settings()[name].default), styled(source))
     return table
-
-
-def config_json(rows: list[tuple[str, Any, str]]) -> Json:
-    return {name: {"value": value, "source": source} for name, value, source in rows}
 
 
 def value_text(value: object) -> str:

@@ -1,0 +1,105 @@
+"""Declares commands for Typer, which makes an option of each parameter of their functions."""
+
+import inspect
+from collections.abc import Callable, Iterable
+from functools import cache
+from typing import Annotated, Any, TypeVar
+
+import typer
+from typer.core import HAS_RICH, TyperCommand
+
+from .options import ClientOptions
+from .parsers import COMMON_OPTIONS, CommandGroup, group_option
+
+Function = TypeVar("Function", bound=Callable[..., None])
+
+BY_NAME = inspect.Parameter.KEYWORD_ONLY
+
+
+class Commands(typer.Typer):
+    """The commands of a module, which the help lists in a `panel`, or those of a group."""
+
+    def __init__(self, panel: str | None = None, **arguments: Any) -> None:
+        super().__init__(**arguments)
+        self._panel = panel
+
+    def subcommand(
+        self, name: str, *lines: str, cls: type[TyperCommand] | None = None
+    ) -> Callable[[Function], Function]:
+        """Decorates the function of a command, whose help ends with `lines` as examples. See `with_option_groups`."""
+
+        def declare(function: Function) -> Function:
+            add = self.command(name, cls=cls, rich_help_panel=self._panel, epilog=examples(*lines))
+            add(with_option_groups(function))
+            return function
+
+        return declare
+
+    def group(self, name: str, summary: str, *lines: str, common: Iterable[str] = COMMON_OPTIONS) -> "Commands":
+        """A new group of commands, which accepts the `common` options before its subcommand."""
+        callback = with_common_options(lambda: None, common)
+        group = Commands(
+            name=name, cls=CommandGroup, callback=callback, help=summary, epilog=examples(*lines), no_args_is_help=True
+        )
+        self.add_typer(group, rich_help_panel=self._panel)
+        return group
+
+
+def with_option_groups(command: Callable[..., None]) -> Callable[..., None]:
+    """Replace each parameter whose type is a named tuple by an option for each field, and pass it their values.
+
+    The options of `ClientOptions` are shown last. In a shell, those that are not typed are the shell's.
+    """
+    own = inspect.signature(command).parameters
+    groups = {name: each.annotation for name, each in own.items() if hasattr(each.annotation, "_fields")}
+    if not groups:
+        return command
+    fields = {name: [each for each in fields_of(kind) if each.name != "shell_client"] for name, kind in groups.items()}
+
+    def run(ctx: Any, **given: Any) -> None:
+        for name, kind in groups.items():
+            values = {each.name: given.pop(each.name) for each in fields[name]}
+            if kind is ClientOptions and ctx.obj is not None:
+                typed = [each for each in values if ctx.get_parameter_source(each).name == "COMMANDLINE"]
+                given[name] = ctx.obj.in_shell({each: values[each] for each in typed})
+            else:
+                given[name] = kind(**values)
+        command(**given)
+
+    shown = sorted(own.values(), key=lambda each: each.annotation is ClientOptions)
+    options = [option for each in shown for option in fields.get(each.name, [each])]
+    return with_signature(run, command, [*options, inspect.Parameter("ctx", BY_NAME, annotation=typer.Context)])
+
+
+@cache
+def fields_of(group: type) -> list[inspect.Parameter]:
+    return list(inspect.signature(group).parameters.values())
+
+
+def with_common_options(callback: Callable[..., None], names: Iterable[str] = COMMON_OPTIONS) -> Callable[..., None]:
+    """Add common options to the callback of a group, after its own. `CommandGroup` handles them."""
+    own = inspect.signature(callback).parameters
+    common = [
+        inspect.Parameter(name, BY_NAME, default=None, annotation=Annotated[str | None, group_option(name)])
+        for name in names
+    ]
+
+    def run(**given: Any) -> None:
+        callback(**{name: given[name] for name in own})
+
+    return with_signature(run, callback, [*own.values(), *common])
+
+
+def with_signature(run: Function, command: Callable[..., None], options: list[inspect.Parameter]) -> Function:
+    """Make Typer see `run` as a command with these options and the help text of `command`."""
+    run.__doc__ = command.__doc__
+    run.__signature__ = inspect.Signature([each.replace(kind=BY_NAME) for each in options])  # type: ignore[attr-defined]
+    run.__annotations__ = {each.name: each.annotation for each in options}
+    return run
+
+
+def examples(*lines: str) -> str:
+    """Command lines at the end of a help text, not re-wrapped: Markdown if Rich renders it, else Click's `\\b`."""
+    if not HAS_RICH:
+        return "\n".join(["\b", "Examples:", *(f"  {line}" for line in lines)])
+    return "\n".join(["Examples:", "", "```shell", *lines, "```"])

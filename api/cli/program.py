@@ -1,0 +1,128 @@
+"""The commands as one program, and `shell`, which runs the others.
+
+Slow imports (grpc, NodeConfig, aiohttp, Rich) are made by the commands that need them. See docs/cli.md.
+"""
+
+import math
+import sys
+from collections.abc import Sequence
+from functools import partial
+from itertools import chain
+from pathlib import Path
+from typing import Annotated, Any, cast
+
+import typer
+
+from .commands import access, bench, bulk, changes, cluster, queries, records, scrub, transactions, watches
+from .declarations import Commands, examples, with_common_options
+from .errors import ExitCode, UsageError
+from .options import ClientOptions
+from .parsers import CommandGroup
+
+CommandLineError = cast("type[typer.BadParameter]", typer.BadParameter.__mro__[2])
+"""The ClickException of the Click that Typer uses, which is either Typer's own copy or the package."""
+
+
+class Program:
+    """The commands of a client, followed in the help by `further` ones."""
+
+    def __init__(self, *further: typer.Typer) -> None:
+        shell = Commands(records.PANEL)
+        lines = ("ringhold shell", "ringhold shell --context production -o json", "ringhold shell < commands.txt")
+        shell.subcommand("shell", *lines)(self._run_shell)
+        for_records = (module.app for module in (records, queries, transactions, watches, bulk))
+        for_clusters = (module.app for module in (cluster, changes, access, scrub, bench))
+        self._parts = (*for_records, shell, *for_clusters, *further)
+        self._parsers: dict[str | None, Any] = {}
+        self.app = application(*self._parts)
+
+    def parser_for(self, name: str | None) -> Any:
+        """The parser for command lines that start with `name`. It has only this command, so that it is built fast."""
+        commands = chain.from_iterable(part.registered_commands for part in self._parts)
+        alone = typer.Typer()
+        alone.registered_commands += [command for command in commands if command.name == name]
+        name = name if alone.registered_commands else None
+        if name not in self._parsers:
+            self._parsers[name] = typer.main.get_command(application(alone) if name else self.app)
+        return self._parsers[name]
+
+    def run(self, arguments: Sequence[str], shell: ClientOptions | None = None) -> int:
+        """Run a command line, perhaps that of a `shell`, and return its exit code. Raises UsageError if it is wrong."""
+        parser = self.parser_for(arguments[0] if arguments else None)
+        try:
+            code = parser.main(list(arguments), prog_name="ringhold", standalone_mode=False, obj=shell)
+        except CommandLineError as error:
+            message = error.format_message()
+            if not arguments or not message:  # the help was printed instead
+                return ExitCode.USAGE
+            if meant := records.COMMAND_BY_HABIT.get(arguments[0]):
+                raise UsageError(f"there is no command {arguments[0]!r}; use `ringhold {meant}`") from error
+            command = error.ctx.command_path if error.ctx else "ringhold"
+            raise UsageError(f"{message.rstrip('.')} (see `{command} --help`)") from error
+        except typer.Abort as error:
+            raise KeyboardInterrupt from error
+        return code if isinstance(code, int) else ExitCode.OK
+
+    def _run_shell(
+        self,
+        options: ClientOptions,
+        *,
+        history: Annotated[
+            Path | None,
+            typer.Option(metavar="FILE", help="The file of the history. Default: ~/.local/state/ringhold/history."),
+        ] = None,
+        keep_going: Annotated[
+            bool, typer.Option("--keep-going", help="If stdin is not a terminal, continue after a command has failed.")
+        ] = False,
+    ) -> None:
+        """Run many commands over one connection.
+
+        On a terminal there is a history, and Tab completes commands, options, keys and index names. Ctrl-C ends the
+        running command, Ctrl-D the shell. Otherwise each line of stdin is a command, and the first that fails ends the
+        shell.
+        """
+        from .shell.session import ShellSession, run_script
+
+        with options.connect() as client:
+            session = ShellSession(
+                self.parser_for(None), partial(self.run, shell=options._replace(shell_client=client))
+            )
+            if not sys.stdin.isatty():
+                raise typer.Exit(run_script(session, failures_max=math.inf if keep_going else 1))
+            from .shell.completion import ClusterNames
+            from .shell.terminal import run_interactively
+
+            run_interactively(session, ClusterNames(client, wait_s=options.timeout_s / 5), history)
+
+
+def show_version(wanted: bool) -> None:
+    if wanted:
+        from ... import __version__
+
+        typer.echo(f"ringhold {__version__}")
+        raise typer.Exit
+
+
+@with_common_options
+def root_options(
+    version: Annotated[
+        bool, typer.Option("--version", callback=show_version, is_eager=True, help="Show the version and exit.")
+    ] = False,
+) -> None:
+    """A sharded, replicated key-value store with secondary indexes."""
+
+
+def application(*parts: typer.Typer) -> typer.Typer:
+    whole = typer.Typer(
+        name="ringhold",
+        cls=CommandGroup,
+        callback=root_options,
+        epilog=examples("ringhold dev", "ringhold set hello world", "ringhold get hello"),
+        no_args_is_help=True,
+        rich_markup_mode="markdown",
+        pretty_exceptions_enable=False,
+        context_settings={"help_option_names": ["-h", "--help"]},
+    )
+    for part in parts:
+        whole.add_typer(part)
+    return whole

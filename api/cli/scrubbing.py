@@ -1,0 +1,109 @@
+"""Scrubs one node, and formats the results of `scrub`. See docs/cli.md."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+import grpc
+
+from ..channels import open_channel
+from ..client._core.access import credentials
+from ..client._core.config import ClientConfig
+from ..client._core.wire import result_of
+from ..client._transport.channels import channel_options
+from ..client._transport.tls import ClientTls
+from ..client.results import UnhealthyReplica
+from ..errors import RingholdError
+from ..proto.ringhold.v1.cluster_pb2 import Damage, ScrubRequest
+from ..proto.ringhold.v1.cluster_pb2_grpc import ClusterStub
+from ..status import from_rpc_error
+from .options import ClientOptions
+from .output import Json, OutputView, borderless_table, count_text, size_text, stacked, styled, tab_separated
+from .progress import scrub_progress
+from .views.cluster import unhealthy_text
+
+if TYPE_CHECKING:
+    from rich.console import RenderableType
+
+
+@dataclass(slots=True)
+class ScrubReport:
+    """The result of scrubbing a node. `error` is set if the scrub was rejected or did not complete."""
+
+    node: str
+    records: int = 0
+    bytes: int = 0
+    seconds: float = 0.0
+    uncounted: int = 0
+    damage: list[Damage] = field(default_factory=list)
+    rebuilding: Sequence[str] = ()
+    error: RingholdError | None = None
+
+
+def scrub_node(options: ClientOptions, address: str, name: str, rate: int) -> ScrubReport:
+    """Scrub a node and return the report, which contains the error if the scrub failed."""
+    settings = options.connection()
+    report, tls = ScrubReport(name or address), ClientTls.load(settings.tls or False)
+    with (
+        open_channel(address, channel_options(ClientConfig()), tls=tls.channel if tls else None) as channel,
+        scrub_progress(report.node) as show_progress,
+    ):
+        try:
+            request, metadata = ScrubRequest(node=name, bytes_per_s=rate), credentials(settings.read_token())
+            for message in ClusterStub(channel).Scrub(request, metadata=metadata):
+                report.node, report.uncounted = message.node, message.groups_uncounted
+                report.records, report.bytes, report.seconds = message.records, message.bytes, message.seconds
+                report.damage += message.damage
+                report.rebuilding = [unhealthy_text(result_of(UnhealthyReplica, each)) for each in message.unhealthy]
+                show_progress(message)
+        except grpc.RpcError as error:
+            report.error = from_rpc_error(error)
+    return report
+
+
+def scrub_view(reports: Sequence[ScrubReport]) -> OutputView:
+    return OutputView(
+        table=lambda: scrub_table(reports),
+        json=lambda: {"nodes": [report_json(report) for report in reports]},
+        plain=lambda: tab_separated(
+            [each.node, each.records, each.bytes, f"{each.seconds:.1f}", len(each.damage), len(each.rebuilding)]
+            for each in reports
+        ),
+    )
+
+
+def report_json(report: ScrubReport) -> Json:
+    return {
+        "node": report.node,
+        "records": report.records,
+        "bytes": report.bytes,
+        "seconds": round(report.seconds, 3),
+        "damage": [
+            {"where": damage_place(damage), "what": damage.description, "done": damage.action}
+            for damage in report.damage
+        ],
+        "rebuilding": report.rebuilding,
+        "uncounted": report.uncounted,
+    }
+
+
+def scrub_table(reports: Sequence[ScrubReport]) -> "RenderableType":
+    table = borderless_table("node", figures=["records", "bytes", "seconds", "damaged", "rebuilding"])
+    notes = []
+    for report in reports:
+        name, counts = report.node, [str(len(report.damage)), str(len(report.rebuilding))]
+        table.add_row(styled(name), f"{report.records:,}", size_text(report.bytes), f"{report.seconds:,.1f}", *counts)
+        notes += [
+            styled(f"{name}: {damage_place(damage)}: {damage.description}; {damage.action}", "bold red")
+            for damage in report.damage
+        ]
+        notes += [styled(f"{name}: {replica}", "yellow") for replica in report.rebuilding]
+        if report.uncounted:
+            notes.append(styled(f"{name}: {count_text(report.uncounted, 'group')} not counted", "dim"))
+    return stacked(table, *notes)
+
+
+def damage_place(damage: Damage) -> str:
+    if damage.is_node_record:
+        return "the node itself"
+    return f"partition {damage.partition}" if damage.HasField("partition") else "the system group"

@@ -1,0 +1,94 @@
+"""The steps that the commands of `recover` share: they lock nodes, and make, show and apply a plan."""
+
+import asyncio
+import secrets
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import typer
+from rich.box import SIMPLE_HEAD
+from rich.table import Table
+
+from ...api.cli.errors import CommandFailed, UsageError
+from ...api.cli.options import open_input
+from ...api.cli.output import console, stacked, styled
+from ..quorum_recovery.application import apply_plan, is_plan_pending
+from ..quorum_recovery.documents import DOCUMENT_BYTES_MAX, Content, MalformedDocument, decode_document
+from ..quorum_recovery.inspection import StoppedNode, UnusableFolder, open_stopped_node
+from ..quorum_recovery.planning import RecoveryRefused, plan_recovery
+from ..quorum_recovery.plans import GroupVerdict, RecoveryPlan
+from ..quorum_recovery.reports import NodeReport
+from ..quorum_recovery.verdicts import UNSAFE_WARNING, describe_replicas, explain_verdict, summarize
+from ..storage.engine import EngineFailed
+from ..storage.folder_lock import FolderError
+
+STYLES = {
+    GroupVerdict.INTACT: "green",
+    GroupVerdict.UNCERTAIN: "yellow",
+    GroupVerdict.LOST: "bold red",
+    GroupVerdict.RESTARTED: "bold red",
+}
+
+
+@contextmanager
+def locked_nodes(folders: Sequence[Path]) -> Iterator[list[StoppedNode]]:
+    """The stopped nodes of the folders, locked while the block runs. Raises CommandFailed if one can't be used."""
+    if len({folder.resolve() for folder in folders}) < len(folders):
+        raise UsageError("a data directory is given twice")
+    try:
+        with ExitStack() as stack:
+            yield [stack.enter_context(open_stopped_node(folder)) for folder in folders]
+    except (UnusableFolder, FolderError, EngineFailed, RecoveryRefused) as error:
+        raise CommandFailed(str(error)) from error
+    except OSError as error:
+        raise CommandFailed(f"can't open {error.filename or 'a data directory'}: {error.strerror}") from error
+
+
+def new_plan(reports: Sequence[NodeReport], restart_empty: bool) -> RecoveryPlan:
+    """A recovery plan for a cluster with a new, random id. Raises CommandFailed if there is nothing to recover."""
+    try:
+        return plan_recovery(reports, secrets.token_hex(8), restart_empty=restart_empty)
+    except RecoveryRefused as error:
+        raise CommandFailed(str(error)) from error
+
+
+def print_plan(plan: RecoveryPlan, *, to_stderr: bool) -> None:
+    """One row per group with the possible loss and the surviving copies, then a summary."""
+    table = Table("group", "possible loss", "surviving copies", box=SIMPLE_HEAD)
+    for group in plan.groups:
+        copies = stacked(*map(styled, [*describe_replicas(plan, group)] or ["-"]))
+        table.add_row(styled(group.name), styled(explain_verdict(plan, group), STYLES[group.verdict]), copies)
+    console(stderr=to_stderr).print(stacked(table, *map(styled, summarize(plan))))
+
+
+def require_unsafe(unsafe: bool) -> None:
+    if not unsafe:
+        raise UsageError(f"nothing was changed. To recover, add --unsafe; {UNSAFE_WARNING}")
+
+
+def confirm(plan: RecoveryPlan, yes: bool) -> None:
+    """Ask the operator to type the name of the cluster. Names the nodes whose engines have lost data."""
+    name = plan.topology.cluster_name
+    losses = ", ".join(sorted(plan.data_losses))
+    warning = f"The engines of these nodes have lost data: {losses}. " if losses else ""
+    if not yes and typer.prompt(f"{warning}To continue, type the name of the cluster ({name})", err=True) != name:
+        raise CommandFailed("nothing was changed: that is not the name of the cluster")
+
+
+def apply_to_nodes(plan: RecoveryPlan, nodes: Sequence[StoppedNode]) -> None:
+    """Check the plan against all nodes, then apply it to each of them."""
+    for node in nodes:
+        is_plan_pending(node, plan)
+    for node in nodes:
+        asyncio.run(apply_plan(node, plan))
+        typer.echo(f"{node.identity.name} now belongs to the cluster with id {plan.cluster_id}")
+
+
+def read_document(kind: type[Content], path: Path) -> Content:
+    """The report or plan in a file. Raises CommandFailed."""
+    try:
+        with open_input(str(path)) as file:
+            return decode_document(kind, file.read(DOCUMENT_BYTES_MAX + 1))
+    except MalformedDocument as error:
+        raise UsageError(f"{path} is not a valid {kind.KIND}: {error}") from error

@@ -1,0 +1,213 @@
+"""What `upgrade` does to data directories, and how it shows that."""
+
+import asyncio
+import secrets
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import asdict, dataclass, replace
+from typing import Literal, TypeAlias
+
+import typer
+from rich.console import RenderableType
+from rich.progress import BarColumn, TextColumn, TimeRemainingColumn
+
+from ...api.cli.errors import CommandFailed, UsageError
+from ...api.cli.output import (
+    OutputFormat,
+    OutputView,
+    borderless_table,
+    console,
+    field_table,
+    show,
+    size_text,
+    stacked,
+    styled,
+    tab_separated,
+)
+from ...api.cli.progress import progress_bar
+from ..runtime.descriptors import limit_descriptors
+from ..upgrade.folders import UpgradeFolder, exchange_files, is_exchange_due, lock_for_exchange, restore_old_files
+from ..upgrade.old_nodes import open_old_cluster
+from ..upgrade.planning import UpgradePlan, check_free_space, plan_upgrade
+from ..upgrade.writing import verify_new_files, write_new_files
+
+UpgradeAction: TypeAlias = Literal["upgrade", "complete", "revert", "delete-old", "none"]
+
+ANNOUNCEMENTS: dict[UpgradeAction, str] = {
+    "upgrade": "The upgrade writes new files, verifies them, and moves the old ones to format-1 in each directory.",
+    "complete": "An upgrade was interrupted. Its new files are complete, and only have to be put in place.",
+    "revert": "The revert restores the data as it was before the upgrade. ALL LATER WRITES ARE LOST.",
+    "delete-old": "The old data is deleted. After that, the upgrade can't be reverted.",
+    "none": "There is nothing to do.",
+}
+RESULTS: dict[UpgradeAction, str] = {
+    "upgrade": "Upgraded. Start the nodes. When you no longer need the old data, run this command with --delete-old.",
+    "complete": "Upgraded. Start the nodes. When you no longer need the old data, run this command with --delete-old.",
+    "revert": "Reverted. Revert the directories of all nodes before you start the earlier release.",
+    "delete-old": "The old data is deleted.",
+    "none": "Nothing was changed.",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class DirectorySummary:
+    """`partitions` and `needed_bytes` describe the new files. They are None unless these are being written."""
+
+    path: str
+    node: str
+    engine: str
+    old_bytes: int
+    partitions: int | None = None
+    needed_bytes: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class RecordSummary:
+    """`moved_records` get another partition by their hash tag. `unapplied_writes` are taken from the logs."""
+
+    partitions: int
+    records: int
+    index_entries: int
+    moved_records: int
+    unapplied_writes: int
+
+
+@dataclass(frozen=True, slots=True)
+class UpgradeSummary:
+    action: UpgradeAction
+    cluster: str
+    directories: Sequence[DirectorySummary]
+    content: RecordSummary | None = None
+    warnings: Sequence[str] = ()
+
+
+def announcement(summary: UpgradeSummary) -> RenderableType:
+    """What the command is about to do."""
+    figures = ["old data", "partitions", "space needed"] if summary.content else ["old data"]
+    table = borderless_table("directory", "node", "engine", figures=figures)
+    for each in summary.directories:
+        new = () if each.needed_bytes is None else (str(each.partitions), size_text(each.needed_bytes))
+        table.add_row(*map(styled, (each.path, each.node, each.engine, size_text(each.old_bytes), *new)))
+    content = asdict(summary.content) if summary.content else {}
+    fields = [("cluster", summary.cluster), *((name.replace("_", " "), f"{n:,}") for name, n in content.items())]
+    warnings = [styled(f"warning: {warning}", "yellow") for warning in summary.warnings]
+    return stacked(field_table(fields), "", table, "", *warnings, styled(ANNOUNCEMENTS[summary.action]))
+
+
+def upgrade_view(summary: UpgradeSummary, *, changed: bool) -> OutputView:
+    """The result. In a table it is one line, which follows the announcement."""
+    action = summary.action if changed else "none"
+    return OutputView(
+        table=lambda: styled(RESULTS[action]),
+        json=lambda: {**asdict(summary), "changed": changed},
+        plain=lambda: tab_separated((each.path, each.node, action) for each in summary.directories),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class UpgradeDialog:
+    """Shows what will be done, asks for the confirmation, and shows the result."""
+
+    output: OutputFormat
+    dry_run: bool
+    yes: bool
+
+    def carry_out(self, summary: UpgradeSummary, change: Callable[[], None]) -> None:
+        is_wanted = not self.dry_run and summary.action != "none"
+        is_table = self.output is OutputFormat.TABLE
+        if is_table or (is_wanted and not self.yes):
+            console(stderr=not is_table).print(announcement(summary))
+        if is_wanted:
+            if not self.yes:
+                confirm(summary.cluster)
+            change()
+        show(self.output, upgrade_view(summary, changed=is_wanted))
+
+
+def confirm(cluster: str) -> None:
+    typer.echo(f"To continue, type the name of the cluster ({cluster}): ", nl=False, err=True)
+    answer = sys.stdin.readline()  # typer.prompt would write to stdout, too
+    if not answer:
+        typer.echo(err=True)
+        raise UsageError("nothing was changed: to continue without a question, add --yes")
+    if answer.strip() != cluster:
+        raise CommandFailed("nothing was changed: that is not the name of the cluster")
+
+
+def upgrade_folders(folders: Sequence[UpgradeFolder], dialog: UpgradeDialog) -> None:
+    if is_exchange_due(folders):
+        action: UpgradeAction = "none" if all(folder.is_upgraded for folder in folders) else "complete"
+        dialog.carry_out(summary_of(action, folders), lambda: exchange_files(folders))
+        return
+
+    def convert() -> None:
+        with ExitStack() as on_failure:
+            for folder in folders:
+                folder.reset()
+                on_failure.callback(folder.reset)
+            with progress("writing") as update:
+                asyncio.run(write_new_files(plan, folders, update))
+            old_engines.close()
+            with progress("verifying") as update:
+                for done, folder in enumerate(folders, 1):
+                    verify_new_files(plan, folder)
+                    update(done / len(folders))
+            on_failure.pop_all()
+        lock_for_exchange(folders, [plan.identity_of(each.identity) for each in folders], plan.topology.cluster_id)
+        exchange_files(folders)
+
+    limit_descriptors()  # raises the limit: two engines of each node are open
+    with ExitStack() as old_engines:
+        with progress("reading") as update:
+            plan = plan_upgrade(folders, open_old_cluster(folders, old_engines), secrets.token_hex(8), update)
+        check_free_space(plan, folders)
+        dialog.carry_out(summary_of_plan(plan, folders), convert)
+
+
+def revert_folders(folders: Sequence[UpgradeFolder], dialog: UpgradeDialog) -> None:
+    for folder in folders:
+        if not folder.is_unchanged and not folder.has_old_files:
+            raise CommandFailed(f"{folder.path} has no old data to go back to: {folder.old_files} is missing")
+    is_clean = all(each.is_unchanged and not (each.old_files.exists() or each.new_files.exists()) for each in folders)
+    dialog.carry_out(summary_of("none" if is_clean else "revert", folders), lambda: restore_old_files(folders))
+
+
+def delete_old_files(folders: Sequence[UpgradeFolder], dialog: UpgradeDialog) -> None:
+    for folder in folders:
+        if not folder.is_upgraded:
+            raise CommandFailed(f"{folder.path} is not upgraded, so it still needs its old data")
+
+    def delete() -> None:
+        for folder in folders:
+            folder.delete_old_files()
+
+    is_clean = not any(folder.old_files.exists() or folder.new_files.exists() for folder in folders)
+    dialog.carry_out(summary_of("none" if is_clean else "delete-old", folders), delete)
+
+
+def summary_of(action: UpgradeAction, folders: Sequence[UpgradeFolder]) -> UpgradeSummary:
+    directories = [
+        DirectorySummary(str(each.path), each.identity.name, each.identity.engine, each.old_bytes) for each in folders
+    ]
+    return UpgradeSummary(action, folders[0].identity.cluster, directories)
+
+
+def summary_of_plan(plan: UpgradePlan, folders: Sequence[UpgradeFolder]) -> UpgradeSummary:
+    summary = summary_of("upgrade", folders)
+    directories = [
+        replace(each, partitions=len(plan.groups_of(node_id)), needed_bytes=plan.needed_bytes(node_id))
+        for each, node_id in zip(summary.directories, (folder.identity.node_id for folder in folders), strict=True)
+    ]
+    records = sum(total.keys for total in plan.totals.values())
+    entries = sum(total.rows.rows for total in plan.totals.values()) - records
+    content = RecordSummary(plan.topology.partitions, records, entries, plan.moved_records, plan.unapplied_writes)
+    return replace(summary, directories=directories, content=content, warnings=plan.warnings)
+
+
+@contextmanager
+def progress(activity: str) -> Iterator[Callable[[float], None]]:
+    """A bar on a terminal. Yields the function that takes the fraction that is done."""
+    with progress_bar(TextColumn(activity), BarColumn(), TimeRemainingColumn()) as bar:
+        task = bar.add_task(activity, total=1)
+        yield lambda fraction: bar.update(task, completed=fraction)
