@@ -35,12 +35,8 @@ ONE_PARAMETER_PER_CONDITION = {
     "api/client/_blocking/base_client.py: scan",
     "api/client/_blocking/base_client.py: set",
     "api/cli/commands/bench.py: run_bench",
-    "api/cli/commands/bulk.py: import_file",
-    "api/cli/commands/queries.py: count_records",
     "api/cli/commands/queries.py: find_records",
-    "api/cli/commands/queries.py: scan_records",
     "api/cli/commands/records.py: delete_records",
-    "api/cli/commands/records.py: increment_record",
     "api/cli/commands/records.py: set_record",
     "api/cli/commands/watches.py: watch_records",
 }

@@ -80,7 +80,17 @@ def exported_parquet_records(
 ) -> Iterator[NewRecord | BadRow]:
     """The records of a file with SCHEMA. Raises RowError."""
     for number, fields in parquet_fields(source, layout, warnings, lambda column, _: column.to_pylist()):
-        yield exported_parquet_record(number, fields)
+        entries = fields.get("indexes") or []
+        indexes: dict[str, list[object]] = {}
+        for entry in entries if isinstance(entries, list) else [None]:
+            match entry:
+                case {"name": str(name), "type": str(kind), "value": str(text)}:
+                    indexes.setdefault(name, []).append(text if kind == TEXT else {kind: text})
+                case _:
+                    yield BadRow(number, "'indexes' is not a list of entries with a name, a type and a value")
+                    break
+        else:
+            yield exported_record(number, {**fields, "indexes": indexes})
 
 
 def parquet_fields(
@@ -112,16 +122,3 @@ def parquet_fields(
     except READ_ERRORS as error:
         where = f" after row {number}" if number else ""
         raise RowError(f"the file can't be read as Parquet{where}: {str(error)[:200]!r}") from error
-
-
-def exported_parquet_record(number: int, fields: dict[str, Any]) -> NewRecord | BadRow:
-    """The record in a row of SCHEMA."""
-    entries = fields.get("indexes") or []
-    indexes: dict[str, list[object]] = {}
-    for entry in entries if isinstance(entries, list) else [None]:
-        match entry:
-            case {"name": str(name), "type": str(kind), "value": str(text)}:
-                indexes.setdefault(name, []).append(text if kind == TEXT else {kind: text})
-            case _:
-                return BadRow(number, "'indexes' is not a list of entries with a name, a type and a value")
-    return exported_record(number, {**fields, "indexes": indexes})

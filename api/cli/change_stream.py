@@ -12,8 +12,8 @@ from ..errors import TRANSIENT_ERRORS, Reason
 from ..json_forms import parse_token, token_text
 from ..watch_token import decode_watch_token
 from .errors import CommandFailed, print_note
-from .output import OutputFormat, json_line, write_stdout
-from .views.records import change_json, change_line, change_plain
+from .output import OutputFormat, json_line, printable, tab_separated, write_stdout
+from .views.records import record_fields
 
 RETRY_PAUSE_S = 0.1
 SAVE_INTERVAL_S = 1.0
@@ -31,7 +31,7 @@ def print_changes(watch: Watch, form: OutputFormat, limit: int | None, resume_fi
         for change in changes_and_pauses(watch):
             token = watch.token
             if change is not None:
-                write_stdout(formatted_change(form, change, token))
+                write_stdout(change_line(form, change, token))
                 sys.stdout.flush()
                 printed += 1
             position = token  # also without a change: the history of a partition has the changes of other keys, too
@@ -62,14 +62,20 @@ def changes_and_pauses(watch: Watch) -> Iterator[Change | None]:
         yield change
 
 
-def formatted_change(form: OutputFormat, change: Change, token: bytes) -> bytes:
+def change_line(form: OutputFormat, change: Change, token: bytes) -> bytes:
+    record, previous = change.record, change.previous
     match form:
         case OutputFormat.TABLE:
-            return f"{change_line(change)}\n".encode()
+            value = "" if record is None else f" = {printable(record.value)}"
+            before = "" if previous is None else f", previous: {printable(previous.value)}"
+            return f"{change.kind:6} {printable(change.key)}{value} (version {change.version}{before})\n".encode()
         case OutputFormat.JSON:
-            return json_line({**change_json(change), "token": token_text(token) or None})
+            fields = {"kind": change.kind, "key": change.key, "partition": change.partition, "version": change.version}
+            records = {name: record_fields(each) for name, each in (("record", record), ("previous", previous)) if each}
+            return json_line({**fields, **records, "token": token_text(token) or None})
         case OutputFormat.PLAIN:
-            return change_plain(change)
+            values = [record.value if record else b"", *([previous.value] if previous else [])]
+            return tab_separated([[change.kind, change.key, change.version, *values]])
 
 
 def parse_watch_token(text: str) -> bytes:

@@ -45,6 +45,16 @@ class Commands(typer.Typer):
         return group
 
 
+def option(usage: str, text: str, **more: Any) -> Any:
+    """An option as the help shows it, such as `--yes -y` or `--ttl TIME`. `more` are arguments of `typer.Option`."""
+    flags = [word for word in usage.split() if word.startswith("-")]
+    return typer.Option(*flags, metavar=" ".join(usage.split()[len(flags) :]) or None, help=text, **more)
+
+
+def argument(metavar: str, text: str, **more: Any) -> Any:
+    return typer.Argument(metavar=metavar, help=text, **more)
+
+
 def with_option_groups(command: Callable[..., None]) -> Callable[..., None]:
     """Replace each parameter whose type is a named tuple by an option for each field, and pass it their values.
 
@@ -67,7 +77,7 @@ def with_option_groups(command: Callable[..., None]) -> Callable[..., None]:
         command(**given)
 
     shown = sorted(own.values(), key=lambda each: each.annotation is ClientOptions)
-    options = [option for each in shown for option in fields.get(each.name, [each])]
+    options = [field for each in shown for field in fields.get(each.name, [each])]
     return with_signature(run, command, [*options, inspect.Parameter("ctx", BY_NAME, annotation=typer.Context)])
 
 
@@ -90,7 +100,7 @@ def with_common_options(callback: Callable[..., None], names: Iterable[str] = CO
     return with_signature(run, callback, [*own.values(), *common])
 
 
-def with_signature(run: Function, command: Callable[..., None], options: list[inspect.Parameter]) -> Function:
+def with_signature(run: Function, command: object, options: list[inspect.Parameter]) -> Function:
     """Make Typer see `run` as a command with these options and the help text of `command`."""
     run.__doc__ = command.__doc__
     run.__signature__ = inspect.Signature([each.replace(kind=BY_NAME) for each in options])  # type: ignore[attr-defined]

@@ -49,7 +49,12 @@ class TlsProblem(str):
 def check_endpoints(addresses: Sequence[str], timeout_s: float, tls: "Tls | None" = None) -> None:
     """Return as soon as one of the addresses may be a node's gRPC port. Raises Unavailable if none can be."""
     deadline = time.monotonic() + min(timeout_s, RETRY_S_MAX)
-    context = client_context(tls) if tls else None
+    context = None
+    if tls:
+        from ..client._transport.tls import make_context
+
+        context = make_context(tls)
+        context.set_alpn_protocols(["h2"])
     found: SimpleQueue[tuple[str, str]] = SimpleQueue()
     for address in addresses:
         Thread(target=lambda at=address: found.put((at, find_problem(at, deadline, context))), daemon=True).start()
@@ -67,19 +72,13 @@ def check_endpoints(addresses: Sequence[str], timeout_s: float, tls: "Tls | None
     raise Unavailable(Reason.NO_ENDPOINT, f"can't connect to the cluster: {described}{advice}")
 
 
-def client_context(tls: "Tls") -> ssl.SSLContext:
-    from ..client._transport.tls import make_context
-
-    context = make_context(tls)
-    context.set_alpn_protocols(["h2"])
-    return context
-
-
 def find_problem(address: str, deadline: float, context: ssl.SSLContext | None) -> str:
     """Why no node can be at an address; empty if there may be one. Refused connections are retried until `deadline`."""
     while True:
         try:
-            with connect(address, context) as connection:
+            host, port = parse_address(address)
+            plain = socket.create_connection((host, port), RETRY_S_MAX)
+            with plain if context is None else context.wrap_socket(plain, server_hostname=host) as connection:
                 problem = find_protocol_problem(connection, address)
         except TimeoutError:
             return ""
@@ -92,13 +91,6 @@ def find_problem(address: str, deadline: float, context: ssl.SSLContext | None) 
         if not problem or time.monotonic() >= deadline:
             return problem
         time.sleep(RETRY_INTERVAL_S)
-
-
-def connect(address: str, context: ssl.SSLContext | None) -> socket.socket:
-    """A connection, after the TLS handshake if there is a `context`. Raises OSError."""
-    host, port = parse_address(address)
-    connection = socket.create_connection((host, port), RETRY_S_MAX)
-    return connection if context is None else context.wrap_socket(connection, server_hostname=host)
 
 
 def find_protocol_problem(connection: socket.socket, address: str) -> str:

@@ -14,7 +14,7 @@ from typing import Annotated, Any, cast
 import typer
 
 from .commands import access, bench, bulk, changes, cluster, queries, records, scrub, transactions, watches
-from .declarations import Commands, examples, with_common_options
+from .declarations import Commands, examples, option, with_common_options
 from .errors import ExitCode, UsageError
 from .options import ClientOptions
 from .parsers import CommandGroup
@@ -68,11 +68,10 @@ class Program:
         options: ClientOptions,
         *,
         history: Annotated[
-            Path | None,
-            typer.Option(metavar="FILE", help="The file of the history. Default: ~/.local/state/ringhold/history."),
+            Path | None, option("--history FILE", "The file of the history. Default: ~/.local/state/ringhold/history.")
         ] = None,
         keep_going: Annotated[
-            bool, typer.Option("--keep-going", help="If stdin is not a terminal, continue after a command has failed.")
+            bool, option("--keep-going", "If stdin is not a terminal, continue after a command has failed.")
         ] = False,
     ) -> None:
         """Run many commands over one connection.
@@ -106,7 +105,7 @@ def show_version(wanted: bool) -> None:
 @with_common_options
 def root_options(
     version: Annotated[
-        bool, typer.Option("--version", callback=show_version, is_eager=True, help="Show the version and exit.")
+        bool, option("--version", "Show the version and exit.", callback=show_version, is_eager=True)
     ] = False,
 ) -> None:
     """A sharded, replicated key-value store with secondary indexes."""

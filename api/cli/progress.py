@@ -8,49 +8,25 @@ from typing import TYPE_CHECKING, BinaryIO
 from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, Progress, ProgressColumn, TextColumn, TimeRemainingColumn
 
-from .output import size_text
 from .views.moves import copied_text
 
 if TYPE_CHECKING:
     from ..bulk import ExportCounts
     from ..client import ClusterStatus, Move
-    from ..proto.ringhold.v1.cluster_pb2 import ScrubProgress
 
 
-def progress_bar(*columns: ProgressColumn) -> Progress:
-    """A bar that disappears at the end."""
+def progress_bar(before: str, *after: str | ProgressColumn) -> Progress:
+    """A bar between texts, which are format strings with the name `task`. It disappears at the end."""
     console = Console(stderr=True)
+    columns = [TextColumn(each) if isinstance(each, str) else each for each in (before, BarColumn(), *after)]
     return Progress(*columns, console=console, transient=True, disable=not console.is_terminal)
-
-
-@contextmanager
-def scrub_progress(node: str) -> "Iterator[Callable[[ScrubProgress], None]]":
-    """A bar that shows how many groups of a node have been read. Yields the function that updates it."""
-    with progress_bar(
-        TextColumn("{task.description}"),
-        BarColumn(),
-        TextColumn("{task.completed:.0f} of {task.total:.0f} groups"),
-        TextColumn("{task.fields[read]}, {task.fields[damaged]} damaged"),
-    ) as progress:
-        task = progress.add_task(node, total=1, read="0 B", damaged=0)
-        damaged = 0
-
-        def update(message: "ScrubProgress") -> None:
-            nonlocal damaged
-            damaged += len(message.damage)
-            read = size_text(message.bytes)
-            progress.update(task, completed=message.groups_done, total=message.groups_total, read=read, damaged=damaged)
-
-        yield update
 
 
 @contextmanager
 def decommission_progress(node: str) -> "Iterator[Callable[[ClusterStatus], None]]":
     """A bar that shows how many groups have moved away from a node. Yields the function that updates it."""
     with progress_bar(
-        TextColumn("{task.description}"),
-        BarColumn(),
-        TextColumn("{task.fields[done]} of {task.fields[groups]} groups moved  {task.fields[copied]}"),
+        "{task.description}", "{task.fields[done]} of {task.fields[groups]} groups moved  {task.fields[copied]}"
     ) as progress:
         task = progress.add_task(f"decommissioning {node}", total=None, done=0, groups=0, copied="")
         groups = 0
@@ -79,9 +55,7 @@ def remaining_fraction(move: "Move") -> float:
 @contextmanager
 def file_progress(source: BinaryIO) -> Iterator[Callable[[int], None]]:
     """A bar that shows how much of `source` has been read. Yields the function that is called with the current line."""
-    with progress_bar(
-        TextColumn("line {task.fields[line]}"), BarColumn(), DownloadColumn(), TimeRemainingColumn()
-    ) as progress:
+    with progress_bar("line {task.fields[line]}", DownloadColumn(), TimeRemainingColumn()) as progress:
         if progress.disable or not source.seekable():
             yield lambda _line: None
             return
@@ -93,9 +67,7 @@ def file_progress(source: BinaryIO) -> Iterator[Callable[[int], None]]:
 def export_progress() -> "Iterator[Callable[[ExportCounts], None]]":
     """A bar that shows how many partitions have been read. Yields the function that updates it."""
     with progress_bar(
-        TextColumn("{task.fields[records]:,} records"),
-        BarColumn(),
-        TextColumn("{task.completed:.0f} of {task.total:.0f} partitions"),
+        "{task.fields[records]:,} records", "{task.completed:.0f} of {task.total:.0f} partitions"
     ) as progress:
         task = progress.add_task("export", visible=False)
         yield lambda done: progress.update(

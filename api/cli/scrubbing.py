@@ -19,7 +19,7 @@ from ..proto.ringhold.v1.cluster_pb2_grpc import ClusterStub
 from ..status import from_rpc_error
 from .options import ClientOptions
 from .output import Json, OutputView, borderless_table, count_text, size_text, stacked, styled, tab_separated
-from .progress import scrub_progress
+from .progress import progress_bar
 from .views.cluster import unhealthy_text
 
 if TYPE_CHECKING:
@@ -46,8 +46,11 @@ def scrub_node(options: ClientOptions, address: str, name: str, rate: int) -> Sc
     report, tls = ScrubReport(name or address), ClientTls.load(settings.tls or False)
     with (
         open_channel(address, channel_options(ClientConfig()), tls=tls.channel if tls else None) as channel,
-        scrub_progress(report.node) as show_progress,
+        progress_bar(
+            "{task.description}", "{task.completed:.0f} of {task.total:.0f} groups", "{task.fields[read]}"
+        ) as bar,
     ):
+        task = bar.add_task(report.node, total=1, read="0 B, 0 damaged")
         try:
             request, metadata = ScrubRequest(node=name, bytes_per_s=rate), credentials(settings.read_token())
             for message in ClusterStub(channel).Scrub(request, metadata=metadata):
@@ -55,7 +58,8 @@ def scrub_node(options: ClientOptions, address: str, name: str, rate: int) -> Sc
                 report.records, report.bytes, report.seconds = message.records, message.bytes, message.seconds
                 report.damage += message.damage
                 report.rebuilding = [unhealthy_text(result_of(UnhealthyReplica, each)) for each in message.unhealthy]
-                show_progress(message)
+                read = f"{size_text(message.bytes)}, {len(report.damage)} damaged"
+                bar.update(task, completed=message.groups_done, total=message.groups_total, read=read)
         except grpc.RpcError as error:
             report.error = from_rpc_error(error)
     return report

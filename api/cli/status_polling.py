@@ -61,20 +61,15 @@ def wait_until_removed(client: "Client", name: str, epoch: int) -> None:
     """Wait until a node is removed. Its decommission is part of the topology since `epoch`. Raises CommandFailed."""
     from .progress import decommission_progress
 
+    continues = f"the decommission of {name} continues (see `ringhold status`)"
     try:
         with decommission_progress(name) as report:
             follow_removal(poll_status(client), name, epoch, report)
     except KeyboardInterrupt:
-        message = f"stopped waiting; {still_leaving(name)}. To cancel it, run `ringhold node recommission {name}`"
+        message = f"stopped waiting; {continues}. To cancel it, run `ringhold node recommission {name}`"
         raise CommandFailed(message, ExitCode.INTERRUPTED) from None
     except RingholdError as error:
-        raise CommandFailed(
-            f"stopped waiting: {error_message(error)}; {still_leaving(name)}", exit_code_of(error)
-        ) from error
-
-
-def still_leaving(name: str) -> str:
-    return f"the decommission of {name} continues (see `ringhold status`)"
+        raise CommandFailed(f"stopped waiting: {error_message(error)}; {continues}", exit_code_of(error)) from error
 
 
 def follow_removal(

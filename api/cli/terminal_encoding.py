@@ -14,11 +14,8 @@ def escape_unencodable(error: UnicodeError) -> tuple[str, int]:
     r"""Unlike `backslashreplace`, this never writes `\xNN`, which stands for a byte in all our output."""
     assert isinstance(error, UnicodeEncodeError)
     signs = error.object[error.start : error.end]
-    return "".join(LOOKALIKES.get(sign) or escape_of(ord(sign)) for sign in signs), error.end
-
-
-def escape_of(code: int) -> str:
-    return f"\\u{code:04x}" if code <= 0xFFFF else f"\\U{code:08x}"
+    escapes = (f"\\u{code:04x}" if code <= 0xFFFF else f"\\U{code:08x}" for code in map(ord, signs))
+    return "".join(map(LOOKALIKES.get, signs, escapes)), error.end
 
 
 codecs.register_error(HANDLER, escape_unencodable)

@@ -18,7 +18,7 @@ from ...api.system import sync
 
 if TYPE_CHECKING:
     from ..config import NodeConfig
-    from .settings import Given
+    from .described_settings import Given
 
 SETTINGS = {"expect": "bootstrap_expect"}
 """The present name of a setting by the old one. The flag and the variable follow from the name."""

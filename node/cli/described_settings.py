@@ -4,7 +4,7 @@ Importing NodeConfig takes longer than many commands, so only commands that need
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache
 from typing import Any, TypeAlias
@@ -46,6 +46,22 @@ class Setting:
         """The help of the flag."""
         default = f"Default: {self.default}." if self.default else ""
         return f"{self.summary} {'Required.' if self.is_required else default}".rstrip()
+
+
+@dataclass(frozen=True, slots=True)
+class Given:
+    """The value of a setting and its source: a flag, a variable, or a line of the file, which then has the `key`."""
+
+    value: object
+    source: str
+    key: str = ""
+    old_name: str = ""
+    """The deprecated name of the setting, if the source uses it."""
+
+    @property
+    def origin(self) -> str:
+        """The beginning of an error message about the value."""
+        return f"{self.source}: {self.key}" if self.key else self.source
 
 
 class FileSchema(GenerateJsonSchema):
@@ -92,18 +108,16 @@ def without_links(markdown: str) -> str:
 @cache
 def described_settings() -> Mapping[str, Setting]:
     """All settings by name, in the order of NodeConfig."""
-    return {setting.name: setting for setting in describe_settings()}
-
-
-def describe_settings() -> Iterator[Setting]:
     schema = NodeConfig.model_json_schema(schema_generator=FileSchema)
+    settings = []
     for name, field in NodeConfig.model_fields.items():
         shown = next(mark for mark in field.metadata if isinstance(mark, Help))
         if name == "limits":
             for limit, of_limit in schema["$defs"]["Limits"]["properties"].items():
-                yield describe_setting(f"{name}.{limit}", shown, of_limit)
+                settings.append(describe_setting(f"{name}.{limit}", shown, of_limit))
         else:
-            yield describe_setting(name, shown, schema["properties"][name], is_required=field.is_required())
+            settings.append(describe_setting(name, shown, schema["properties"][name], is_required=field.is_required()))
+    return {setting.name: setting for setting in settings}
 
 
 def describe_setting(name: str, shown: Help, schema: Schema, *, is_required: bool = False) -> Setting:

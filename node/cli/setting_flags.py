@@ -4,15 +4,13 @@ import inspect
 from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 from typer.core import TyperCommand
 
+from ...api.cli.declarations import option, with_signature
 from . import deprecated
-
-if TYPE_CHECKING:
-    from .described_settings import Setting
 
 ConfigFile = Annotated[Path | None, typer.Option(help="TOML file with settings.", metavar="FILE")]
 
@@ -44,27 +42,17 @@ def setting_flags() -> list[Any]:
     """An option for each setting that has a flag. The values are text, which settings.py parses."""
     from .described_settings import described_settings
 
-    def options() -> None: ...
-
-    flags = [parameter_of(setting) for setting in described_settings().values() if setting.flag]
-    hidden = typer.Option(None, hidden=True)
+    flags = []
+    for setting in (each for each in described_settings().values() if each.flag):
+        usage, panel = f"{setting.flag} {setting.shown.placeholder}", setting.shown.section or None
+        kind = bool | None if setting.is_switch else str | None
+        annotation = Annotated[kind, option(usage, setting.help_text, rich_help_panel=panel)]  # type: ignore[valid-type]
+        flags.append(
+            inspect.Parameter(setting.name, inspect.Parameter.KEYWORD_ONLY, default=None, annotation=annotation)
+        )
+    hidden = Annotated[str | None, typer.Option(hidden=True)]
     for name, present in deprecated.SETTINGS.items():
-        flags += [flag.replace(name=name, default=hidden) for flag in flags if flag.name == present]
-    options.__signature__ = inspect.Signature(flags)  # type: ignore[attr-defined]
+        flags += [flag.replace(name=name, annotation=hidden) for flag in flags if flag.name == present]
     app = typer.Typer(add_completion=False)
-    app.command()(options)
+    app.command()(with_signature(lambda: None, setting_flags, flags))
     return typer.main.get_command(app).params
-
-
-def parameter_of(setting: "Setting") -> inspect.Parameter:
-    """A parameter from which Typer makes the option."""
-    option = typer.Option(
-        None,
-        setting.flag,
-        help=setting.help_text,
-        metavar=setting.shown.placeholder or None,
-        show_default=False,
-        rich_help_panel=setting.shown.section or None,
-    )
-    kind = bool | None if setting.is_switch else str | None
-    return inspect.Parameter(setting.name, inspect.Parameter.KEYWORD_ONLY, default=option, annotation=kind)

@@ -8,7 +8,6 @@ import os
 import re
 import tomllib
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +17,7 @@ from ...api.cli.errors import CommandFailed, UsageError
 from ...api.files import read_plain_utf8
 from ..config import ConfigError, NodeConfig
 from . import deprecated
-from .described_settings import PREFIX, described_settings
+from .described_settings import PREFIX, Given, described_settings
 
 OTHER_VARIABLES = (
     "RINGHOLD_CONFIG",
@@ -37,22 +36,6 @@ STATEMENT_END = re.compile("|".join(('"""', "'''", "]", "}")))
 
 SERVICE_LINK = re.compile(r"RINGHOLD_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP|SCTP)(_\w+)?)?)")
 """Service links: variables that Kubernetes sets in every pod for a Service whose name starts with `ringhold`."""
-
-
-@dataclass(frozen=True, slots=True)
-class Given:
-    """The value of a setting and its source: a flag, a variable, or a line of the file, which then has the `key`."""
-
-    value: object
-    source: str
-    key: str = ""
-    old_name: str = ""
-    """The deprecated name of the setting, if the source uses it."""
-
-    @property
-    def origin(self) -> str:
-        """The beginning of an error message about the value."""
-        return f"{self.source}: {self.key}" if self.key else self.source
 
 
 def given_settings(flags: Mapping[str, str], file: Path | None) -> Mapping[str, Given]:

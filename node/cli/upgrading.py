@@ -10,7 +10,7 @@ from typing import Literal, TypeAlias
 
 import typer
 from rich.console import RenderableType
-from rich.progress import BarColumn, TextColumn, TimeRemainingColumn
+from rich.progress import TimeRemainingColumn
 
 from ...api.cli.errors import CommandFailed, UsageError
 from ...api.cli.output import (
@@ -95,16 +95,6 @@ def announcement(summary: UpgradeSummary) -> RenderableType:
     return stacked(field_table(fields), "", table, "", *warnings, styled(ANNOUNCEMENTS[summary.action]))
 
 
-def upgrade_view(summary: UpgradeSummary, *, changed: bool) -> OutputView:
-    """The result. In a table it is one line, which follows the announcement."""
-    action = summary.action if changed else "none"
-    return OutputView(
-        table=lambda: styled(RESULTS[action]),
-        json=lambda: {**asdict(summary), "changed": changed},
-        plain=lambda: tab_separated((each.path, each.node, action) for each in summary.directories),
-    )
-
-
 @dataclass(frozen=True, slots=True)
 class UpgradeDialog:
     """Shows what will be done, asks for the confirmation, and shows the result."""
@@ -118,21 +108,23 @@ class UpgradeDialog:
         is_table = self.output is OutputFormat.TABLE
         if is_table or (is_wanted and not self.yes):
             console(stderr=not is_table).print(announcement(summary))
+        if is_wanted and not self.yes:
+            typer.echo(f"To continue, type the name of the cluster ({summary.cluster}): ", nl=False, err=True)
+            answer = sys.stdin.readline()  # typer.prompt would write to stdout, too
+            if not answer:
+                typer.echo(err=True)
+                raise UsageError("nothing was changed: to continue without a question, add --yes")
+            if answer.strip() != summary.cluster:
+                raise CommandFailed("nothing was changed: that is not the name of the cluster")
         if is_wanted:
-            if not self.yes:
-                confirm(summary.cluster)
             change()
-        show(self.output, upgrade_view(summary, changed=is_wanted))
-
-
-def confirm(cluster: str) -> None:
-    typer.echo(f"To continue, type the name of the cluster ({cluster}): ", nl=False, err=True)
-    answer = sys.stdin.readline()  # typer.prompt would write to stdout, too
-    if not answer:
-        typer.echo(err=True)
-        raise UsageError("nothing was changed: to continue without a question, add --yes")
-    if answer.strip() != cluster:
-        raise CommandFailed("nothing was changed: that is not the name of the cluster")
+        action = summary.action if is_wanted else "none"
+        result = OutputView(
+            table=lambda: styled(RESULTS[action]),
+            json=lambda: {**asdict(summary), "changed": is_wanted},
+            plain=lambda: tab_separated((each.path, each.node, action) for each in summary.directories),
+        )
+        show(self.output, result)
 
 
 def upgrade_folders(folders: Sequence[UpgradeFolder], dialog: UpgradeDialog) -> None:
@@ -208,6 +200,6 @@ def summary_of_plan(plan: UpgradePlan, folders: Sequence[UpgradeFolder]) -> Upgr
 @contextmanager
 def progress(activity: str) -> Iterator[Callable[[float], None]]:
     """A bar on a terminal. Yields the function that takes the fraction that is done."""
-    with progress_bar(TextColumn(activity), BarColumn(), TimeRemainingColumn()) as bar:
+    with progress_bar(activity, TimeRemainingColumn()) as bar:
         task = bar.add_task(activity, total=1)
         yield lambda fraction: bar.update(task, completed=fraction)

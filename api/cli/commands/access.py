@@ -9,11 +9,9 @@ from contextlib import suppress
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated
 
-import typer
-
 from ...durations import parse_duration
 from ...system import set_mode
-from ..declarations import Commands
+from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, UsageError, print_error
 from ..options import ClientOptions, as_bytes
 from ..output import number_view
@@ -25,10 +23,10 @@ if TYPE_CHECKING:
 
 PANEL = "Access"
 
-UserName = Annotated[str, typer.Argument(metavar="NAME", help="The name of the user.", show_default=False)]
-RoleName = Annotated[str, typer.Argument(metavar="NAME", help="The name of the role.", show_default=False)]
-Roles = Annotated[list[str] | None, typer.Option("--role", metavar="NAME", help="A role of the user. Repeatable.")]
-Force = Annotated[bool, typer.Option("--force", help="Go on even if no administrator has a valid token afterwards.")]
+UserName = Annotated[str, argument("NAME", "The name of the user.")]
+RoleName = Annotated[str, argument("NAME", "The name of the role.")]
+Roles = Annotated[list[str] | None, option("--role NAME", "A role of the user. Repeatable.")]
+Force = Annotated[bool, option("--force", "Go on even if no administrator has a valid token afterwards.")]
 
 app = Commands(PANEL)
 user = app.group(
@@ -104,15 +102,13 @@ def list_users(options: ClientOptions) -> None:
 def set_role(
     options: ClientOptions,
     name: RoleName,
-    grants: Annotated[
-        list[str], typer.Argument(metavar="RIGHT[,RIGHT][:PREFIX]", help="What the role allows.", show_default=False)
-    ],
+    grants: Annotated[list[str], argument("RIGHT[,RIGHT][:PREFIX]", "What the role allows.")],
     *,
     requests_per_s_max: Annotated[
-        int, typer.Option(min=0, metavar="N", help="Requests per second, of each user on each node. 0: no limit.")
+        int, option("--requests-per-s-max N", "Requests per second, of each user on each node. 0: no limit.", min=0)
     ] = 0,
     written_bytes_per_s_max: Annotated[
-        int, typer.Option(min=0, metavar="N", help="Bytes of mutations per second, likewise.")
+        int, option("--written-bytes-per-s-max N", "Bytes of mutations per second, likewise.", min=0)
     ] = 0,
     force: Force = False,
 ) -> None:
@@ -150,10 +146,8 @@ def list_roles(options: ClientOptions) -> None:
 def create_token(
     options: ClientOptions,
     name: UserName,
-    expires_in: Annotated[
-        str | None, typer.Option("--expires-in", metavar="TIME", help="Such as 90d, 12h or 30m. Default: never.")
-    ] = None,
-    description: Annotated[str, typer.Option("--description", metavar="TEXT", help="What the token is for.")] = "",
+    expires_in: Annotated[str | None, option("--expires-in TIME", "Such as 90d, 12h or 30m. Default: never.")] = None,
+    description: Annotated[str, option("--description TEXT", "What the token is for.")] = "",
 ) -> None:
     """Create another token for a user and print it. It can't be shown again."""
     expires_in_s = None if expires_in is None else parse_duration(expires_in).total_seconds()
@@ -165,7 +159,7 @@ def create_token(
 @token.subcommand("revoke", "ringhold token revoke 1f0c3a9be2d4")
 def revoke_token(
     options: ClientOptions,
-    token_id: Annotated[str, typer.Argument(metavar="ID", help="The id from `token list`.", show_default=False)],
+    token_id: Annotated[str, argument("ID", "The id from `token list`.")],
     force: Force = False,
 ) -> None:
     """Revoke a token. When the command returns, all nodes refuse it, except for those that it names."""

@@ -9,7 +9,7 @@ import typer
 
 from ...durations import parse_duration
 from ...limits import MIB
-from ..declarations import Commands
+from ..declarations import Commands, argument, option
 from ..errors import ExitCode, UsageError
 from ..options import ClientOptions, as_bytes
 from .cluster import PANEL
@@ -30,19 +30,19 @@ class WorkloadName(StrEnum):
 
 WorkloadArgument = Annotated[
     WorkloadName,
-    typer.Argument(
-        metavar="WORKLOAD",
+    argument(
+        "WORKLOAD",
+        "a: 50 % updates; b: 5 % updates; c: only reads; d: reads of new records; e: scans; f: read-modify-write.",
         case_sensitive=False,
-        help="a: 50 % updates; b: 5 % updates; c: only reads; d: reads of new records; e: scans; f: read-modify-write.",
     ),
 ]
 Concurrency = Annotated[
     int | None,
-    typer.Option(
-        metavar="N",
+    option(
+        "--concurrency N",
+        f"Operations at once. Default: {CLOSED_LOOP_CONCURRENCY}; with --rate at most {OPEN_LOOP_CONCURRENCY}.",
         min=1,
         max=4_096,
-        help=f"Operations at once. Default: {CLOSED_LOOP_CONCURRENCY}; with --rate at most {OPEN_LOOP_CONCURRENCY}.",
     ),
 ]
 
@@ -59,15 +59,15 @@ def run_bench(
     options: ClientOptions,
     name: WorkloadArgument = WorkloadName.A,
     *,
-    records: Annotated[int, typer.Option(metavar="N", min=1, help="Records to load before the run.")] = 10_000,
-    value_bytes: Annotated[int, typer.Option(metavar="N", min=1, max=MIB, help="Size of each value.")] = 1_000,
-    duration: Annotated[str | None, typer.Option(metavar="TIME", help=f"Time to run. Default: {DURATION}.")] = None,
-    operations: Annotated[int | None, typer.Option(metavar="N", min=1, max=10**12, help="Stop after N.")] = None,
+    records: Annotated[int, option("--records N", "Records to load before the run.", min=1)] = 10_000,
+    value_bytes: Annotated[int, option("--value-bytes N", "Size of each value.", min=1, max=MIB)] = 1_000,
+    duration: Annotated[str | None, option("--duration TIME", f"Time to run. Default: {DURATION}.")] = None,
+    operations: Annotated[int | None, option("--operations N", "Stop after N.", min=1, max=10**12)] = None,
     concurrency: Concurrency = None,
     rate: Annotated[
-        float | None, typer.Option(metavar="N", min=1, max=100_000, help="Start N operations each second: open loop.")
+        float | None, option("--rate N", "Start N operations each second: open loop.", min=1, max=100_000)
     ] = None,
-    prefix: Annotated[str, typer.Option(metavar="P", help="Start of all keys of the run.")] = "ringhold-bench/",
+    prefix: Annotated[str, option("--prefix P", "Start of all keys of the run.")] = "ringhold-bench/",
 ) -> None:
     """Measure throughput and latencies with a workload of YCSB.
 

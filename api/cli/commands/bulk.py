@@ -13,17 +13,17 @@ import typer
 
 from ... import bulk
 from ...bulk.formats import EXPORT_FORMATS, STANDARD_STREAM, Format, Quotes, format_of
-from ..declarations import Commands
+from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of, print_note
 from ..options import ClientOptions, as_bytes, open_input
-from ..output import OutputView, count_text, number_view, size_text
+from ..output import count_text, number_view, size_text
 from .records import PANEL, KeySelection
 
 PROBLEM_CHARACTERS_MAX = 300
 YOUNG_OBJECTS_MAX = 100_000
 """More than the records of an import or an export have at a time. They have no cycles, and need no collection."""
 
-table_option = partial(typer.Option, rich_help_panel="Any table")
+table_option = partial(option, rich_help_panel="Any table")
 
 
 class TableOptions(NamedTuple):
@@ -32,34 +32,28 @@ class TableOptions(NamedTuple):
     keys: Annotated[
         list[str] | None,
         table_option(
-            "--key",
-            metavar="FIELD",
-            help="Field or dotted path with the key, if FILE is not an export. Several are joined with `/`.",
+            "--key FIELD", "Field or dotted path with the key, if FILE is not an export. Several are joined with `/`."
         ),
     ] = None
     indexes: Annotated[
         list[str] | None,
         table_option(
-            "--index",
-            metavar="FIELD[:TYPE]",
-            help="Field to index, as text or as a number, bool, date, datetime or uuid. Repeatable.",
+            "--index FIELD[:TYPE]", "Field to index, as text or as a number, bool, date, datetime or uuid. Repeatable."
         ),
     ] = None
-    prefix: Annotated[str | None, table_option(metavar="TEXT", help="Put this before each key.")] = None
-    trim: Annotated[bool, table_option("--trim", help="Remove spaces around cells, keys and index values.")] = False
+    prefix: Annotated[str | None, table_option("--prefix TEXT", "Put this before each key.")] = None
+    trim: Annotated[bool, table_option("--trim", "Remove spaces around cells, keys and index values.")] = False
     quotes: Annotated[
         Quotes | None,
         table_option(
-            metavar="STYLE",
-            help="Quotes in CSV: double (RFC 4180), backslash (Spark), or none if they are part of the text.",
+            "--quotes STYLE",
+            "Quotes in CSV: double (RFC 4180), backslash (Spark), or none if they are part of the text.",
         ),
     ] = None
-    sheet: Annotated[str | None, table_option(metavar="NAME", help="The sheet of a workbook.")] = None
-    decimal_comma: Annotated[bool, table_option("--decimal-comma", help="Numbers to index are written as 1.234,5.")] = (
-        False
-    )
+    sheet: Annotated[str | None, table_option("--sheet NAME", "The sheet of a workbook.")] = None
+    decimal_comma: Annotated[bool, table_option("--decimal-comma", "Numbers to index are written as 1.234,5.")] = False
     time_zone: Annotated[
-        str | None, table_option(metavar="NAME", help="The zone of datetimes to index that have none.")
+        str | None, table_option("--time-zone NAME", "The zone of datetimes to index that have none.")
     ] = None
 
 
@@ -75,24 +69,17 @@ app = Commands(PANEL)
 )
 def import_file(
     options: ClientOptions,
-    file: Annotated[
-        str,
-        typer.Argument(metavar="FILE", help="A JSON, CSV, Parquet or xlsx file. `-` is stdin.", show_default=False),
-    ],
+    file: Annotated[str, argument("FILE", "A JSON, CSV, Parquet or xlsx file. `-` is stdin.")],
     *,
     table: TableOptions,
     form: Annotated[
-        Format | None,
-        typer.Option("--format", metavar="FORMAT", help="jsonl, json, csv, parquet or xlsx, if FILE does not say."),
+        Format | None, option("--format FORMAT", "jsonl, json, csv, parquet or xlsx, if FILE does not say.")
     ] = None,
     encoding: Annotated[
-        str | None,
-        typer.Option(metavar="NAME", help="Text encoding, such as windows-1252. UTF-8 and UTF-16 are detected."),
+        str | None, option("--encoding NAME", "Text encoding, such as windows-1252. UTF-8 and UTF-16 are detected.")
     ] = None,
-    bad_lines_max: Annotated[
-        int, typer.Option("--bad-lines-max", metavar="N", min=1, help="Stop after N bad lines.")
-    ] = 20,
-    resume: Annotated[bool, typer.Option("--resume", help="Continue an import that was interrupted.")] = False,
+    bad_lines_max: Annotated[int, option("--bad-lines-max N", "Stop after N bad lines.", min=1)] = 20,
+    resume: Annotated[bool, option("--resume", "Continue an import that was interrupted.")] = False,
 ) -> None:
     """Import an export, or the rows of any table.
 
@@ -121,16 +108,12 @@ def import_file(
         stored, replaced, bad = bulk.import_file(
             client, source, layout, resume=resume, bad_lines_max=bad_lines_max, events=events, stop=stop
         )
-    options.show(import_view(stored, replaced, bad))
-    if bad:
-        raise typer.Exit(ExitCode.FAILURE)
-
-
-def import_view(stored: int, replaced: int, bad: int) -> OutputView:
     rows = f"{stored} rows as " if replaced else ""
     records = count_text(stored - replaced, "record") if stored else "0 records"
     sentence = f"imported {rows}{records}, {count_text(bad, 'bad line') if bad else '0 bad lines'}"
-    return number_view(stored, sentence, {"imported": stored, "bad_lines": bad, "replaced": replaced})
+    options.show(number_view(stored, sentence, {"imported": stored, "bad_lines": bad, "replaced": replaced}))
+    if bad:
+        raise typer.Exit(ExitCode.FAILURE)
 
 
 @app.subcommand(
@@ -142,16 +125,11 @@ def import_view(stored: int, replaced: int, bad: int) -> OutputView:
 )
 def export_file(
     options: ClientOptions,
-    file: Annotated[
-        str,
-        typer.Argument(metavar="FILE", help="A .jsonl, .csv or .parquet file. `-` is stdout.", show_default=False),
-    ],
+    file: Annotated[str, argument("FILE", "A .jsonl, .csv or .parquet file. `-` is stdout.")],
     *,
     selection: KeySelection,
-    form: Annotated[
-        Format | None, typer.Option("--format", metavar="FORMAT", help="jsonl, csv or parquet, if FILE does not say.")
-    ] = None,
-    resume: Annotated[bool, typer.Option("--resume", help="Continue an export that was interrupted.")] = False,
+    form: Annotated[Format | None, option("--format FORMAT", "jsonl, csv or parquet, if FILE does not say.")] = None,
+    resume: Annotated[bool, option("--resume", "Continue an export that was interrupted.")] = False,
 ) -> None:
     """Export records, with their index entries and TTLs.
 

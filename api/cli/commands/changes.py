@@ -1,12 +1,12 @@
 """`node`, `cluster` and `plan`: commands that change the nodes and settings of the cluster, or plan such a change."""
 
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from ...errors import InvalidRequest, Reason, error_for
 from ...escaping import escaped
-from ..declarations import Commands
+from ..declarations import Commands, argument, option
 from ..errors import UsageError
 from ..options import ClientOptions
 from ..output import OutputFormat
@@ -14,10 +14,7 @@ from ..status_polling import wait_until_removed
 from ..views.changes import change_view, plan_view, upgrade_view
 from ..views.cluster import settings_view
 
-if TYPE_CHECKING:
-    from ...client import ClusterOperation
-
-Name = Annotated[str, typer.Argument(metavar="NAME", help="The name of the node.", show_default=False)]
+Name = Annotated[str, argument("NAME", "The name of the node.")]
 
 app = Commands("Cluster")
 node = app.group(
@@ -38,9 +35,7 @@ cluster = app.group(
 def decommission_node(
     options: ClientOptions,
     name: Name,
-    wait: Annotated[
-        bool, typer.Option("--wait", help="Wait until the node is removed. Ctrl-C only stops waiting.")
-    ] = False,
+    wait: Annotated[bool, option("--wait", "Wait until the node is removed. Ctrl-C only stops waiting.")] = False,
 ) -> None:
     """Move all replicas away from a node, then remove it.
 
@@ -62,16 +57,15 @@ def recommission_node(options: ClientOptions, name: Name) -> None:
 
     Possible until the node is removed. The node gets its replicas back.
     """
-    from ...client import RecommissionNode
-
-    apply_changes(options, f"{name} recommissioned", RecommissionNode(name))
+    with options.connect() as client:
+        options.show(change_view(f"{name} recommissioned", client.admin.recommission(name)))
 
 
 @node.subcommand("remove", "ringhold node remove node-3 --force")
 def remove_node(
     options: ClientOptions,
     name: Name,
-    force: Annotated[bool, typer.Option("--force", help="Confirm that the node will never come back.")] = False,
+    force: Annotated[bool, option("--force", "Confirm that the node will never come back.")] = False,
 ) -> None:
     """Remove a dead node that will never come back.
 
@@ -79,7 +73,6 @@ def remove_node(
     majority.
     """
     from ...changes import check_node_name
-    from ...client import RemoveNode
 
     check_node_name(name)
     if not force:
@@ -87,7 +80,8 @@ def remove_node(
             f"this removes {name} permanently, and data that only {name} has is lost. If the node can still run, use "
             f"`ringhold node decommission {name}` instead. If it will never come back, add --force"
         )
-    apply_changes(options, f"{name} removed", RemoveNode(name))
+    with options.connect() as client:
+        options.show(change_view(f"{name} removed", client.admin.remove_node(name)))
 
 
 @node.subcommand("cordon", "ringhold node cordon node-3")
@@ -96,51 +90,40 @@ def cordon_node(options: ClientOptions, name: Name) -> None:
 
     The node keeps the replicas that it has.
     """
-    from ...client import CordonNode
-
-    apply_changes(options, f"{name} cordoned", CordonNode(name))
+    with options.connect() as client:
+        options.show(change_view(f"{name} cordoned", client.admin.cordon(name)))
 
 
 @node.subcommand("uncordon", "ringhold node uncordon node-3")
 def uncordon_node(options: ClientOptions, name: Name) -> None:
     """Allow new replicas on a cordoned node again."""
-    from ...client import UncordonNode
-
-    apply_changes(options, f"{name} uncordoned", UncordonNode(name))
+    with options.connect() as client:
+        options.show(change_view(f"{name} uncordoned", client.admin.uncordon(name)))
 
 
 @cluster.subcommand("set", "ringhold cluster set rf=5")
 def set_settings(
     options: ClientOptions,
-    settings: Annotated[
-        list[str], typer.Argument(metavar="NAME=VALUE", help="`rf=N` sets the replication factor.", show_default=False)
-    ],
+    settings: Annotated[list[str], argument("NAME=VALUE", "`rf=N` sets the replication factor.")],
 ) -> None:
     """Change cluster-wide settings.
 
     `rf` is the replication factor: the number of replicas of each partition, from 1 to 9.
     """
-    apply_changes(options, f"set {' '.join(settings)}", *map(parse_setting, settings))
-
-
-def parse_setting(setting: str) -> "ClusterOperation":
-    """The change for a NAME=VALUE argument. Raises CommandFailed."""
     from ...client import SetReplicationFactor
 
-    name, equals, value = setting.partition("=")
-    if not equals:
-        raise UsageError(f"{setting!r} is not of the form NAME=VALUE, such as rf=5")
-    if name != "rf":
-        raise UsageError(f"unknown setting {name!r}; known settings: rf")
-    if not (value.isascii() and value.isdecimal() and len(value) < 10):
-        raise UsageError(f"{setting}: the replication factor must be a whole number, such as rf=5")
-    return SetReplicationFactor(int(value))
-
-
-def apply_changes(options: ClientOptions, what: str, *operations: "ClusterOperation") -> None:
-    """Change the cluster and show the result. `what` says in words what was changed."""
+    operations = []
+    for setting in settings:
+        name, equals, value = setting.partition("=")
+        if not equals:
+            raise UsageError(f"{setting!r} is not of the form NAME=VALUE, such as rf=5")
+        if name != "rf":
+            raise UsageError(f"unknown setting {name!r}; known settings: rf")
+        if not (value.isascii() and value.isdecimal() and len(value) < 10):
+            raise UsageError(f"{setting}: the replication factor must be a whole number, such as rf=5")
+        operations.append(SetReplicationFactor(int(value)))
     with options.connect() as client:
-        options.show(change_view(what, client.admin.change(*operations)))
+        options.show(change_view(f"set {' '.join(settings)}", client.admin.change(*operations)))
 
 
 @cluster.subcommand("get", "ringhold cluster get", "ringhold cluster get -o plain | cut -f2")
@@ -156,7 +139,7 @@ def get_settings(options: ClientOptions) -> None:
 @cluster.subcommand("upgrade", "ringhold cluster upgrade --dry-run", "ringhold cluster upgrade")
 def upgrade_cluster(
     options: ClientOptions,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check whether the level can be raised.")] = False,
+    dry_run: Annotated[bool, option("--dry-run", "Only check whether the level can be raised.")] = False,
 ) -> None:
     """Enable the features of a new release, after all nodes were restarted with it.
 
@@ -184,21 +167,19 @@ def upgrade_cluster(
 def show_plan(
     options: ClientOptions,
     *,
-    add: Annotated[int | None, typer.Option("--add", metavar="N", help="Add N nodes, each on its own host.")] = None,
-    remove: Annotated[
-        list[str] | None, typer.Option("--remove", metavar="NAME", help="Remove this dead node. Repeatable.")
-    ] = None,
+    add: Annotated[int | None, option("--add N", "Add N nodes, each on its own host.")] = None,
+    remove: Annotated[list[str] | None, option("--remove NAME", "Remove this dead node. Repeatable.")] = None,
     decommission: Annotated[
-        list[str] | None, typer.Option("--decommission", metavar="NAME", help="Decommission this node. Repeatable.")
+        list[str] | None, option("--decommission NAME", "Decommission this node. Repeatable.")
     ] = None,
-    rf: Annotated[int | None, typer.Option("--rf", metavar="N", help="Set the replication factor.")] = None,
+    rf: Annotated[int | None, option("--rf N", "Set the replication factor.")] = None,
 ) -> None:
     """Show what a change would move, without making it.
 
     Shows the moves, the bytes to copy, the estimated time, and the load of each node before and after. Options can be
     combined.
     """
-    from ...client import AddNodes, DecommissionNode, RemoveNode, SetReplicationFactor
+    from ...client import AddNodes, ClusterOperation, DecommissionNode, RemoveNode, SetReplicationFactor
 
     operations: list[ClusterOperation] = [] if add is None else [AddNodes(add)]
     operations += map(RemoveNode, remove or ())

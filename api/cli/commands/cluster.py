@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ...errors import InvalidRequest, RingholdError
-from ..declarations import Commands
+from ..declarations import Commands, argument, option
 from ..errors import UsageError, error_message
 from ..options import ClientOptions, as_bytes
 from ..status_polling import watch as watch_cluster
@@ -29,8 +29,7 @@ app = Commands(PANEL)
 def show_health(
     options: ClientOptions,
     wait: Annotated[
-        float,
-        typer.Option("--wait", metavar="SECONDS", min=0.0, help="Wait up to this long for the cluster to be healthy."),
+        float, option("--wait SECONDS", "Wait up to this long for the cluster to be healthy.", min=0.0)
     ] = 0.0,
 ) -> None:
     """Check whether the cluster is healthy.
@@ -70,8 +69,8 @@ def status_or_outage(options: ClientOptions) -> "ClusterStatus":
 )
 def show_status(
     options: ClientOptions,
-    watch: Annotated[bool, typer.Option("--watch", help="Follow all moves until the cluster is settled.")] = False,
-    wide: Annotated[bool, typer.Option("--wide", help="Also show addresses, zone, engine and version.")] = False,
+    watch: Annotated[bool, option("--watch", "Follow all moves until the cluster is settled.")] = False,
+    wide: Annotated[bool, option("--wide", "Also show addresses, zone, engine and version.")] = False,
 ) -> None:
     """Show the cluster's health, its nodes and running moves.
 
@@ -94,7 +93,7 @@ def show_ring(options: ClientOptions) -> None:
 @app.subcommand("explain", "ringhold explain user:7")
 def explain_key(
     options: ClientOptions,
-    key: Annotated[str, typer.Argument(metavar="KEY", help="The key. It need not exist.", show_default=False)],
+    key: Annotated[str, argument("KEY", "The key. It need not exist.")],
 ) -> None:
     """Show where a key is stored and why.
 

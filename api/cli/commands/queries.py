@@ -4,10 +4,8 @@ import itertools
 import sys
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, TypeVar
 
-import typer
-
 from ...json_forms import TypeName
-from ..declarations import Commands
+from ..declarations import Commands, argument, option
 from ..errors import UsageError, print_note
 from ..index_values import conditions_of, query_value
 from ..options import ClientOptions
@@ -24,12 +22,9 @@ Item = TypeVar("Item")
 TABLE_ROWS_MAX = 1_000
 """A table is laid out as a whole, so its size is limited. `-o json` and `-o plain` stream all results."""
 
-IndexValueArgument = Annotated[
-    str | None, typer.Argument(metavar="VALUE", help="Match this index value.", show_default=False)
-]
+IndexValueArgument = Annotated[str | None, argument("VALUE", "Match this index value.")]
 ValueType = Annotated[
-    TypeName | None,
-    typer.Option("--type", metavar="TYPE", help=f"The type of the index values, if not text: {', '.join(TypeName)}."),
+    TypeName | None, option("--type TYPE", f"The type of the index values, if not text: {', '.join(TypeName)}.")
 ]
 
 
@@ -39,15 +34,13 @@ class IndexConditions(NamedTuple):
     kind: ValueType = None
     where: Annotated[
         list[str] | None,
-        typer.Option(
-            "--where",
-            metavar="NAME=VALUE",
-            help="A condition on a further index, with `=`, `^=` (starts with), `>=`, `<` or `<=`. Repeatable.",
+        option(
+            "--where NAME=VALUE",
+            "A condition on a further index, with `=`, `^=` (starts with), `>=`, `<` or `<=`. Repeatable.",
         ),
     ] = None
     typed_where: Annotated[
-        list[str] | None,
-        typer.Option("--typed-where", metavar="NAME=TYPE:VALUE", help="The same for a value that is not a text."),
+        list[str] | None, option("--typed-where NAME=TYPE:VALUE", "The same for a value that is not a text.")
     ] = None
 
     def arguments(self, value: str | None, prefix: str | None, start: str | None, end: str | None) -> dict[str, Any]:
@@ -64,19 +57,15 @@ class IndexConditions(NamedTuple):
 class Paging(NamedTuple):
     """The options of a command that lists results."""
 
-    limit: Annotated[int | None, typer.Option("--limit", metavar="N", min=1, help="Return at most N results.")] = None
+    limit: Annotated[int | None, option("--limit N", "Return at most N results.", min=1)] = None
     page_token: Annotated[
         str | None,
-        typer.Option(
-            "--page-token",
-            metavar="TOKEN",
-            help="Continue where `--limit` has ended the command. `''` is the first page.",
-        ),
+        option("--page-token TOKEN", "Continue where `--limit` has ended the command. `''` is the first page."),
     ] = None
-    descending: Annotated[bool, typer.Option("--desc", help="Sort in descending order.")] = False
+    descending: Annotated[bool, option("--desc", "Sort in descending order.")] = False
     stale: Stale = False
     allow_partial: Annotated[
-        bool, typer.Option("--allow-partial", help="Leave out partitions that do not answer, and name them on stderr.")
+        bool, option("--allow-partial", "Leave out partitions that do not answer, and name them on stderr.")
     ] = False
 
     def arguments(self) -> dict[str, Any]:
@@ -99,7 +88,7 @@ def scan_records(
     options: ClientOptions,
     *,
     keys: KeySelection,
-    keys_only: Annotated[bool, typer.Option("--keys-only", help="Show only the keys.")] = False,
+    keys_only: Annotated[bool, option("--keys-only", "Show only the keys.")] = False,
     paging: Paging,
 ) -> None:
     """Show records in the order of their keys.
@@ -125,9 +114,7 @@ def count_records(
     value: IndexValueArgument = None,
     *,
     keys: KeySelection,
-    index: Annotated[
-        str | None, typer.Option("--index", metavar="INDEX", help="Count the matches of `find` in this index.")
-    ] = None,
+    index: Annotated[str | None, option("--index INDEX", "Count the matches of `find` in this index.")] = None,
     conditions: IndexConditions,
 ) -> None:
     """Count records, or the matches of an index.
@@ -155,14 +142,14 @@ def count_records(
 )
 def find_records(
     options: ClientOptions,
-    name: Annotated[str, typer.Argument(metavar="INDEX", help="The name of the index.", show_default=False)],
+    name: Annotated[str, argument("INDEX", "The name of the index.")],
     value: IndexValueArgument = None,
     *,
-    prefix: Annotated[str | None, typer.Option(metavar="P", help="Match values that start with P.")] = None,
-    start: Annotated[str | None, typer.Option("--from", metavar="A", help="Match values from A, inclusive.")] = None,
-    end: Annotated[str | None, typer.Option("--to", metavar="B", help="Match values up to B, exclusive.")] = None,
+    prefix: Annotated[str | None, option("--prefix P", "Match values that start with P.")] = None,
+    start: Annotated[str | None, option("--from A", "Match values from A, inclusive.")] = None,
+    end: Annotated[str | None, option("--to B", "Match values up to B, exclusive.")] = None,
     conditions: IndexConditions,
-    values: Annotated[bool, typer.Option("--values", help="Also show the values of the records.")] = False,
+    values: Annotated[bool, option("--values", "Also show the values of the records.")] = False,
     paging: Paging,
 ) -> None:
     """Find records by an index.

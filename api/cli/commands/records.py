@@ -9,7 +9,7 @@ import typer
 from ...durations import NEVER, parse_ttl
 from ...errors import format_key
 from ...json_forms import TypeName
-from ..declarations import Commands
+from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, UsageError
 from ..index_values import indexes_of
 from ..options import ClientOptions, as_bytes, optional_bytes, read_input
@@ -48,28 +48,21 @@ ANSWER_BYTES_MAX = 4_096  # of the answer to a question: a line of a terminal
 COMMAND_BY_HABIT = {"put": "set", "del": "delete", "mget": "get", "keys": "scan", "expire": "touch", "dbsize": "count"}
 """Commands of etcdctl and redis-cli, and what an error message suggests for them."""
 
-Key = Annotated[str, typer.Argument(metavar="KEY", help="The key of the record.", show_default=False)]
-KeyPrefix = Annotated[str | None, typer.Option("--prefix", metavar="P", help="Select keys that start with P.")]
-Stale = Annotated[
-    bool,
-    typer.Option("--stale", help="Read from any replica. The answer may be out of date and says by how much."),
-]
-Ttl = Annotated[
-    str, typer.Option("--ttl", metavar="TIME", help=f"Expire after this time: 500ms, 2s, 5m, 1h, 7d, or `{NEVER}`.")
-]
-IfPresent = Annotated[bool, typer.Option("--if-present", help="Only if the key exists.")]
-IfVersion = Annotated[
-    int | None, typer.Option("--if-version", metavar="N", min=1, help="Only if the record has version N.")
-]
-Previous = Annotated[bool, typer.Option("--previous", help="Also show the record before the change.")]
+Key = Annotated[str, argument("KEY", "The key of the record.")]
+KeyPrefix = Annotated[str | None, option("--prefix P", "Select keys that start with P.")]
+Stale = Annotated[bool, option("--stale", "Read from any replica. The answer may be out of date and says by how much.")]
+Ttl = Annotated[str, option("--ttl TIME", f"Expire after this time: 500ms, 2s, 5m, 1h, 7d, or `{NEVER}`.")]
+IfPresent = Annotated[bool, option("--if-present", "Only if the key exists.")]
+IfVersion = Annotated[int | None, option("--if-version N", "Only if the record has version N.", min=1)]
+Previous = Annotated[bool, option("--previous", "Also show the record before the change.")]
 
 
 class KeySelection(NamedTuple):
     """The options that select keys."""
 
     prefix: KeyPrefix = None
-    start: Annotated[str | None, typer.Option("--from", metavar="A", help="Select keys from A, inclusive.")] = None
-    end: Annotated[str | None, typer.Option("--to", metavar="B", help="Select keys up to B, exclusive.")] = None
+    start: Annotated[str | None, option("--from A", "Select keys from A, inclusive.")] = None
+    end: Annotated[str | None, option("--to B", "Select keys up to B, exclusive.")] = None
 
     def arguments(self) -> dict[str, Any]:
         """For the client. Raises UsageError if there are two selections."""
@@ -82,7 +75,7 @@ class KeySelection(NamedTuple):
 class WriteConditions(NamedTuple):
     """The options that make a write depend on the record."""
 
-    if_absent: Annotated[bool, typer.Option("--if-absent", help="Only if the key does not exist.")] = False
+    if_absent: Annotated[bool, option("--if-absent", "Only if the key does not exist.")] = False
     if_present: IfPresent = False
     if_version: IfVersion = None
 
@@ -109,28 +102,19 @@ app = Commands(PANEL)
 def set_record(
     options: ClientOptions,
     key: Key,
-    value: Annotated[
-        str,
-        typer.Argument(
-            metavar="VALUE", help="The value. `-` reads it from stdin, `@path` from a file.", show_default=False
-        ),
-    ],
+    value: Annotated[str, argument("VALUE", "The value. `-` reads it from stdin, `@path` from a file.")],
     *,
-    index: Annotated[
-        list[str] | None,
-        typer.Option("--index", metavar="NAME=VALUE", help="Index entry of the record. Repeatable."),
-    ] = None,
+    index: Annotated[list[str] | None, option("--index NAME=VALUE", "Index entry of the record. Repeatable.")] = None,
     typed_index: Annotated[
         list[str] | None,
-        typer.Option(
-            "--typed-index",
-            metavar="NAME=TYPE:VALUE",
-            help=f"Index entry that is not a text. TYPE is {', '.join(TypeName)}. Repeatable.",
+        option(
+            "--typed-index NAME=TYPE:VALUE",
+            f"Index entry that is not a text. TYPE is {', '.join(TypeName)}. Repeatable.",
         ),
     ] = None,
     ttl: Ttl = NEVER,
     keep_ttl: Annotated[
-        bool, typer.Option("--keep-ttl", help="Keep the TTL of the record. `--ttl` is then only for a new one.")
+        bool, option("--keep-ttl", "Keep the TTL of the record. `--ttl` is then only for a new one.")
     ] = False,
     conditions: WriteConditions,
     previous: Previous = False,
@@ -166,7 +150,7 @@ def set_view(key: bytes, version: int) -> OutputView:
 )
 def get_records(
     options: ClientOptions,
-    keys: Annotated[list[str], typer.Argument(metavar="KEY...", help="One or more keys.", show_default=False)],
+    keys: Annotated[list[str], argument("KEY...", "One or more keys.")],
     stale: Stale = False,
 ) -> None:
     """Show the records stored under one or more keys.
@@ -218,14 +202,14 @@ def consistency_of(stale: bool) -> "Consistency":
 )
 def delete_records(
     options: ClientOptions,
-    key: Annotated[str | None, typer.Argument(metavar="KEY", help="The key of the record.", show_default=False)] = None,
+    key: Annotated[str | None, argument("KEY", "The key of the record.")] = None,
     *,
     if_present: IfPresent = False,
     if_version: IfVersion = None,
     previous: Previous = False,
     keys: KeySelection,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only count the selected records.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Delete the selected records without asking.")] = False,
+    dry_run: Annotated[bool, option("--dry-run", "Only count the selected records.")] = False,
+    yes: Annotated[bool, option("--yes -y", "Delete the selected records without asking.")] = False,
 ) -> None:
     """Delete a record, or all records with a prefix or in a range.
 
@@ -285,7 +269,7 @@ def is_deletion_confirmed(count: int) -> bool:
 def increment_record(
     options: ClientOptions,
     key: Key,
-    by: Annotated[int, typer.Argument(metavar="BY", help="The number to add. It may be negative.")] = 1,
+    by: Annotated[int, argument("BY", "The number to add. It may be negative.")] = 1,
     *,
     ttl: Ttl = NEVER,
     conditions: WriteConditions,
@@ -332,13 +316,8 @@ def touch_view(key: bytes, version: int, ttl: "Duration | None") -> OutputView:
 def resolve_outcome(
     options: ClientOptions,
     key: Key,
-    request_id: Annotated[
-        str,
-        typer.Option("--request-id", metavar="HEX", help="The request id in the error message.", show_default=False),
-    ],
-    anchor: Annotated[
-        int, typer.Option("--anchor", metavar="N", min=1, help="The anchor in the error message.", show_default=False)
-    ],
+    request_id: Annotated[str, option("--request-id HEX", "The request id in the error message.")],
+    anchor: Annotated[int, option("--anchor N", "The anchor in the error message.", min=1)],
 ) -> None:
     """Find out whether a write with an unknown outcome was applied.
 

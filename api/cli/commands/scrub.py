@@ -4,8 +4,8 @@ from typing import Annotated
 
 import typer
 
-from ...errors import InDoubt, RingholdError
-from ..declarations import Commands
+from ...errors import InDoubt
+from ..declarations import Commands, option
 from ..errors import ExitCode, UsageError, error_message, exit_code_of, print_error
 from ..options import ClientOptions
 
@@ -15,15 +15,9 @@ app = Commands("Cluster")
 @app.subcommand("scrub", "ringhold scrub --all", "ringhold scrub --node node-2 --rate 10000000")
 def scrub_nodes(
     options: ClientOptions,
-    node: Annotated[
-        str | None,
-        typer.Option("--node", metavar="NAME", help="Node to scrub. Default: the first endpoint."),
-    ] = None,
-    all_nodes: Annotated[bool, typer.Option("--all", help="Scrub all nodes, one after another.")] = False,
-    rate: Annotated[
-        int,
-        typer.Option("--rate", metavar="BYTES", min=0, help="Maximum bytes to read per second. 0: unlimited."),
-    ] = 0,
+    node: Annotated[str | None, option("--node NAME", "Node to scrub. Default: the first endpoint.")] = None,
+    all_nodes: Annotated[bool, option("--all", "Scrub all nodes, one after another.")] = False,
+    rate: Annotated[int, option("--rate BYTES", "Maximum bytes to read per second. 0: unlimited.", min=0)] = 0,
 ) -> None:
     """Read all stored data and repair what is damaged.
 
@@ -38,7 +32,14 @@ def scrub_nodes(
     answered = [report for report in reports if report.error is None]
     if answered:
         options.show(scrub_view(answered))
-    codes = [print_scrub_error(report.node, report.error) for report in reports if report.error is not None]
+    codes = []
+    for report in reports:
+        if isinstance(report.error, InDoubt):
+            print_error(f"{report.node}: the connection was lost during the scrub: {report.error.message}")
+            codes.append(ExitCode.UNAVAILABLE)
+        elif report.error is not None:
+            print_error(f"{report.node}: {error_message(report.error)}")
+            codes.append(exit_code_of(report.error))
     if any(report.damage for report in answered):
         codes.append(ExitCode.FAILURE)
     if codes:
@@ -56,12 +57,3 @@ def scrub_targets(options: ClientOptions, node: str | None, all_nodes: bool) -> 
         names = ", ".join(each.name for each in known)
         raise UsageError(f"no node is named {node}; the nodes are {names}")
     return named
-
-
-def print_scrub_error(node: str, error: RingholdError) -> ExitCode:
-    """Print why the scrub of a node failed. Returns the exit code for it."""
-    if isinstance(error, InDoubt):
-        print_error(f"{node}: the connection was lost during the scrub: {error.message}")
-        return ExitCode.UNAVAILABLE
-    print_error(f"{node}: {error_message(error)}")
-    return exit_code_of(error)

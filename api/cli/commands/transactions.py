@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ...arguments import to_bytes
-from ..declarations import Commands
+from ..declarations import Commands, argument
 from ..errors import ExitCode, print_note
 from ..index_values import indexes_of
 from ..options import ClientOptions, as_bytes, edited_text, read_input
@@ -72,7 +72,7 @@ def verbs() -> "dict[str, Verb]":
 )
 def run_transaction(
     options: ClientOptions,
-    file: Annotated[str, typer.Argument(metavar="FILE", help="The transaction. `-` reads it from stdin.")] = "-",
+    file: Annotated[str, argument("FILE", "The transaction. `-` reads it from stdin.")] = "-",
 ) -> None:
     """Compare records and change them in one atomic step.
 

@@ -3,10 +3,8 @@
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
 from ...arguments import NoDefault
-from ..declarations import Commands
+from ..declarations import Commands, argument, option
 from ..errors import UsageError
 from ..index_values import query_value
 from ..options import ClientOptions, as_bytes, optional_bytes
@@ -26,22 +24,21 @@ app = Commands(PANEL)
 )
 def watch_records(
     options: ClientOptions,
-    key: Annotated[str | None, typer.Argument(metavar="KEY", help="Watch this key.", show_default=False)] = None,
+    key: Annotated[str | None, argument("KEY", "Watch this key.")] = None,
     *,
     prefix: KeyPrefix = None,
     index: Annotated[
-        tuple[str, str] | None,
-        typer.Option("--index", metavar="INDEX VALUE", help="Select the records with this index entry."),
+        tuple[str, str] | None, option("--index INDEX VALUE", "Select the records with this index entry.")
     ] = None,
     kind: ValueType = None,
-    previous: Annotated[bool, typer.Option("--previous", help="Also show the record before each change.")] = False,
-    present: Annotated[bool, typer.Option("--present", help="Begin with the records that exist.")] = False,
-    limit: Annotated[int | None, typer.Option(metavar="N", min=0, help="Exit after N changes.")] = None,
+    previous: Annotated[bool, option("--previous", "Also show the record before each change.")] = False,
+    present: Annotated[bool, option("--present", "Begin with the records that exist.")] = False,
+    limit: Annotated[int | None, option("--limit N", "Exit after N changes.", min=0)] = None,
     resume: Annotated[
-        str | None, typer.Option(metavar="TOKEN", help="Continue after the change with this token in `-o json`.")
+        str | None, option("--resume TOKEN", "Continue after the change with this token in `-o json`.")
     ] = None,
     resume_file: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Keep the token in FILE, and continue there if it exists.")
+        Path | None, option("--resume-file FILE", "Keep the token in FILE, and continue there if it exists.")
     ] = None,
 ) -> None:
     """Print one line for each change of records, until Ctrl-C.

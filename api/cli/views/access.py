@@ -5,7 +5,7 @@ from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
-from ..output import OutputView, Unwrapped, borderless_table, printable, stacked, styled, tab_separated
+from ..output import Json, OutputView, Unwrapped, borderless_table, printable, stacked, styled, tab_separated
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -29,17 +29,13 @@ def token_view(what: str, token: str) -> OutputView:
 
 def users_view(access: "AccessList") -> OutputView:
     rows = [(user.name, ",".join(user.roles)) for user in access.users]
-    return list_view(
-        ("user", "roles"),
-        rows,
-        "There are no users: every request is allowed.",
-        {"users": list(map(asdict, access.users))},
-    )
+    fields = {"users": list(map(asdict, access.users))}
+    return list_view(("user", "roles"), rows, "There are no users: every request is allowed.", fields)
 
 
 def roles_view(access: "AccessList") -> OutputView:
     rows = [("admin", "admin"), *((role.name, " ".join(grant_texts(role.grants))) for role in access.roles)]
-    json: dict[str, object] = {"roles": list(map(asdict, access.roles))}
+    json = {"roles": list(map(asdict, access.roles))}
     if not any(role.has_limits for role in access.roles):
         return list_view(("role", "rights"), rows, "", json)
     limits = ["", *map(limits_text, access.roles)]
@@ -48,12 +44,8 @@ def roles_view(access: "AccessList") -> OutputView:
 
 def tokens_view(access: "AccessList") -> OutputView:
     rows = [(each.id, each.user, expiry_text(each.expires_at_ms), each.description) for each in access.tokens]
-    return list_view(
-        ("id", "user", "expires", "description"),
-        rows,
-        "There are no tokens.",
-        {"tokens": list(map(asdict, access.tokens))},
-    )
+    fields = {"tokens": list(map(asdict, access.tokens))}
+    return list_view(("id", "user", "expires", "description"), rows, "There are no tokens.", fields)
 
 
 def identity_view(identity: "AuthenticatedUser") -> OutputView:
@@ -72,9 +64,7 @@ def identity_view(identity: "AuthenticatedUser") -> OutputView:
     )
 
 
-def list_view(
-    columns: Sequence[str], rows: Sequence[Sequence[str]], if_empty: str, json: dict[str, object]
-) -> OutputView:
+def list_view(columns: Sequence[str], rows: Sequence[Sequence[str]], if_empty: str, json: Json) -> OutputView:
     def table() -> "RenderableType":
         if not rows:
             return styled(if_empty)

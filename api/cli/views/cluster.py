@@ -3,13 +3,14 @@
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict, replace
+from functools import partial
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from ...json_forms import indexes_json
 from .. import deprecated
 from ..index_values import index_value_text
 from ..output import (
-    Json,
     OutputView,
     Unwrapped,
     borderless_table,
@@ -49,9 +50,7 @@ STYLES = {
     "LEAVING": "yellow",
     "SUSPECT": "yellow",
     "DEAD": "bold red",
-    "NORMAL,cordoned": "yellow",
-    "JOINING,cordoned": "yellow",
-    "LEAVING,cordoned": "yellow",
+    **{f"{state},cordoned": "yellow" for state in ("NORMAL", "JOINING", "LEAVING")},
     "REMOVED": "dim",
     "LEFT": "dim",
 }
@@ -60,33 +59,20 @@ STYLES = {
 def status_view(status: "ClusterStatus", wide: bool = False) -> OutputView:
     """The status of the cluster. `wide` adds columns to the table and does not affect the other formats."""
     nodes = sorted_by_name(status).nodes
+    figures = partial(deprecated.with_old_keys, list(map(asdict, nodes)), deprecated.NODE_STATUS)
+    fields = attrgetter(
+        "node.name", "node.state", "node.liveness", "node.grpc_address", "partitions_led", "keys", "bytes"
+    )
     return OutputView(
         table=lambda: status_table(status, wide),
-        json=lambda: {**asdict(status), "nodes": [node_json(each) for each in nodes]},
-        plain=lambda: tab_separated(
-            [
-                each.node.name,
-                each.node.state,
-                each.node.liveness,
-                each.node.grpc_address,
-                each.partitions_led,
-                each.keys,
-                each.bytes,
-            ]
-            for each in nodes
-        ),
+        json=lambda: {**asdict(status), "nodes": [each.pop("node") | each for each in figures()]},
+        plain=lambda: tab_separated(map(fields, nodes)),
     )
 
 
 def sorted_by_name(status: "ClusterStatus") -> "ClusterStatus":
     """The same status with the nodes sorted by name."""
     return replace(status, nodes=tuple(sorted(status.nodes, key=lambda each: natural_order(each.node.name))))
-
-
-def node_json(status: "NodeStatus") -> Json:
-    """The fields of the node and its figures in one object."""
-    figures = deprecated.with_old_keys(asdict(status), deprecated.NODE_STATUS)
-    return {**figures.pop("node"), **figures}
 
 
 def status_table(
@@ -211,10 +197,6 @@ def age_text(age_s: float | None) -> str:
     return f"{age_s:.0f} s ago" if age_s < 3_600 else f"{age_s / 3_600:.0f} h ago"
 
 
-def state_text(status: "NodeStatus") -> str:
-    return f"{status.node.state},cordoned" if status.node.cordoned else status.node.state
-
-
 def liveness_text(status: "NodeStatus") -> str:
     """The state of the node in gossip, or NO_ANSWER if it is ALIVE there but does not answer requests."""
     liveness = status.node.liveness
@@ -246,7 +228,7 @@ def certificate_text(expires_in_s: float | None) -> str:
 
 COLUMNS: "Mapping[str, tuple[bool, bool, Callable[[NodeStatus], str]]]" = {
     "node": (False, False, lambda each: each.node.name),
-    "state": (False, False, state_text),
+    "state": (False, False, lambda each: each.node.state + (",cordoned" if each.node.cordoned else "")),
     "liveness": (False, False, liveness_text),
     "gRPC": (True, False, lambda each: each.node.grpc_address),
     "HTTP": (True, False, lambda each: each.node.http_address),
@@ -338,19 +320,6 @@ def leader_notes(topology: "ClusterTopology") -> Iterator["Text"]:
 
 
 def explanation_view(explanation: "Explanation") -> OutputView:
-    fields = explanation_fields(explanation)
-    return OutputView(
-        table=lambda: field_table(fields),
-        json=lambda: {
-            **asdict(explanation),
-            "hash": f"{explanation.hash:016x}",
-            "indexes": indexes_json(explanation.indexes),
-        },
-        plain=lambda: tab_separated(fields),
-    )
-
-
-def explanation_fields(explanation: "Explanation") -> list[tuple[str, str]]:
     fields = [
         ("key", printable(explanation.key)),
         ("hash", f"{explanation.hash:016x}"),
@@ -368,7 +337,15 @@ def explanation_fields(explanation: "Explanation") -> list[tuple[str, str]]:
         ]
     for name, values in explanation.indexes.items():
         fields += [("index", f"{printable(name.encode())}={index_value_text(value)}") for value in values]
-    return fields
+    return OutputView(
+        table=lambda: field_table(fields),
+        json=lambda: {
+            **asdict(explanation),
+            "hash": f"{explanation.hash:016x}",
+            "indexes": indexes_json(explanation.indexes),
+        },
+        plain=lambda: tab_separated(fields),
+    )
 
 
 def natural_order(name: str) -> list[str | int]:

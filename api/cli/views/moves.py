@@ -30,23 +30,18 @@ def move_parts(status: "ClusterStatus") -> "list[RenderableType]":
     if status.is_settled:
         line = styled("settled: no replicas are moving", "green")
     else:
-        line = styled(f"not settled: {'; '.join(pending_work(status)) or 'checking for moves'}", "yellow")
+        moves = [count_text(len(status.moves), "move"), copied_text(status.moves)]
+        pending = [", ".join(filter(None, moves))] if status.moves else []
+        for state in ("JOINING", "LEAVING"):
+            if names := [each.node.name for each in status.nodes if each.node.state == state]:
+                pending += [f"{', '.join(names)} {state}"]
+        line = styled(f"not settled: {'; '.join(pending) or 'checking for moves'}", "yellow")
     return [line, *([moves_table(status.moves)] if status.moves else [])]
 
 
 def reports_moves(status: "ClusterStatus") -> bool:
     """Whether the node that answered reports moves. Older releases report neither moves nor a replication factor."""
     return status.replication_factor > 0
-
-
-def pending_work(status: "ClusterStatus") -> Iterator[str]:
-    """What must happen before the cluster is settled."""
-    if status.moves:
-        yield ", ".join(filter(None, [count_text(len(status.moves), "move"), copied_text(status.moves)]))
-    for state in ("JOINING", "LEAVING"):
-        names = [each.node.name for each in status.nodes if each.node.state == state]
-        if names:
-            yield f"{', '.join(names)} {state}"
 
 
 def copied_text(moves: "Sequence[Move]") -> str:
@@ -83,16 +78,6 @@ def group_name(partition: int | None) -> str:
 
 def events_between(before: "ClusterStatus | None", after: "ClusterStatus") -> Iterator[StatusEvent]:
     """What changed between two statuses. Without `before`, everything that is not in a stable state."""
-    yield from node_events(before, after)
-    known_health = before.health if before and before.health in HEALTH_STYLES else "HEALTHY"
-    if after.health in HEALTH_STYLES and after.health != known_health:
-        yield StatusEvent(["health", after.health, reasons_text(after)], health_text(after))
-    yield from move_events(before, after)
-    if after.is_settled and (before is None or not before.is_settled):
-        yield StatusEvent(["settled", after.epoch], f"settled at epoch {after.epoch}")
-
-
-def node_events(before: "ClusterStatus | None", after: "ClusterStatus") -> Iterator[StatusEvent]:
     known, states = states_of(before), states_of(after)
     for node_id, (name, state) in states.items():
         is_new = node_id not in known and (before is not None or state not in STABLE_STATES)
@@ -101,6 +86,12 @@ def node_events(before: "ClusterStatus | None", after: "ClusterStatus") -> Itera
     for node_id, (name, state) in known.items():
         if node_id not in states and state != "REMOVED":
             yield StatusEvent(["node", name, "REMOVED"], f"{name} is REMOVED")
+    known_health = before.health if before and before.health in HEALTH_STYLES else "HEALTHY"
+    if after.health in HEALTH_STYLES and after.health != known_health:
+        yield StatusEvent(["health", after.health, reasons_text(after)], health_text(after))
+    yield from move_events(before, after)
+    if after.is_settled and (before is None or not before.is_settled):
+        yield StatusEvent(["settled", after.epoch], f"settled at epoch {after.epoch}")
 
 
 def move_events(before: "ClusterStatus | None", after: "ClusterStatus") -> Iterator[StatusEvent]:

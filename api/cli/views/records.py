@@ -1,4 +1,4 @@
-"""Formats records, lists of them and their changes. See docs/cli.md."""
+"""Formats records and lists of them. See docs/cli.md."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from rich.table import Table
     from rich.text import Text
 
-    from ...client import Change, IndexSize, Match, Record, Resolution, Results
+    from ...client import IndexSize, Match, Record, Resolution, Results
 
 Item = TypeVar("Item")
 
@@ -201,29 +201,6 @@ def indexes_view(indexes: "Mapping[str, IndexSize]") -> OutputView:
         json=lambda: {"indexes": [{"name": name, **asdict(size)} for name, size in indexes.items()]},
         plain=lambda: tab_separated([name, size.entries, size.size_bytes] for name, size in indexes.items()),
     )
-
-
-def change_line(change: "Change") -> str:
-    value = "" if change.record is None else f" = {printable(change.record.value)}"
-    before = "" if change.previous is None else f", previous: {printable(change.previous.value)}"
-    return f"{change.kind:6} {printable(change.key)}{value} (version {change.version}{before})"
-
-
-def change_json(change: "Change") -> Json:
-    records = {"record": change.record, "previous": change.previous}
-    return {
-        "kind": change.kind,
-        "key": change.key,
-        "partition": change.partition,
-        "version": change.version,
-        **{name: record_fields(record) for name, record in records.items() if record is not None},
-    }
-
-
-def change_plain(change: "Change") -> bytes:
-    before = [] if change.previous is None else [change.previous.value]
-    value = b"" if change.record is None else change.record.value
-    return tab_separated([[change.kind, change.key, change.version, value, *before]])
 
 
 def age_line(behind_ms: int | None) -> "Text":

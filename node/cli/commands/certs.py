@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ....api.cli.declarations import Commands
+from ....api.cli.declarations import Commands, argument, option
 from ....api.cli.errors import CommandFailed, UsageError
 
 if TYPE_CHECKING:
     from ...tls.creation import CertificateAuthority, CreatedCertificate
 
-Folder = Annotated[Path, typer.Option("--dir", metavar="DIR", help="Directory of the CA and the certificates.")]
-Days = Annotated[int, typer.Option("--days", metavar="N", min=1, max=36_500, help="Days until it expires.")]
-Replace = Annotated[bool, typer.Option("--replace", help="Replace an existing certificate and its key.")]
+Folder = Annotated[Path, option("--dir DIR", "Directory of the CA and the certificates.")]
+Days = Annotated[int, option("--days N", "Days until it expires.", min=1, max=36_500)]
+Replace = Annotated[bool, option("--replace", "Replace an existing certificate and its key.")]
 
 app = Commands("Nodes")
 certs = app.group(
@@ -30,9 +30,7 @@ certs = app.group(
 
 @certs.subcommand("create-ca", "ringhold certs create-ca", "ringhold certs create-ca --cluster shop")
 def create_ca(
-    cluster: Annotated[
-        str, typer.Option("--cluster", metavar="NAME", help="Name of the cluster, as in `serve --cluster`.")
-    ] = "ringhold",
+    cluster: Annotated[str, option("--cluster NAME", "Name of the cluster, as in `serve --cluster`.")] = "ringhold",
     folder: Folder = Path("certs"),
     days: Days = 3_650,
 ) -> None:
@@ -64,13 +62,12 @@ def create_ca(
     "ringhold certs create-node node-1 --replace",
 )
 def create_node(
-    name: Annotated[str, typer.Argument(metavar="NAME", help="Name of the node, as in `serve --name`.")],
+    name: Annotated[str, argument("NAME", "Name of the node, as in `serve --name`.")],
     hosts: Annotated[
         list[str] | None,
-        typer.Argument(
-            metavar="HOST",
-            help="DNS names and IP addresses by which clients reach the node. NAME and localhost are always included.",
-            show_default=False,
+        argument(
+            "HOST",
+            "DNS names and IP addresses by which clients reach the node. NAME and localhost are always included.",
         ),
     ] = None,
     *,
@@ -90,7 +87,7 @@ def create_node(
 
 @certs.subcommand("create-user", "ringhold certs create-user alice")
 def create_user(
-    name: Annotated[str, typer.Argument(metavar="NAME", help="Name of the user.")],
+    name: Annotated[str, argument("NAME", "Name of the user.")],
     folder: Folder = Path("certs"),
     days: Days = 365,
     replace: Replace = False,

@@ -1,6 +1,5 @@
 """`dev`: runs a local cluster with one process per node."""
 
-import itertools
 import os
 import re
 import sys
@@ -12,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ....api.cli.declarations import Commands
+from ....api.cli.declarations import Commands, option
 from ....api.cli.errors import CommandFailed, ExitCode, UsageError, cannot_read, check_nodes_run_here
 from ....api.cli.output import count_text
 
@@ -33,13 +32,12 @@ app = Commands("Nodes")
     "RINGHOLD_LOG_LEVEL=debug ringhold dev --nodes 1 --base-port 6000",
 )
 def dev(
-    nodes: Annotated[int, typer.Option(metavar="N", min=1, max=9, help="Number of nodes.")] = 3,
+    nodes: Annotated[int, option("--nodes N", "Number of nodes.", min=1, max=9)] = 3,
     base_port: Annotated[
-        int,
-        typer.Option(metavar="PORT", min=1, max=65_535, help="First port. Each node uses two: gRPC, then HTTP."),
+        int, option("--base-port PORT", "First port. Each node uses two: gRPC, then HTTP.", min=1, max=65_535)
     ] = 50_051,
     data_dir: Annotated[
-        Path | None, typer.Option(metavar="DIR", help="Keep the data here. If omitted, it is deleted at the end.")
+        Path | None, option("--data-dir DIR", "Keep the data here. If omitted, it is deleted at the end.")
     ] = None,
 ) -> None:
     """Run a local cluster for development.
@@ -88,51 +86,40 @@ def local_nodes(folder: Path, ports: Sequence[int]) -> "list[LocalNode]":
     """
     from ..processes import LocalNode
 
-    pairs = zip(ports[::2], ports[1::2], strict=True)
-    names = (f"node-{number}" for number in itertools.count(1))
+    pairs = enumerate(zip(ports[::2], ports[1::2], strict=True), 1)
     return [
-        LocalNode(name, f"{HOST}:{grpc}", f"{HOST}:{http}", folder / name)
-        for name, (grpc, http) in zip(names, pairs, strict=False)
+        LocalNode(f"node-{n}", f"{HOST}:{grpc}", f"{HOST}:{http}", folder / f"node-{n}") for n, (grpc, http) in pairs
     ]
 
 
 @contextmanager
 def data_folder(given: Path | None, nodes: int) -> Iterator[Path]:
-    """The parent folder of the nodes' data folders: the given one, or a temporary one that is deleted at the end."""
+    """The parent folder of the nodes' data folders: the given one, or a temporary one that is deleted at the end.
+
+    Raises CommandFailed if it has another number of nodes, or one that a node would reject.
+    """
+    from ...datadir.folder import IDENTITY_FILE, DataFolder
+    from ...storage.folder_lock import FolderError
+
     if given is None:
         with tempfile.TemporaryDirectory(prefix="ringhold-dev-") as folder:
             yield Path(folder)
         return
-    check_node_count(given, nodes)
-    check_formats(given)
-    yield given
-
-
-def check_node_count(folder: Path, nodes: int) -> None:
-    """Raise CommandFailed if the folder holds the data of a cluster with another number of nodes."""
     try:
-        existing = [path.name for path in folder.iterdir() if re.fullmatch(r"node-[1-9]", path.name)]
+        existing = sum(bool(re.fullmatch(r"node-[1-9]", path.name)) for path in given.iterdir())
     except FileNotFoundError:
-        return
+        existing = 0
     except OSError as error:
-        raise cannot_read(str(folder), error) from error
-    if existing and len(existing) != nodes:
-        raise UsageError(
-            f"{folder} holds a cluster of {count_text(len(existing), 'node')}: add --nodes {len(existing)}"
-        )
-
-
-def check_formats(folder: Path) -> None:
-    """Raise CommandFailed if a node would refuse its folder, so that the reason is not hidden among the logs."""
-    from ...datadir.folder import IDENTITY_FILE, DataFolder
-    from ...storage.folder_lock import FolderError
-
-    try:
-        for identity_file in sorted(folder.glob(f"node-[1-9]/{IDENTITY_FILE}")):
+        raise cannot_read(str(given), error) from error
+    if existing not in (0, nodes):
+        raise UsageError(f"{given} holds a cluster of {count_text(existing, 'node')}: add --nodes {existing}")
+    try:  # here, so that the reason is not hidden among the logs of the nodes
+        for identity_file in sorted(given.glob(f"node-[1-9]/{IDENTITY_FILE}")):
             with closing(DataFolder(identity_file.parent)) as node_folder:
                 node_folder.identity()
     except FolderError as error:
         raise CommandFailed(str(error)) from error
+    yield given
 
 
 def line_reporter() -> "ReportLine":

@@ -6,22 +6,19 @@ from typing import Annotated
 
 import typer
 
-from ....api.cli.declarations import Commands, examples
+from ....api.cli.declarations import Commands, argument, examples, option
 from ....api.cli.errors import UsageError, check_nodes_run_here
 from .. import deprecated
 
-Unsafe = Annotated[
-    bool, typer.Option("--unsafe", help="Carry out the recovery. If omitted, only shows what it would do.")
-]
+Unsafe = Annotated[bool, option("--unsafe", "Carry out the recovery. If omitted, only shows what it would do.")]
 RestartEmpty = Annotated[
     bool,
-    typer.Option(
-        "--restart-empty",
-        help="Restart partitions without a surviving copy as empty. If omitted, they answer DATA_LOSS.",
+    option(
+        "--restart-empty", "Restart partitions without a surviving copy as empty. If omitted, they answer DATA_LOSS."
     ),
 ]
-Yes = Annotated[bool, typer.Option("--yes", help="Skip the confirmation.")]
-OneFolder = Annotated[Path, typer.Option("--data-dir", metavar="DIR", help="Data directory of the stopped node.")]
+Yes = Annotated[bool, option("--yes", "Skip the confirmation.")]
+OneFolder = Annotated[Path, option("--data-dir DIR", "Data directory of the stopped node.")]
 
 
 recovery = Commands(name="recover")
@@ -39,13 +36,7 @@ app.add_typer(recovery, rich_help_panel="Nodes")
 def recover(
     context: typer.Context,
     data_dir: Annotated[
-        list[Path] | None,
-        typer.Option(
-            "--data-dir",
-            metavar="DIR",
-            help="Data directory of a surviving node. Repeat it for each of them.",
-            show_default=False,
-        ),
+        list[Path] | None, option("--data-dir DIR", "Data directory of a surviving node. Repeat it for each of them.")
     ] = None,
     unsafe: Unsafe = False,
     restart_empty: RestartEmpty = False,
@@ -101,12 +92,8 @@ def inspect_folder(data_dir: OneFolder) -> None:
 
 @recovery.subcommand("plan", "ringhold recover plan --unsafe a.json b.json > plan.json")
 def make_plan(
-    reports: Annotated[
-        list[Path], typer.Argument(metavar="REPORT", help="The output of `inspect` for each surviving node.")
-    ],
-    unsafe: Annotated[
-        bool, typer.Option("--unsafe", help="Print the plan. If omitted, only shows what may be lost.")
-    ] = False,
+    reports: Annotated[list[Path], argument("REPORT", "The output of `inspect` for each surviving node.")],
+    unsafe: Annotated[bool, option("--unsafe", "Print the plan. If omitted, only shows what may be lost.")] = False,
     restart_empty: RestartEmpty = False,
 ) -> None:
     """Print a recovery plan, as input for `apply`.
@@ -125,7 +112,7 @@ def make_plan(
 
 @recovery.subcommand("apply", "ringhold recover apply plan.json --data-dir /var/lib/ringhold")
 def apply_plan(
-    plan_file: Annotated[Path, typer.Argument(metavar="PLAN", help="The output of `plan`.")],
+    plan_file: Annotated[Path, argument("PLAN", "The output of `plan`.")],
     data_dir: OneFolder,
     yes: Yes = False,
 ) -> None:
@@ -149,10 +136,8 @@ def apply_plan(
 @recovery.subcommand("trust", "ringhold recover trust --unsafe --data-dir /mnt/a --generation 7")
 def trust_node(
     data_dir: OneFolder,
-    generation: Annotated[
-        int, typer.Option("--generation", metavar="N", min=0, help="The number in the node's error message.")
-    ],
-    unsafe: Annotated[bool, typer.Option("--unsafe", help="Confirm that the directory is not outdated.")] = False,
+    generation: Annotated[int, option("--generation N", "The number in the node's error message.", min=0)],
+    unsafe: Annotated[bool, option("--unsafe", "Confirm that the directory is not outdated.")] = False,
 ) -> None:
     """Overrule a wrong claim that a data directory is outdated.
 

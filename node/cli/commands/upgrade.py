@@ -3,9 +3,7 @@
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
-from ....api.cli.declarations import Commands
+from ....api.cli.declarations import Commands, argument, option
 from ....api.cli.errors import CommandFailed, UsageError, check_nodes_run_here
 from ....api.cli.options import Output
 from ....api.cli.output import OutputFormat
@@ -20,17 +18,12 @@ app = Commands("Nodes")
     "ringhold upgrade --delete-old /var/lib/ringhold",
 )
 def upgrade(
-    directories: Annotated[
-        list[Path],
-        typer.Argument(metavar="DIR", help="The data directory of each node, or that of `ringhold dev`."),
-    ],
+    directories: Annotated[list[Path], argument("DIR", "The data directory of each node, or that of `ringhold dev`.")],
     *,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be done.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Skip the confirmation.")] = False,
-    revert: Annotated[
-        bool, typer.Option("--revert", help="Go back to the old data. Writes since the upgrade are lost.")
-    ] = False,
-    delete_old: Annotated[bool, typer.Option("--delete-old", help="Delete the old data of an upgrade.")] = False,
+    dry_run: Annotated[bool, option("--dry-run", "Only show what would be done.")] = False,
+    yes: Annotated[bool, option("--yes", "Skip the confirmation.")] = False,
+    revert: Annotated[bool, option("--revert", "Go back to the old data. Writes since the upgrade are lost.")] = False,
+    delete_old: Annotated[bool, option("--delete-old", "Delete the old data of an upgrade.")] = False,
     output: Output = OutputFormat.TABLE,
 ) -> None:
     """Convert a stopped cluster from storage format 1.

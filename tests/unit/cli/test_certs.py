@@ -53,3 +53,9 @@ def test_status_names_certificates_that_expire_soon() -> None:
     ]
     _, _, cell = COLUMNS["certificate"]
     assert list(map(cell, nodes)) == ["40d", "36h", "expired", "-"]
+
+
+def test_the_help_shows_no_value_for_a_flag(capsys: pytest.CaptureFixture[str]) -> None:
+    """As in the help of the other groups."""
+    assert main(["certs", "create-user", "--help"]) == 0
+    assert "<bool>" not in capsys.readouterr().out
