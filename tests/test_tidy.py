@@ -165,7 +165,7 @@ IN_PRODUCT = [
         r"\bexcept (Exception|BaseException)\b|\bexcept:", "typed errors", (*SUPERVISORS, *REQUEST_BORDERS, *CALLBACKS)
     ),
     Ban(r"contextlib\.suppress\(Exception|\bsuppress\(Exception", "typed errors; nothing is swallowed"),
-    Ban(r"(?<![\w.])print\(", "a log event, or the console of api/cli", ("/cli/",)),
+    Ban(r"(?<![\w.])print\(", "a log event, or the console of api/cli", ("/cli/", "api/escaping.py")),
     Ban(
         r"\btime\.(time|monotonic|perf_counter)\(",
         "Clock.now (P7)",

@@ -9,7 +9,7 @@ import typer
 from typer.core import HAS_RICH, TyperCommand
 
 from .options import ClientOptions
-from .parsers import COMMON_OPTIONS, CommandGroup, group_option
+from .parsers import SHARED_OPTIONS, CommandGroup, group_option
 
 Function = TypeVar("Function", bound=Callable[..., None])
 
@@ -35,9 +35,9 @@ class Commands(typer.Typer):
 
         return declare
 
-    def group(self, name: str, summary: str, *lines: str, common: Iterable[str] = COMMON_OPTIONS) -> "Commands":
-        """A new group of commands, which accepts the `common` options before its subcommand."""
-        callback = with_common_options(lambda: None, common)
+    def group(self, name: str, summary: str, *lines: str, shared: Iterable[str] = SHARED_OPTIONS) -> "Commands":
+        """A new group of commands, which accepts the `shared` options before its subcommand."""
+        callback = with_shared_options(lambda: None, shared)
         group = Commands(
             name=name, cls=CommandGroup, callback=callback, help=summary, epilog=examples(*lines), no_args_is_help=True
         )
@@ -86,10 +86,10 @@ def fields_of(group: type) -> list[inspect.Parameter]:
     return list(inspect.signature(group).parameters.values())
 
 
-def with_common_options(callback: Callable[..., None], names: Iterable[str] = COMMON_OPTIONS) -> Callable[..., None]:
+def with_shared_options(callback: Callable[..., None], names: Iterable[str] = SHARED_OPTIONS) -> Callable[..., None]:
     """Add common options to the callback of a group, after its own. `CommandGroup` handles them."""
     own = inspect.signature(callback).parameters
-    common = [
+    shared = [
         inspect.Parameter(name, BY_NAME, default=None, annotation=Annotated[str | None, group_option(name)])
         for name in names
     ]
@@ -97,7 +97,7 @@ def with_common_options(callback: Callable[..., None], names: Iterable[str] = CO
     def run(**given: Any) -> None:
         callback(**{name: given[name] for name in own})
 
-    return with_signature(run, callback, [*own.values(), *common])
+    return with_signature(run, callback, [*own.values(), *shared])
 
 
 def with_signature(run: Function, command: object, options: list[inspect.Parameter]) -> Function:

@@ -11,7 +11,7 @@ from ..limits import MIB
 from .endpoints import check_endpoints
 from .errors import UsageError, cannot_read
 from .output import OutputFormat, OutputView, show
-from .parsers import common_option
+from .parsers import shared_option
 
 if TYPE_CHECKING:
     from ..client import AsyncClient, Client
@@ -21,7 +21,7 @@ AnyClient = TypeVar("AnyClient", "Client", "AsyncClient")
 
 INPUT_BYTES_MAX = 8 * MIB  # above every default limit of a node
 
-Output = Annotated[OutputFormat, common_option("output")]
+Output = Annotated[OutputFormat, shared_option("output")]
 
 CONNECTION_SETTINGS = ("endpoints", "tls_ca_file", "tls_cert_file", "tls_key_file", "token_file")
 CONNECTION_OPTIONS = (*CONNECTION_SETTINGS, "context")
@@ -33,14 +33,14 @@ class ClientOptions(NamedTuple):
     Each field is an option, except `shell_client`, which the commands of a shell share.
     """
 
-    endpoints: Annotated[str | None, common_option("endpoints", envvar="RINGHOLD_ENDPOINTS")] = None
+    endpoints: Annotated[str | None, shared_option("endpoints", envvar="RINGHOLD_ENDPOINTS")] = None
     output: Output = OutputFormat.TABLE
-    timeout_s: Annotated[float, common_option("timeout", min=0.001)] = 10.0
-    context: Annotated[str | None, common_option("context", envvar="RINGHOLD_CONTEXT")] = None
-    tls_ca_file: Annotated[str | None, common_option("tls_ca_file", envvar="RINGHOLD_TLS_CA_FILE")] = None
-    tls_cert_file: Annotated[str | None, common_option("tls_cert_file", envvar="RINGHOLD_TLS_CERT_FILE")] = None
-    tls_key_file: Annotated[str | None, common_option("tls_key_file", envvar="RINGHOLD_TLS_KEY_FILE")] = None
-    token_file: Annotated[str | None, common_option("token_file", envvar="RINGHOLD_TOKEN_FILE")] = None
+    timeout_s: Annotated[float, shared_option("timeout", min=0.001)] = 10.0
+    context: Annotated[str | None, shared_option("context", envvar="RINGHOLD_CONTEXT")] = None
+    tls_ca_file: Annotated[str | None, shared_option("tls_ca_file", envvar="RINGHOLD_TLS_CA_FILE")] = None
+    tls_cert_file: Annotated[str | None, shared_option("tls_cert_file", envvar="RINGHOLD_TLS_CERT_FILE")] = None
+    tls_key_file: Annotated[str | None, shared_option("tls_key_file", envvar="RINGHOLD_TLS_KEY_FILE")] = None
+    token_file: Annotated[str | None, shared_option("token_file", envvar="RINGHOLD_TOKEN_FILE")] = None
     shell_client: "Client | None" = None
 
     def connection(self) -> "ConnectionSettings":

@@ -13,7 +13,7 @@ from .terminal_encoding import as_shown
 PANEL = "Common options"
 
 
-class CommonOption(NamedTuple):
+class SharedOption(NamedTuple):
     """The help of a group shows the `summary`, that of a command the `details` if there are any."""
 
     metavar: str
@@ -21,29 +21,29 @@ class CommonOption(NamedTuple):
     details: str = ""
 
 
-COMMON_OPTIONS = {
-    "endpoints": CommonOption(
+SHARED_OPTIONS = {
+    "endpoints": SharedOption(
         "HOST:PORT,…",
         "gRPC addresses of one or more nodes.",
         "gRPC addresses of nodes. One is enough; more are used if it is down. Default: 127.0.0.1:50051.",
     ),
-    "output": CommonOption(
+    "output": SharedOption(
         "FORMAT", "Output format: table, json or plain.", "Output format: table, json (one object per line) or plain."
     ),
-    "timeout": CommonOption("SECONDS", "Time limit, including retries."),
-    "tls_ca_file": CommonOption(
+    "timeout": SharedOption("SECONDS", "Time limit, including retries."),
+    "tls_ca_file": SharedOption(
         "FILE",
         "Connect with TLS. Certificate of the CA.",
         "Connect with TLS. Certificate of the CA of the nodes, or `system` for the CAs of this machine.",
     ),
-    "tls_cert_file": CommonOption("FILE", "Your certificate, if the nodes ask for one."),
-    "tls_key_file": CommonOption("FILE", "Key of your certificate."),
-    "token_file": CommonOption(
+    "tls_cert_file": SharedOption("FILE", "Your certificate, if the nodes ask for one."),
+    "tls_key_file": SharedOption("FILE", "Key of your certificate."),
+    "token_file": SharedOption(
         "FILE",
         "File with the token of a user.",
         "File with the token of a user. If omitted, the token is RINGHOLD_TOKEN.",
     ),
-    "context": CommonOption(
+    "context": SharedOption(
         "NAME",
         "A context in your configuration file.",
         "A context in your configuration file, which names endpoints, certificates and a token.",
@@ -56,14 +56,14 @@ def flags_of(name: str) -> list[str]:
     return [f"--{name.replace('_', '-')}", *(["-o"] if name == "output" else [])]
 
 
-def common_option(name: str, **more: Any) -> Any:
+def shared_option(name: str, **more: Any) -> Any:
     """The option of a command. `more` are arguments of `typer.Option`."""
-    metavar, summary, details = COMMON_OPTIONS[name]
+    metavar, summary, details = SHARED_OPTIONS[name]
     return typer.Option(*flags_of(name), metavar=metavar, help=details or summary, rich_help_panel=PANEL, **more)
 
 
 def group_option(name: str) -> Any:
-    metavar, summary, _ = COMMON_OPTIONS[name]
+    metavar, summary, _ = SHARED_OPTIONS[name]
     panel = f"{PANEL}, also accepted after the command"
     return typer.Option(*flags_of(name), metavar=metavar, help=summary, rich_help_panel=panel)
 
@@ -75,10 +75,10 @@ class CommandGroup(TyperGroup):
         name, command, rest = super().resolve_command(ctx, [present_command(ctx.info_name, args[0]), *args[1:]])
         if command is not None:
             prepare_help(command, ctx)
-        common = [
-            f"{flags_of(each)[0]}={ctx.params[each]}" for each in COMMON_OPTIONS if ctx.params.get(each) is not None
+        shared = [
+            f"{flags_of(each)[0]}={ctx.params[each]}" for each in SHARED_OPTIONS if ctx.params.get(each) is not None
         ]
-        return name, command, [*common, *rest]
+        return name, command, [*shared, *rest]
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
         prepare_help(self, ctx)

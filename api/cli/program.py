@@ -14,7 +14,7 @@ from typing import Annotated, Any, cast
 import typer
 
 from .commands import access, bench, bulk, changes, cluster, queries, records, scrub, transactions, watches
-from .declarations import Commands, examples, option, with_common_options
+from .declarations import Commands, examples, option, with_shared_options
 from .errors import ExitCode, UsageError
 from .options import ClientOptions
 from .parsers import CommandGroup
@@ -102,7 +102,7 @@ def show_version(wanted: bool) -> None:
         raise typer.Exit
 
 
-@with_common_options
+@with_shared_options
 def root_options(
     version: Annotated[
         bool, option("--version", "Show the version and exit.", callback=show_version, is_eager=True)

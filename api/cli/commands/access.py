@@ -158,9 +158,7 @@ def create_token(
 
 @token.subcommand("revoke", "ringhold token revoke 1f0c3a9be2d4")
 def revoke_token(
-    options: ClientOptions,
-    token_id: Annotated[str, argument("ID", "The id from `token list`.")],
-    force: Force = False,
+    options: ClientOptions, token_id: Annotated[str, argument("ID", "The id from `token list`.")], force: Force = False
 ) -> None:
     """Revoke a token. When the command returns, all nodes refuse it, except for those that it names."""
     from ...client import RevokeToken

@@ -91,10 +91,7 @@ def show_ring(options: ClientOptions) -> None:
 
 
 @app.subcommand("explain", "ringhold explain user:7")
-def explain_key(
-    options: ClientOptions,
-    key: Annotated[str, argument("KEY", "The key. It need not exist.")],
-) -> None:
+def explain_key(options: ClientOptions, key: Annotated[str, argument("KEY", "The key. It need not exist.")]) -> None:
     """Show where a key is stored and why.
 
     The hash of the key determines its partition; the topology determines the nodes that store the partition. If the key

@@ -149,9 +149,7 @@ def set_view(key: bytes, version: int) -> OutputView:
     cls=RecordCommand,
 )
 def get_records(
-    options: ClientOptions,
-    keys: Annotated[list[str], argument("KEY...", "One or more keys.")],
-    stale: Stale = False,
+    options: ClientOptions, keys: Annotated[list[str], argument("KEY...", "One or more keys.")], stale: Stale = False
 ) -> None:
     """Show the records stored under one or more keys.
 

@@ -71,8 +71,7 @@ def verbs() -> "dict[str, Verb]":
     "EOF",
 )
 def run_transaction(
-    options: ClientOptions,
-    file: Annotated[str, argument("FILE", "The transaction. `-` reads it from stdin.")] = "-",
+    options: ClientOptions, file: Annotated[str, argument("FILE", "The transaction. `-` reads it from stdin.")] = "-"
 ) -> None:
     """Compare records and change them in one atomic step.
 

@@ -24,7 +24,7 @@ certs = app.group(
     "ringhold certs create-ca",
     "ringhold certs create-node node-1 10.0.0.1 db1.example.com",
     "ringhold certs create-user alice",
-    common=[],
+    shared=[],
 )
 
 

@@ -17,7 +17,7 @@ config = app.group(
     "Check the settings of a node.",
     "ringhold config show --config /etc/ringhold.toml",
     "ringhold config schema",
-    common=["output"],
+    shared=["output"],
 )
 
 
@@ -27,11 +27,7 @@ config = app.group(
     "ringhold config show --data-dir d --weight 2 -o plain",
     cls=CommandWithSettings,
 )
-def show_settings(
-    context: typer.Context,
-    config: ConfigFile = None,
-    output: Output = OutputFormat.TABLE,
-) -> None:
+def show_settings(context: typer.Context, config: ConfigFile = None, output: Output = OutputFormat.TABLE) -> None:
     """Show the settings of a node and where each comes from.
 
     Takes the same options, environment variables and file as `serve`. If a setting is invalid, fails with the same

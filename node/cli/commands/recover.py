@@ -112,9 +112,7 @@ def make_plan(
 
 @recovery.subcommand("apply", "ringhold recover apply plan.json --data-dir /var/lib/ringhold")
 def apply_plan(
-    plan_file: Annotated[Path, argument("PLAN", "The output of `plan`.")],
-    data_dir: OneFolder,
-    yes: Yes = False,
+    plan_file: Annotated[Path, argument("PLAN", "The output of `plan`.")], data_dir: OneFolder, yes: Yes = False
 ) -> None:
     """Apply a recovery plan to one stopped node.
 
