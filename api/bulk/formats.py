@@ -78,8 +78,3 @@ def format_of(file: str, given: Format | None, known: tuple[Format, ...] = tuple
         name, package = EXTRAS[form]
         raise InvalidOptions(f"{name} needs the package {package}: pip install 'ringhold[{form}]'")
     return form
-
-
-def binary_content_problem(start: bytes) -> str:
-    """Why a file that begins with these bytes is no text. Empty if it may be text."""
-    return next((f"the file is {what}" for marks, what in BINARY_MARKS.items() if start.startswith(marks)), "")

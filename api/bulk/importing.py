@@ -154,9 +154,7 @@ def import_file(
             layout = (layout or FileLayout()).checked(STANDARD_STREAM)
         events = events or ImportEvents()
         run = ImportRun(client=client, source=file, layout=layout, bad_lines_max=bad_lines_max, events=events)
-        if resume:
-            run.resume()
-        return run.run(stop or ImportStop())
+        return run.run(stop or ImportStop(), resume=resume)
 
 
 def regular_path_of(source: BinaryIO) -> str | None:
@@ -193,16 +191,14 @@ class ImportRun:
             path = Path(os.path.realpath(file) + CHECKPOINT_SUFFIX)
             self._checkpoint = CheckpointFile(path=path, task=task, kind=ImportPosition)
 
-    def resume(self) -> None:
-        """Let `run` begin after the checkpoint, if there is one. Raises BulkError."""
-        if self._checkpoint is None:
-            raise InvalidOptions("--resume needs a regular file")
-        saved = self._checkpoint.load()
-        self._events.note(f"resuming after line {saved.line}" if saved else "nothing to resume")
-        self._start = self._saved = saved or ImportPosition()
-
-    def run(self, stop: ImportStop) -> ImportCounts:
-        """Return the counts of the whole file. Raises ImportStopped if it ends early or a record was not stored."""
+    def run(self, stop: ImportStop, *, resume: bool) -> ImportCounts:
+        """See `import_file`."""
+        if resume:
+            if self._checkpoint is None:
+                raise InvalidOptions("--resume needs a regular file")
+            saved = self._checkpoint.load()
+            self._events.note(f"resuming after line {saved.line}" if saved else "nothing to resume")
+            self._start = self._saved = saved or ImportPosition()
         if not self._start.line:
             self._change_checkpoint(CheckpointFile.remove)
         warnings = ImportWarnings(self._events.warning)

@@ -21,13 +21,20 @@ def records_of(
 ) -> Generator[NewRecord | BadRow, None, None]:
     """The record, or the problem, of each row. Raises RowError if the rest of the file can't be read."""
     try:
-        if not layout.keys:
-            yield from exported_records(source, layout, warnings)
+        if layout.form is Format.PARQUET and not layout.keys:
+            from .parquet import exported_parquet_records
+
+            with seekable(source) as file:
+                yield from exported_parquet_records(file, layout, warnings)
             return
         table = TableRecords(layout, warnings)
+        exported = (
+            exported_csv_record if layout.form is Format.CSV else lambda row: exported_record(row.line, row.fields)
+        )
+        record_of = table.record_of if layout.keys else exported
         with rows_of(source, layout, warnings) as rows:
             for row in rows:
-                yield row if isinstance(row, BadRow) else table.record_of(row)
+                yield row if isinstance(row, BadRow) else record_of(row)
         table.warn_at_end()
     except FieldMissing as error:
         if not layout.keys:
@@ -35,22 +42,6 @@ def records_of(
         raise
     except OSError as error:
         raise RowError(f"the file can't be read: {error.strerror or error}") from error
-
-
-def exported_records(source: BinaryIO, layout: FileLayout, warnings: ImportWarnings) -> Iterator[NewRecord | BadRow]:
-    if layout.form is Format.PARQUET:
-        from .parquet import exported_parquet_records
-
-        with seekable(source) as file:
-            yield from exported_parquet_records(file, layout, warnings)
-        return
-    is_csv = layout.form is Format.CSV
-    with rows_of(source, layout, warnings) as rows:
-        for row in rows:
-            if isinstance(row, BadRow):
-                yield row
-            else:
-                yield exported_csv_record(row) if is_csv else exported_record(row.line, row.fields)
 
 
 @contextmanager

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import BinaryIO, Self
 
 from ..limits import MIB
-from .formats import binary_content_problem
+from .formats import BINARY_MARKS
 from .rows import RowError
 
 LINE_CHARACTERS_MAX = 8 * MIB
@@ -29,9 +29,9 @@ class TextLines:
         start = raw.peek(ENCODING_PROBE_BYTES)
         self.encoding = encoding or json.detect_encoding(start[:ENCODING_PROBE_BYTES])
         self._text = io.TextIOWrapper(raw, self.encoding, errors="surrogateescape", newline="")
-        if problem := binary_content_problem(start):
+        for what in (what for marks, what in BINARY_MARKS.items() if start.startswith(marks)):
             self.__exit__()
-            raise RowError(problem)
+            raise RowError(f"the file is {what}")
 
     def __enter__(self) -> Self:
         return self

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, NamedTuple, TypeVar
 
+from ..arguments import parse_endpoints
 from ..files import plain_utf8
 from ..limits import MIB
 from .endpoints import check_endpoints
@@ -84,18 +85,12 @@ class ClientOptions(NamedTuple):
 
 def addresses_of(settings: "ConnectionSettings") -> tuple[str, ...]:
     """Raises InvalidRequest."""
-    from ..arguments import parse_endpoints
-
     return parse_endpoints([each for each in settings.endpoints.split(",") if each.strip()] or settings.endpoints)
 
 
 def as_bytes(argument: str) -> bytes:
     """The bytes of a command-line argument, which need not be valid text."""
     return os.fsencode(argument)
-
-
-def optional_bytes(argument: str | None) -> bytes | None:
-    return None if argument is None else as_bytes(argument)
 
 
 def read_input(path: str, what: str) -> bytes:

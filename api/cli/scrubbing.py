@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 import grpc
+from rich.console import RenderableType
 
 from ..channels import open_channel
 from ..client._core.access import credentials
@@ -18,12 +18,9 @@ from ..proto.ringhold.v1.cluster_pb2 import Damage, ScrubRequest
 from ..proto.ringhold.v1.cluster_pb2_grpc import ClusterStub
 from ..status import from_rpc_error
 from .options import ClientOptions
-from .output import Json, OutputView, borderless_table, count_text, size_text, stacked, styled, tab_separated
+from .output import OutputView, borderless_table, count_text, size_text, stacked, styled, tab_separated
 from .progress import progress_bar
 from .views.cluster import unhealthy_text
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
 
 
 @dataclass(slots=True)
@@ -66,9 +63,21 @@ def scrub_node(options: ClientOptions, address: str, name: str, rate: int) -> Sc
 
 
 def scrub_view(reports: Sequence[ScrubReport]) -> OutputView:
+    nodes = [
+        {
+            "node": each.node,
+            "records": each.records,
+            "bytes": each.bytes,
+            "seconds": round(each.seconds, 3),
+            "damage": [{"where": damage_place(it), "what": it.description, "done": it.action} for it in each.damage],
+            "rebuilding": each.rebuilding,
+            "uncounted": each.uncounted,
+        }
+        for each in reports
+    ]
     return OutputView(
         table=lambda: scrub_table(reports),
-        json=lambda: {"nodes": [report_json(report) for report in reports]},
+        json=lambda: {"nodes": nodes},
         plain=lambda: tab_separated(
             [each.node, each.records, each.bytes, f"{each.seconds:.1f}", len(each.damage), len(each.rebuilding)]
             for each in reports
@@ -76,22 +85,7 @@ def scrub_view(reports: Sequence[ScrubReport]) -> OutputView:
     )
 
 
-def report_json(report: ScrubReport) -> Json:
-    return {
-        "node": report.node,
-        "records": report.records,
-        "bytes": report.bytes,
-        "seconds": round(report.seconds, 3),
-        "damage": [
-            {"where": damage_place(damage), "what": damage.description, "done": damage.action}
-            for damage in report.damage
-        ],
-        "rebuilding": report.rebuilding,
-        "uncounted": report.uncounted,
-    }
-
-
-def scrub_table(reports: Sequence[ScrubReport]) -> "RenderableType":
+def scrub_table(reports: Sequence[ScrubReport]) -> RenderableType:
     table = borderless_table("node", figures=["records", "bytes", "seconds", "damaged", "rebuilding"])
     notes = []
     for report in reports:

@@ -56,6 +56,8 @@ class LocalCluster:
         self._nodes = nodes
         self._report = report
         self._arguments = arguments
+        self._secret_file = nodes[0].data_dir.parent / SECRET_FILE
+        """Shared by all nodes next to the same folder, also by those of other `LocalCluster`s."""
         self._processes: dict[str, asyncio.subprocess.Process] = {}
         self._watchers: list[asyncio.Task[None]] = []
         self._is_stopping = False
@@ -144,11 +146,6 @@ class LocalCluster:
         )
         self._processes[node.name] = process
         self._watchers.append(asyncio.create_task(self._watch(node.name, process), name=f"attend {node.name}"))
-
-    @property
-    def _secret_file(self) -> Path:
-        """Shared by all nodes next to the same folder, also by those of other `LocalCluster`s."""
-        return self._nodes[0].data_dir.parent / SECRET_FILE
 
     def _command(self, node: LocalNode) -> list[str]:
         command = [sys.executable, "-P", "-m", "ringhold", "serve", "--stop-with-stdin", "--name", node.name]

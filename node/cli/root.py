@@ -4,4 +4,3 @@ from ...api.cli.program import Program
 from .commands import certs, config, dev, recover, serve, upgrade
 
 PROGRAM = Program(serve.app, config.app, certs.app, dev.app, recover.app, upgrade.app)
-app = PROGRAM.app

@@ -12,7 +12,7 @@ from typer.core import TyperCommand
 from ...api.cli.declarations import option, with_signature
 from . import deprecated
 
-ConfigFile = Annotated[Path | None, typer.Option(help="TOML file with settings.", metavar="FILE")]
+ConfigFile = Annotated[Path | None, option("--config FILE", "TOML file with settings.")]
 
 
 class CommandWithSettings(TyperCommand):

@@ -29,7 +29,7 @@ from ...api.cli.progress import progress_bar
 from ..runtime.descriptors import limit_descriptors
 from ..upgrade.folders import UpgradeFolder, exchange_files, is_exchange_due, lock_for_exchange, restore_old_files
 from ..upgrade.old_nodes import open_old_cluster
-from ..upgrade.planning import UpgradePlan, check_free_space, plan_upgrade
+from ..upgrade.planning import check_free_space, plan_upgrade
 from ..upgrade.writing import verify_new_files, write_new_files
 
 UpgradeAction: TypeAlias = Literal["upgrade", "complete", "revert", "delete-old", "none"]
@@ -154,7 +154,15 @@ def upgrade_folders(folders: Sequence[UpgradeFolder], dialog: UpgradeDialog) -> 
         with progress("reading") as update:
             plan = plan_upgrade(folders, open_old_cluster(folders, old_engines), secrets.token_hex(8), update)
         check_free_space(plan, folders)
-        dialog.carry_out(summary_of_plan(plan, folders), convert)
+        summary = summary_of("upgrade", folders)
+        directories = [
+            replace(each, partitions=len(plan.groups_of(node_id)), needed_bytes=plan.needed_bytes(node_id))
+            for each, node_id in zip(summary.directories, (folder.identity.node_id for folder in folders), strict=True)
+        ]
+        records = sum(total.keys for total in plan.totals.values())
+        entries = sum(total.rows.rows for total in plan.totals.values()) - records
+        content = RecordSummary(plan.topology.partitions, records, entries, plan.moved_records, plan.unapplied_writes)
+        dialog.carry_out(replace(summary, directories=directories, content=content, warnings=plan.warnings), convert)
 
 
 def revert_folders(folders: Sequence[UpgradeFolder], dialog: UpgradeDialog) -> None:
@@ -183,18 +191,6 @@ def summary_of(action: UpgradeAction, folders: Sequence[UpgradeFolder]) -> Upgra
         DirectorySummary(str(each.path), each.identity.name, each.identity.engine, each.old_bytes) for each in folders
     ]
     return UpgradeSummary(action, folders[0].identity.cluster, directories)
-
-
-def summary_of_plan(plan: UpgradePlan, folders: Sequence[UpgradeFolder]) -> UpgradeSummary:
-    summary = summary_of("upgrade", folders)
-    directories = [
-        replace(each, partitions=len(plan.groups_of(node_id)), needed_bytes=plan.needed_bytes(node_id))
-        for each, node_id in zip(summary.directories, (folder.identity.node_id for folder in folders), strict=True)
-    ]
-    records = sum(total.keys for total in plan.totals.values())
-    entries = sum(total.rows.rows for total in plan.totals.values()) - records
-    content = RecordSummary(plan.topology.partitions, records, entries, plan.moved_records, plan.unapplied_writes)
-    return replace(summary, directories=directories, content=content, warnings=plan.warnings)
 
 
 @contextmanager

@@ -12,10 +12,16 @@ from ringhold.node.config import NodeConfig
 
 try:
     from ringhold.api.cli.errors import ExitCode
-    from ringhold.node.cli.root import app
-except ModuleNotFoundError:  # 21e0793
-    from ringhold.node.cli.commands import app
-    from ringhold.node.cli.failure import ExitCode
+    from ringhold.node.cli.root import PROGRAM
+
+    app = PROGRAM.app
+except ModuleNotFoundError:
+    try:  # 8549a2d
+        from ringhold.node.cli.errors import ExitCode
+        from ringhold.node.cli.root import app
+    except ModuleNotFoundError:  # 21e0793
+        from ringhold.node.cli.commands import app
+        from ringhold.node.cli.failure import ExitCode
 
 KINDS = ("command", "exit")
 

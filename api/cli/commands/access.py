@@ -21,14 +21,12 @@ if TYPE_CHECKING:
     from ....ring.access import AccessOperation
     from ...client import AccessList, Client, Grant
 
-PANEL = "Access"
-
 UserName = Annotated[str, argument("NAME", "The name of the user.")]
 RoleName = Annotated[str, argument("NAME", "The name of the role.")]
 Roles = Annotated[list[str] | None, option("--role NAME", "A role of the user. Repeatable.")]
 Force = Annotated[bool, option("--force", "Go on even if no administrator has a valid token afterwards.")]
 
-app = Commands(PANEL)
+app = Commands("Access")
 user = app.group(
     "user",
     "Manage users. Without users, everything is allowed.",

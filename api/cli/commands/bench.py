@@ -12,7 +12,6 @@ from ...limits import MIB
 from ..declarations import Commands, argument, option
 from ..errors import ExitCode, UsageError
 from ..options import ClientOptions, as_bytes
-from .cluster import PANEL
 
 DURATION = "10s"
 CLOSED_LOOP_CONCURRENCY = 32
@@ -46,7 +45,7 @@ Concurrency = Annotated[
     ),
 ]
 
-app = Commands(PANEL)
+app = Commands("Cluster")
 
 
 @app.subcommand(

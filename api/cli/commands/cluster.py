@@ -16,13 +16,11 @@ from ..views.health import health_view
 if TYPE_CHECKING:
     from ...client import ClusterStatus
 
-PANEL = "Cluster"
-
 HEALTH_EXIT_CODES = {"HEALTHY": 0, "DEGRADED": 1, "NOT_SERVING": 2}
 HEALTH_POLL_INTERVAL_S = 0.5
 """Pause between two status requests of `health --wait`. Each request reaches every node."""
 
-app = Commands(PANEL)
+app = Commands("Cluster")
 
 
 @app.subcommand("health", "ringhold health", "ringhold health -o json", "ringhold health --wait 60")

@@ -11,7 +11,7 @@ from ..index_values import conditions_of, query_value
 from ..options import ClientOptions
 from ..output import OutputFormat, count_text, json_line, number_view, show_table, write_stdout
 from ..parsers import RecordCommand
-from ..views.records import ListView, age_line, indexes_view, match_json, match_plain, match_table, scan_view
+from ..views.records import ListView, age_line, indexes_view, match_json, match_table, record_plain, scan_view
 from .records import PANEL, KeySelection, Stale, consistency_of
 
 if TYPE_CHECKING:
@@ -160,7 +160,8 @@ def find_records(
     query = conditions.arguments(value, prefix, start, end)
     with options.connect() as client:
         matches = client.find(name, **query, with_records=values, **paging.arguments())
-        show_results(options.output, matches, ListView(match_json, match_plain, match_table), "matches", paging)
+        view = ListView(match_json, lambda match: record_plain(match.record or match.key), match_table)
+        show_results(options.output, matches, view, "matches", paging)
 
 
 def show_results(

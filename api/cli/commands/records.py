@@ -12,7 +12,7 @@ from ...json_forms import TypeName
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, UsageError
 from ..index_values import indexes_of
-from ..options import ClientOptions, as_bytes, optional_bytes, read_input
+from ..options import ClientOptions, as_bytes, read_input
 from ..output import (
     OutputFormat,
     OutputView,
@@ -22,7 +22,6 @@ from ..output import (
     printable,
     show_table,
     styled,
-    tab_separated,
     write_stdout,
 )
 from ..parsers import RecordCommand
@@ -182,7 +181,7 @@ def operation_read_view(key: bytes, record: "Record | None") -> OutputView:
     return OutputView(
         table=lambda: styled(f"{printable(key)} {found}"),
         json=lambda: {"key": key, "record": record and record_fields(record)},
-        plain=lambda: tab_separated([[key]]) if record is None else record_plain(record),
+        plain=lambda: record_plain(record or key),
     )
 
 
@@ -222,7 +221,7 @@ def delete_records(
         raise UsageError("--dry-run needs --prefix, or --from and --to")
     if if_present and if_version:
         raise UsageError("give only one of --if-present and --if-version")
-    name, selection = optional_bytes(key), keys.arguments()
+    name, selection = None if key is None else as_bytes(key), keys.arguments()
     with options.connect() as client:
         if name is not None and previous:
             version, before = client.delete(name, if_present=if_present, if_version=if_version, return_previous=True)

@@ -7,7 +7,7 @@ from ...arguments import NoDefault
 from ..declarations import Commands, argument, option
 from ..errors import UsageError
 from ..index_values import query_value
-from ..options import ClientOptions, as_bytes, optional_bytes
+from ..options import ClientOptions, as_bytes
 from .queries import ValueType
 from .records import PANEL, KeyPrefix
 
@@ -60,7 +60,7 @@ def watch_records(
         options.connect() as client,
         client.watch(
             NoDefault.NO_DEFAULT if key is None else as_bytes(key),
-            prefix=optional_bytes(prefix),
+            prefix=None if prefix is None else as_bytes(prefix),
             index=entry,
             token=token,
             with_previous=previous,

@@ -31,13 +31,10 @@ class PrivateHistory(FileHistory):
             print_note(f"this entry is not saved in the history: {error.strerror}")
 
 
-def default_history_file() -> Path:
-    """In the user's folder for state, as the XDG Base Directory Specification defines it."""
-    return Path(os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")) / "ringhold" / "history"
-
-
-def open_history(path: Path) -> History:
+def open_history(path: Path | None) -> History:
     """The history in a file. If that can't be used, this is reported, and the history ends with the shell."""
+    state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")  # XDG Base Directory Specification
+    path = path or Path(state, "ringhold", "history")
     try:
         path.parent.mkdir(FOLDER_MODE, parents=True, exist_ok=True)
         with open(path, "r+b", opener=open_private) as file:

@@ -12,7 +12,7 @@ from prompt_toolkit.output import create_output
 from ..errors import ExitCode, print_note
 from .completion import ClusterNames, ShellCompleter
 from .entries import open_section
-from .history import default_history_file, open_history
+from .history import open_history
 from .session import ShellExited, ShellSession
 
 PROMPT = "ringhold> "
@@ -20,7 +20,7 @@ PROMPT = "ringhold> "
 
 def run_interactively(session: ShellSession, names: ClusterNames, history_file: Path | None) -> None:
     """Return after `exit` or Ctrl-D. Ctrl-C discards the entry that is being typed, or ends the running command."""
-    prompt = new_prompt(session.parser, names, history_file or default_history_file())
+    prompt = new_prompt(session.parser, names, history_file)
     print_note("`help` lists the commands, Tab completes, Ctrl-D exits.")
     while True:
         try:
@@ -34,7 +34,7 @@ def run_interactively(session: ShellSession, names: ClusterNames, history_file: 
             return
 
 
-def new_prompt(parser: Any, names: ClusterNames, history_file: Path) -> PromptSession[str]:
+def new_prompt(parser: Any, names: ClusterNames, history_file: Path | None) -> PromptSession[str]:
     """A transaction is edited and recalled as one entry. The prompt of each of its lines names the section."""
     keys = KeyBindings()
 

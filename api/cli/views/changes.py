@@ -1,5 +1,6 @@
 """Formats the effect of a change of the cluster, planned or made."""
 
+from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
@@ -18,8 +19,6 @@ from .cluster import natural_order
 from .moves import group_field, group_name
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from rich.console import RenderableType
 
     from ...client.results import ClusterChange, NodeLoad, PlannedMove

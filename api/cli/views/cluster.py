@@ -22,7 +22,7 @@ from ..output import (
     styled,
     tab_separated,
 )
-from .health import factor_text, problem_lines
+from .health import HEALTH_STYLES, problem_lines
 from .moves import group_name, move_parts
 
 if TYPE_CHECKING:
@@ -80,7 +80,10 @@ def status_table(
 ) -> "RenderableType":
     """The status, its problems, moves and nodes, and notes. `frame` is put around each table."""
     status = sorted_by_name(status)
-    factor = f"  {factor_text(status)}" if status.replication_factor else ""
+    configured, current = status.replication_factor, status.effective_replication_factor
+    factor = f"  replication factor {configured}" if configured else ""
+    if status.health in HEALTH_STYLES and current < configured:
+        factor += f", currently {current}"
     title = f"cluster {status.cluster_name}  id {status.cluster_id}  epoch {status.epoch}{factor}"
     parts = map(frame, [*move_parts(status), nodes_table(status, wide)])
     return stacked(styled(title, "bold"), *problem_lines(status), *parts, *version_lines(status), *notes(status))

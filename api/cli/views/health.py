@@ -49,11 +49,3 @@ def problem_lines(status: "ClusterStatus") -> "list[RenderableType]":
 
     messages = (styled(problem.message, style) for problem in status.problems)
     return [styled(f"{word}:", style), *(Padding(message, (0, 0, 0, 2), expand=False) for message in messages)]
-
-
-def factor_text(status: "ClusterStatus") -> str:
-    """The configured replication factor, and the current one if it is lower."""
-    configured, current = status.replication_factor, status.effective_replication_factor
-    if status.health not in HEALTH_STYLES or current >= configured:
-        return f"replication factor {configured}"
-    return f"replication factor {configured}, currently {current}"

@@ -95,8 +95,9 @@ def record_view(record: "Record") -> OutputView:
     )
 
 
-def record_plain(record: "Record") -> bytes:
-    return tab_separated([[record.key, record.value]])
+def record_plain(found: "Record | bytes") -> bytes:
+    """The key. If there is a record, a tab and its value follow."""
+    return tab_separated([[found] if isinstance(found, bytes) else [found.key, found.value]])
 
 
 def record_fields(record: "Record") -> Json:
@@ -146,11 +147,6 @@ def match_json(match: "Match[Record | None]") -> Json:
     return found if match.record is None else {**found, "record": record_fields(match.record)}
 
 
-def match_plain(match: "Match[Record | None]") -> bytes:
-    """The key. If the query returned records, a tab and the value follow."""
-    return tab_separated([[match.key]]) if match.record is None else record_plain(match.record)
-
-
 def match_table(matches: Sequence["Match[Record | None]"]) -> "RenderableType":
     with_values = any(match.record is not None for match in matches)
     table = borderless_table("index value", "key", *(["value"] if with_values else []))
@@ -166,27 +162,22 @@ def scan_view(results: "Results[Record | bytes]") -> "ListView[Record | bytes]":
     """Keys, or records. A key does not say how old it may be, but the results do."""
     return ListView(
         lambda found: {"key": found, **age_json(results)} if isinstance(found, bytes) else record_view(found).json(),
-        lambda found: tab_separated([[found]]) if isinstance(found, bytes) else record_plain(found),
+        record_plain,
         scan_table,
     )
 
 
 def scan_table(found: Sequence["Record | bytes"]) -> "RenderableType":
-    rows = [scan_cells(each) for each in found]
+    cells = [[each] if isinstance(each, bytes) else [each.key, each.value] for each in found]
+    ttls = [[] if isinstance(each, bytes) or each.ttl_s is None else [ttl_text(each.ttl_s)] for each in found]
+    rows = [[*map(printable, row), *ttl] for row, ttl in zip(cells, ttls, strict=True)]
     table = borderless_table(*("key", "value", "expires in")[: max(map(len, rows), default=1)])
     table.caption_justify = "left"
     for row in rows:
         table.add_row(*map(styled, row))
     table.caption = count_text(len(found), "record")
     table.min_width = len(table.caption)  # the caption of a narrower table would be wrapped
-    cells = ([each] if isinstance(each, bytes) else [each.key, each.value] for each in found)
     return with_hint_if_cut(table, chain.from_iterable(cells))
-
-
-def scan_cells(found: "Record | bytes") -> list[str]:
-    if isinstance(found, bytes):
-        return [printable(found)]
-    return [printable(found.key), printable(found.value), *([] if found.ttl_s is None else [ttl_text(found.ttl_s)])]
 
 
 def indexes_view(indexes: "Mapping[str, IndexSize]") -> OutputView:

@@ -48,12 +48,8 @@ def create_ca(
         raise CommandFailed(str(error)) from error
     except ValueError as error:
         raise UsageError(f"--cluster: {error}") from error
-    report(
-        f"the CA of the cluster {cluster}",
-        created,
-        certificate="for all nodes and clients",
-        key="signs certificates: keep it secret, on no node",
-    )
+    key = "signs certificates: keep it secret, on no node"
+    report(f"the CA of the cluster {cluster}", created, certificate="for all nodes and clients", key=key)
 
 
 @certs.subcommand(

@@ -1,28 +1,16 @@
 """`serve`: runs one node in this process until it is stopped."""
 
-from collections.abc import Mapping
-from pathlib import Path
 from typing import Annotated
 
 import typer
 
 from ....api.cli.declarations import Commands
 from ....api.cli.errors import CommandFailed, check_nodes_run_here
+from ...runtime.signals import exit_on_signals, interrupt_at_end_of_stdin
 from .. import deprecated
 from ..setting_flags import CommandWithSettings, ConfigFile, given_flags
 
 app = Commands("Nodes")
-
-
-def watch_stdin(wanted: bool) -> None:
-    """Stop the node when stdin ends, so that it does not outlive the process that started it.
-
-    It returns nothing, because this option is not a setting of the node.
-    """
-    if wanted:
-        from ...runtime.signals import interrupt_at_end_of_stdin
-
-        interrupt_at_end_of_stdin()
 
 
 @app.subcommand(
@@ -34,8 +22,8 @@ def watch_stdin(wanted: bool) -> None:
 )
 def serve(
     context: typer.Context,
-    config: ConfigFile = None,
-    stop_with_stdin: Annotated[bool, typer.Option(hidden=True, callback=watch_stdin)] = False,
+    config_file: ConfigFile = None,
+    stop_with_stdin: Annotated[bool, typer.Option(hidden=True)] = False,
 ) -> None:
     """Run a node.
 
@@ -45,21 +33,18 @@ def serve(
     Options take precedence over variables, and variables over the file.
     """
     check_nodes_run_here()
-    run_until_stopped(given_flags(context), config)
-
-
-def run_until_stopped(flags: Mapping[str, str], file: Path | None) -> None:
+    if stop_with_stdin:  # so that the node does not outlive the process that started it
+        interrupt_at_end_of_stdin()
     import asyncio
 
     from ..settings import given_settings, make_config
 
-    given = given_settings(flags, file)
+    given = given_settings(given_flags(context), config_file)
     config = make_config(given)  # before the slow imports, so that a wrong setting is reported at once
     from ...logs import configure_logs, get_logger
     from ...process.lifetime import run_node
     from ...process.startup import StartupError
     from ...runtime.event_loop import NodeEventLoop
-    from ...runtime.signals import exit_on_signals
 
     configure_logs(config.log_level, config.log_format)
     for warning in deprecated.warnings_about(given):
