@@ -9,15 +9,18 @@ import re
 import sys
 import tomllib
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from dataclasses import dataclass
 from functools import cache
+from graphlib import CycleError, TopologicalSorter
 from importlib.metadata import packages_distributions
 from itertools import chain
 from pathlib import Path
 
 import pytest
 from support.skips import allowed_patterns, unlisted
+
+from ringhold import Reason
 
 ROOT = Path(__file__).resolve().parent.parent
 PRODUCT_FOLDERS = ("api", "ring", "gossip", "node")
@@ -239,6 +242,53 @@ def test_each_class_name_exists_once() -> None:
 def test_the_product_uses_what_we_agreed_on() -> None:
     """Product code uses the clock, the supervisor, typed errors and the log, not what they replace."""
     assert violations(PRODUCT, IN_PRODUCT) == []
+
+
+def test_reasons_are_members_of_the_enum() -> None:
+    """The product writes `Reason.NO_QUORUM`, in which mypy finds a typo. Other things may have the same names."""
+    homonyms = {"api/errors.py", "api/cli/views/moves.py", "node/admin/cluster_health.py"}
+    written = [
+        f"{name_of(path)}:{node.lineno}: {node.value}"
+        for path, tree in trees([path for path in PRODUCT if name_of(path) not in homonyms])
+        for node in ast.walk(tree)
+        if isinstance(node, ast.Constant) and node.value in Reason.__members__
+    ]
+    assert written == []
+
+
+def imports_of(module: str, tree: ast.Module, modules: Container[str]) -> set[str]:
+    """Which `modules` are imported anywhere in one. A package is named with its `__init__`."""
+    found = set()
+    for node in ast.walk(tree):
+        if isinstance(node, ast.ImportFrom):
+            base = ".".join([*(module.split(".")[: -node.level] if node.level else ()), *filter(None, [node.module])])
+            for alias in node.names:
+                meanings = (f"{base}.{alias.name}", f"{base}.{alias.name}.__init__", base, f"{base}.__init__")
+                found.add(next((each for each in meanings if each in modules), ""))
+    return found - {""}
+
+
+def circle_in(modules: dict[str, ast.Module]) -> list[str]:
+    try:
+        TopologicalSorter({name: imports_of(name, tree, modules) for name, tree in modules.items()}).prepare()
+    except CycleError as error:
+        return list(error.args[1])
+    return []
+
+
+def test_imports_form_no_circle() -> None:
+    """No module of the product needs one that needs it, also not in a function or only for type checkers."""
+    modules = {f"ringhold.{name_of(path)[:-3].replace('/', '.')}": tree for path, tree in trees(PRODUCT)}
+    del modules["ringhold.__init__"]  # it only offers names, and others take its `__version__`
+    assert circle_in(modules) == []
+
+
+def test_a_circle_of_imports_is_found() -> None:
+    """Through a package, a function and a branch for type checkers."""
+    sources = {"a.b": "def f():\n    from .c import C", "a.c.__init__": "from . import d", "a.c.d": ""}
+    assert circle_in({name: ast.parse(text) for name, text in sources.items()}) == []
+    sources["a.c.d"] = "if TYPE_CHECKING:\n    from ..b import f"
+    assert set(circle_in({name: ast.parse(text) for name, text in sources.items()})) == set(sources)
 
 
 def test_connections_are_opened_without_proxies() -> None:
