@@ -241,8 +241,10 @@ class Dispatcher:
             timeout_s = self._limits.deadline_default_s
         elif timeout_s <= 0:  # for example after a long time in the queue of gRPC
             raise too_late()
-        allowed_s = min(timeout_s, self._limits.deadline_max_s)
-        return allowed_s - min(RESPONSE_MARGIN_S, RESPONSE_MARGIN_RATIO * allowed_s)
+        # Without `min`, whose two calls are over 2 % of the instructions of a Get.
+        allowed_s = timeout_s if timeout_s < self._limits.deadline_max_s else self._limits.deadline_max_s  # noqa: FURB136
+        margin_s = RESPONSE_MARGIN_RATIO * allowed_s
+        return allowed_s - (margin_s if margin_s < RESPONSE_MARGIN_S else RESPONSE_MARGIN_S)  # noqa: FURB136
 
     def _take_share(self, method: Method, caller: Caller) -> str:
         """Count a request that is in flight for its caller, whose name this returns. Raises Overloaded."""
