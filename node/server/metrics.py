@@ -3,8 +3,11 @@
 Names end with their unit (`_seconds`, `_bytes`, `_ratio`). The client library appends `_total` to counters.
 """
 
-from collections.abc import Iterable, Mapping
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from itertools import chain
+from typing import Any
 
 from prometheus_client import CollectorRegistry
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
@@ -50,20 +53,10 @@ class NodeCollector(Collector):
         return with_old_metrics(chain(self._requests(), self._load(), self._groups(), self._gossip(), self._storage()))
 
     def _requests(self) -> Iterable[Metric]:
-        finished = CounterMetricFamily(
-            "ringhold_requests", "Finished client requests by method and reason.", labels=["method", "reason"]
-        )
-        for (method, reason), count in self._calls.finished.items():
-            finished.add_metric([method, reason], count)
-        yield finished
-        limited = CounterMetricFamily(
-            "ringhold_requests_rate_limited",
-            "Requests refused by a limit of the user's roles.",
-            labels=["user", "rate"],
-        )
-        for labels, count in self._rate_limited.items():
-            limited.add_metric(labels, count)
-        yield limited
+        finished = "Finished client requests by method and reason."
+        yield counter("ringhold_requests", finished, self._calls.finished, labels=["method", "reason"])
+        limited = "Requests refused by a limit of the user's roles."
+        yield counter("ringhold_requests_rate_limited", limited, self._rate_limited, labels=["user", "rate"])
         yield gauge("ringhold_requests_in_flight", "Client requests being processed.", self._calls.in_flight)
         watches = self._node.gateway.watches
         yield gauge("ringhold_watchers", "Watches of all streams.", watches.count)
@@ -80,23 +73,19 @@ class NodeCollector(Collector):
         yield gauge("ringhold_peer_requests_pending", "Requests to other nodes that have no reply yet.", pending)
 
     def _load(self) -> Iterable[Metric]:
-        by_lane = ["lane"]
-        waiting = GaugeMetricFamily("ringhold_admission_waiting", "Requests that wait for their turn.", labels=by_lane)
-        limit = GaugeMetricFamily("ringhold_admission_limit", "Cost of the requests that may run.", labels=by_lane)
-        waited = CounterMetricFamily("ringhold_admission_waited_seconds", "Time that requests waited.", labels=by_lane)
-        refused = CounterMetricFamily(
-            "ringhold_admission_refused", "Requests refused because of load.", labels=["lane", "cause"]
-        )
-        for name, lane in self._admission.lanes.items():
-            waiting.add_metric([name], len(lane.waiting))
-            limit.add_metric([name], lane.concurrency.limit)
-            waited.add_metric([name], lane.waited_s)
-            for cause, count in lane.refused.items():
-                refused.add_metric([name, cause], count)
+        lanes = self._admission.lanes.items()
+        waiting = {name: len(lane.waiting) for name, lane in lanes}
+        yield gauge("ringhold_admission_waiting", "Requests that wait for their turn.", waiting, labels=["lane"])
+        limits = {name: lane.concurrency.limit for name, lane in lanes}
+        yield gauge("ringhold_admission_limit", "Cost of the requests that may run.", limits, labels=["lane"])
+        waited = {name: lane.waited_s for name, lane in lanes}
+        yield counter("ringhold_admission_waited_seconds", "Time that requests waited.", waited, labels=["lane"])
+        refused = {(name, cause): count for name, lane in lanes for cause, count in lane.refused.items()}
         commands = self._node.groups.admission
-        refused.add_metric(["commands", "leader"], commands.refused)
-        refused.add_metric(["queries", "leader"], self._node.gateway.local_queries.refused)
-        yield from (waiting, limit, waited, refused)
+        refused["commands", "leader"] = commands.refused
+        refused["queries", "leader"] = self._node.gateway.local_queries.refused
+        overloaded = "Requests refused because of load."
+        yield counter("ringhold_admission_refused", overloaded, refused, labels=["lane", "cause"])
         yield gauge("ringhold_admission_bytes", "Size of the requests that run or wait.", self._admission.bytes.used)
         yield counter("ringhold_commands_dropped", "Commands whose callers left before the append.", commands.dropped)
         yield counter("ringhold_loop_idle_seconds", "Time for which the event loop had nothing to do.", idle_s())
@@ -113,7 +102,8 @@ class NodeCollector(Collector):
         yield gauge("ringhold_keys", "Records in the partitions led.", described.keys)
         yield gauge("ringhold_record_bytes", "Keys, values and index entries in the partitions led.", described.bytes)
         yield gauge("ringhold_outcomes", "Outcomes of recent requests in the partitions led.", described.outcomes)
-        yield gauge("ringhold_outcome_bytes", "Their size, from feature level 2 on.", described.outcome_bytes)
+        size = "Size of the outcomes in the partitions led, from feature level 2 on."
+        yield gauge("ringhold_outcome_bytes", size, described.outcome_bytes)
         fullest = "Use of the fullest table of outcomes. From 0.5 on, requests may fail with DEDUPE_FULL."
         yield gauge("ringhold_outcomes_fullest_ratio", fullest, described.fullest_outcomes_ratio)
         yield gauge("ringhold_commands_pending", "Commands without an outcome.", groups.pending_commands)
@@ -129,24 +119,19 @@ class NodeCollector(Collector):
 
     def _sessions(self) -> Iterable[Metric]:
         """Sessions with other nodes, by the stream that they carry."""
-        frames = CounterMetricFamily("ringhold_peer_frames_sent", "Frames sent to other nodes.", labels=["stream"])
-        aborted = CounterMetricFamily(
-            "ringhold_peer_sessions_aborted", "Sessions ended because the other node was too slow.", labels=["stream"]
-        )
         peering = self._node.peering
         unreachable = len(self._node.transport.unreachable())
         yield gauge("ringhold_peers_unreachable", "Nodes that this node has no connection to.", unreachable)
         refused = "Requests and streams of callers that do not know the cluster secret."
         yield counter("ringhold_peers_not_authenticated", refused, self._refused_callers.total)
-        for stream, queues in (("requests", peering.requests.queues), ("consensus", peering.raft.queues)):
-            frames.add_metric([stream], queues.frames_sent)
-            aborted.add_metric([stream], queues.slow_peers_disconnected)
-        invalid = CounterMetricFamily(
-            "ringhold_peer_messages_invalid", "Messages of other nodes that broke the protocol.", labels=["peer"]
-        )
-        for peer, count in self._node.refusals.counts().items():
-            invalid.add_metric([peer], count)
-        yield from (frames, aborted, invalid)
+        streams = (("requests", peering.requests.queues), ("consensus", peering.raft.queues))
+        frames = {stream: queues.frames_sent for stream, queues in streams}
+        yield counter("ringhold_peer_frames_sent", "Frames sent to other nodes.", frames, labels=["stream"])
+        too_slow = "Sessions ended because the other node was too slow."
+        aborted = {stream: queues.slow_peers_disconnected for stream, queues in streams}
+        yield counter("ringhold_peer_sessions_aborted", too_slow, aborted, labels=["stream"])
+        invalid = "Messages of other nodes that broke the protocol."
+        yield counter("ringhold_peer_messages_invalid", invalid, self._node.refusals.counts(), labels=["peer"])
 
     def _snapshots(self) -> Iterable[Metric]:
         source, installer = self._node.snapshot_source, self._node.snapshot_installer
@@ -163,18 +148,13 @@ class NodeCollector(Collector):
         yield gauge("ringhold_snapshot_rate_ratio", "Share of the rate limit that snapshots may use now.", ratio)
         recent = "99th percentile of the latency of recent commands; 0 if there are too few."
         yield gauge("ringhold_command_latency_p99_seconds", recent, latency.p99_s(now) or 0)
-        baseline = "The same while no snapshots were copied; 0 if there are too few."
+        baseline = "99th percentile of the latency of commands while no snapshots were copied; 0 if there are too few."
         yield gauge("ringhold_command_latency_baseline_p99_seconds", baseline, latency.baseline_p99_s or 0)
 
     def _gossip(self) -> Iterable[Metric]:
         gossip = self._node.gossip
-        members = GaugeMetricFamily("ringhold_members", "Members by state, including this node.", labels=["state"])
-        counts: dict[str, int] = {}
-        for member in gossip.members():
-            counts[member.state.name] = counts.get(member.state.name, 0) + 1
-        for state, count in sorted(counts.items()):
-            members.add_metric([state], count)
-        yield members
+        states = Counter(sorted(member.state.name for member in gossip.members()))
+        yield gauge("ringhold_members", "Members by state, including this node.", states, labels=["state"])
         totals = gossip.counters
         yield counter("ringhold_gossip_requests", "Gossip requests sent.", totals.requests_sent)
         yield counter("ringhold_gossip_requests_failed", "Gossip requests without a response.", totals.requests_failed)
@@ -199,12 +179,9 @@ class NodeCollector(Collector):
         yield gauge("ringhold_disk_reserve_bytes", "With less space than this, Sets are rejected.", reserve.bytes)
         yield gauge("ringhold_disk_full", "1 while Sets are rejected for lack of space.", int(reserve.is_short))
         groups = self._node.groups
-        blocked = GaugeMetricFamily(
-            "ringhold_leadership_blocked", "1 for each reason not to accept leadership.", labels=["reason"]
-        )
-        for reason in groups.leadership_blockers:
-            blocked.add_metric([reason], 1)
-        yield blocked
+        blocked = "1 for each reason not to accept leadership."
+        blockers = dict.fromkeys(groups.leadership_blockers, 1)
+        yield gauge("ringhold_leadership_blocked", blocked, blockers, labels=["reason"])
         yield gauge("ringhold_sync_running_seconds", "Duration of the current sync so far.", groups.sync_running_s)
         yield gauge("ringhold_sync_max_seconds", "Duration of the longest sync since the start.", groups.sync_s_max)
         yield from self._replica_health()
@@ -215,15 +192,10 @@ class NodeCollector(Collector):
         yield counter("ringhold_batches_synced", "Engine batches synced to disk.", stats.batches_synced)
 
     def _replica_health(self) -> Iterable[Metric]:
-        unhealthy = GaugeMetricFamily(
-            "ringhold_replicas_unhealthy", "Replicas that are being rebuilt and serve no requests.", labels=["status"]
-        )
-        counts = dict.fromkeys(STATUS_NAMES, 0)
-        for replica in self._node.describe().unhealthy_replicas:
-            counts[replica.status] += 1
-        for status, count in counts.items():
-            unhealthy.add_metric([STATUS_NAMES[status]], count)
-        yield unhealthy
+        statuses = Counter(replica.status for replica in self._node.describe().unhealthy_replicas)
+        counts = {name: statuses[status] for status, name in STATUS_NAMES.items()}
+        unhealthy = "Replicas that are being rebuilt and serve no requests."
+        yield gauge("ringhold_replicas_unhealthy", unhealthy, counts, labels=["status"])
         scrubber = self._node.scrubber
         yield counter("ringhold_scrub_read_bytes", "Data read by scrubs.", scrubber.bytes_read)
         yield counter("ringhold_scrub_damage", "Damaged records found by scrubs.", scrubber.damage_found)
@@ -231,12 +203,22 @@ class NodeCollector(Collector):
         yield gauge("ringhold_scrub_age_seconds", age, scrubber.unscrubbed_s)
 
 
-def gauge(name: str, documentation: str, value: float) -> Metric:
-    return GaugeMetricFamily(name, documentation, value=value)
+def family(
+    kind: type[GaugeMetricFamily | CounterMetricFamily],
+    name: str,
+    documentation: str,
+    values: float | Mapping[Any, float],
+    labels: Sequence[str] = (),
+) -> Metric:
+    """With `labels`, `values` has a number for each value of the label, or for each tuple of values of several."""
+    metric = kind(name, documentation, labels=labels)
+    for key, value in values.items() if isinstance(values, Mapping) else [((), values)]:
+        metric.add_metric(key if isinstance(key, tuple) else [key], value)
+    return metric
 
 
-def counter(name: str, documentation: str, value: float) -> Metric:
-    return CounterMetricFamily(name, documentation, value=value)
+gauge = partial(family, GaugeMetricFamily)
+counter = partial(family, CounterMetricFamily)
 
 
 def registry(collector: NodeCollector) -> CollectorRegistry:
