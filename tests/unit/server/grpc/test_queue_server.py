@@ -14,7 +14,7 @@ from ringhold.node.runtime.library_logs import classify
 from ringhold.node.server.grpc.queue_server import CompletionQueueServer
 from ringhold.node.server.grpc.standard_services import add_standard_services
 
-ROOT = Path(__file__).resolve().parents[3]
+ROOT = Path(__file__).resolve().parents[4]
 
 
 async def test_metadata_that_cannot_be_sent() -> None:
