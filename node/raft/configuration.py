@@ -1,6 +1,6 @@
 """The members of a group: which replicas it has, and which of them vote (dissertation, chapter 4)."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
@@ -95,11 +95,6 @@ def encode_replicas(replicas: Iterable[ReplicaDescriptor]) -> list[stored.Member
 
 def decode_replicas(members: Iterable[stored.Member]) -> tuple[ReplicaDescriptor, ...]:
     return tuple(ReplicaDescriptor(each.node_id, each.replica_id, each.loss_generation) for each in members)
-
-
-def initial_configuration(node_ids: Sequence[str]) -> Configuration:
-    """The configuration of a new group: all nodes vote, and the first one should lead."""
-    return Configuration(tuple(ReplicaDescriptor(node_id, 0) for node_id in node_ids))
 
 
 def quorum_value(values: Iterable[float], quorum: int) -> float:

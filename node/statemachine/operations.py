@@ -355,11 +355,6 @@ def encode_operation(kind: int, key: bytes, content: bytes = b"", condition: Con
     return _OPERATION_HEAD.pack(kind, len(key), len(content)) + key + content
 
 
-def kind_of(operation: bytes) -> int:
-    """The kind of an encoded operation, without CONDITIONAL."""
-    return operation[0] & ~CONDITIONAL
-
-
 def key_of(operation: bytes) -> bytes:
     """The key of an encoded operation."""
     _, size, _ = _OPERATION_HEAD.unpack_from(operation)

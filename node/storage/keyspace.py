@@ -41,7 +41,6 @@ class Kind(IntEnum):
 GROUP_KINDS = tuple(kind for kind in Kind if kind is not Kind.NODE)
 """The kinds of rows that belong to a group, in contrast to the node's own records."""
 
-GROUP_MAX = 0xFFFF_FFFF
 PREFIX_BYTES = 5
 END = b"\x00\x01"
 AFTER_END = b"\x00\x02"
@@ -130,11 +129,6 @@ def history_key(group: int, revision: int) -> bytes:
 def split_expiry_key(stored: bytes) -> tuple[int, bytes]:
     """(log time of the expiry, key)."""
     return int.from_bytes(stored[5:13], "big"), stored[13:]
-
-
-def kind_of(stored: bytes) -> Kind:
-    """The kind of a stored key. Raises ValueError if it is unknown."""
-    return Kind(stored[0])
 
 
 def group_of(stored: bytes) -> int:

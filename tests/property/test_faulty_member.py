@@ -14,13 +14,13 @@ from typing import TypeAlias
 import pytest
 from simulation.loop import simulate
 from support.groups_cluster import NODES, GroupsCluster, groups_cluster
+from support.raft_replica import initial_configuration
 from support.rows import set_of
 from support.single_node_groups import propose, rows_of
 from support.virtual_time import eventually, pass_time
 
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
-from ringhold.node.raft.configuration import initial_configuration
 from ringhold.node.raft.log import decode_entry
 from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE, KINDS, SNAPSHOT_OFFER, VOTE, VOTE_RESPONSE
 from ringhold.node.raft.states import LogBounds, ReplicaConfig

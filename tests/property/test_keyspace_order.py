@@ -2,6 +2,7 @@
 
 from hypothesis import given
 from hypothesis import strategies as st
+from support.stored_keys import GROUP_MAX
 
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.keyspace import Bounds, Kind
@@ -11,7 +12,7 @@ tricky = st.lists(
 )
 texts = tricky.map(b"".join) | st.binary(max_size=8) | st.sampled_from([b"", b"\x00" * 4096, b"\xff" * 4096])
 names = st.sampled_from(["a", "a\x00", "a:b", "_idx:", "\x01", "city", "cityé", "\U0010ffff"]) | st.text(max_size=5)
-groups = st.sampled_from([0, 1, 255, 256, keyspace.GROUP_MAX]) | st.integers(0, keyspace.GROUP_MAX)
+groups = st.sampled_from([0, 1, 255, 256, GROUP_MAX]) | st.integers(0, GROUP_MAX)
 numbers = st.integers(0, 3) | st.integers(0, 2**64 - 1)
 
 described = st.one_of(

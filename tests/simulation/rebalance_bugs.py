@@ -5,6 +5,8 @@ from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from typing import Any
 
+from support.stored_keys import kind_of
+
 from ringhold.gossip.core.member import MemberState
 from ringhold.node.gateway.routing.leader_cache import LeaderCache
 from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
@@ -18,7 +20,7 @@ from ringhold.node.replication.membership_change import LedGroup, MembershipChan
 from ringhold.node.replication.write_loop import WriteLoop
 from ringhold.node.snapshots.chunks import SnapshotRows
 from ringhold.node.storage.engine import Row
-from ringhold.node.storage.keyspace import Kind, kind_of
+from ringhold.node.storage.keyspace import Kind
 from ringhold.ring.changes import TopologyChangeRefused, remove
 from ringhold.ring.topology import NodeState, Topology
 

@@ -4,6 +4,8 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
+from support.stored_keys import kind_of
+
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState, ReplicaRecord
 from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.raft.messages import LEADER_KINDS
@@ -18,7 +20,7 @@ from ringhold.node.statemachine.dedupe import DedupeTable
 from ringhold.node.statemachine.operations import ParsedCommand
 from ringhold.node.storage.checksums import HEADER_BYTES
 from ringhold.node.storage.engine import Row, WriteBatch
-from ringhold.node.storage.keyspace import Kind, kind_of, kind_range, row_key
+from ringhold.node.storage.keyspace import Kind, kind_range, row_key
 from ringhold.node.storage.replica_records import GONE, INSTALLING, put_new_replica
 from ringhold.node.storage.sequenced import SequencedEngine
 

@@ -8,6 +8,7 @@ import pytest
 from simulation.clocks import SimulatedClock
 from simulation.loop import simulate, wait_until
 from support.events import ignore
+from support.raft_replica import initial_configuration
 from support.ring_nodes import with_node
 
 from ringhold.api.client._core.retry_state import MutationRetryState
@@ -18,7 +19,6 @@ from ringhold.node.gateway.leader.local_query import LocalQueries
 from ringhold.node.gateway.routing.router import check_anchor
 from ringhold.node.membership.formation import CreateCluster, FormationState, decide, hash_of_seeds
 from ringhold.node.own_records.topology_store import TopologyStore
-from ringhold.node.raft.configuration import initial_configuration
 from ringhold.node.raft.messages import (
     APPEND,
     APPEND_RESPONSE,

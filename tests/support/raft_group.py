@@ -12,10 +12,11 @@ from typing import Any
 from support.raft_disk import GROUP, Disk, StoredReplica, applied_batch, compact_batch, log_batch
 from support.raft_lifecycle import ReplicaLifecycle
 from support.raft_node import Link, Node
+from support.raft_replica import initial_configuration
 from support.raft_safety import SafetyChecker
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
-from ringhold.node.raft.configuration import Configuration, initial_configuration
+from ringhold.node.raft.configuration import Configuration
 from ringhold.node.raft.messages import GONE, Outbound
 from ringhold.node.raft.replica import Replica
 from ringhold.node.raft.states import LogBounds, Ready, ReplicaConfig, Writes

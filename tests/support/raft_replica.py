@@ -7,7 +7,7 @@ from typing import Any
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftKind, RaftMessage
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState, LogEntry
-from ringhold.node.raft.configuration import Configuration, initial_configuration
+from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
 from ringhold.node.raft.log import Entry, EntryUnavailable, Log, new_entry
 from ringhold.node.raft.messages import (
     APPEND,
@@ -20,6 +20,12 @@ from ringhold.node.raft.messages import (
 from ringhold.node.raft.replica import Replica
 from ringhold.node.raft.states import LogBounds, Ready, RecoveredReplica, ReplicaConfig, Writes
 from ringhold.node.raft.support import Support
+
+
+def initial_configuration(node_ids: Sequence[str]) -> Configuration:
+    """The configuration of a new group: all nodes vote, and the first one should lead."""
+    return Configuration(tuple(ReplicaDescriptor(node_id, 0) for node_id in node_ids))
+
 
 THREE = initial_configuration(["n1", "n2", "n3"])
 FIVE = initial_configuration(["n1", "n2", "n3", "n4", "n5"])

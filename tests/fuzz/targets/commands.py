@@ -3,6 +3,7 @@
 from contextlib import suppress
 
 from fuzz.choices import Choices
+from support.stored_keys import kind_of
 
 from ringhold.api.errors import RingholdError
 from ringhold.api.limits import Limits
@@ -33,7 +34,7 @@ from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage.checksums import Damaged, add_checksum, verify_checksum
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import Kind, dedupe_key, kind_of, row_key
+from ringhold.node.storage.keyspace import Kind, dedupe_key, row_key
 from ringhold.node.storage.memory import MemoryEngine
 
 GROUP = 1

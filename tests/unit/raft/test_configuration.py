@@ -1,6 +1,8 @@
 """The members of a group, and which of the configurations in a log are valid."""
 
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor, initial_configuration
+from support.raft_replica import initial_configuration
+
+from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
 from ringhold.node.raft.configuration_log import ConfigurationLog
 
 ONE, TWO, THREE = (initial_configuration(["n1", "n2", "n3"][:count]) for count in (1, 2, 3))

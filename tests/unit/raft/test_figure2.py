@@ -1,8 +1,7 @@
 """The rules in figure 3.1 of the dissertation (figure 2 of the Raft paper), one by one."""
 
-from support.raft_replica import FIVE, entry, harness
+from support.raft_replica import FIVE, entry, harness, initial_configuration
 
-from ringhold.node.raft.configuration import initial_configuration
 from ringhold.node.raft.messages import (
     APPEND,
     APPEND_RESPONSE,

@@ -1,9 +1,8 @@
 """Support and leases: no other leader is elected during a lease (docs/protocols/consensus.md)."""
 
 import pytest
-from support.raft_replica import Harness, harness
+from support.raft_replica import Harness, harness, initial_configuration
 
-from ringhold.node.raft.configuration import initial_configuration
 from ringhold.node.raft.messages import (
     APPEND,
     APPEND_RESPONSE,

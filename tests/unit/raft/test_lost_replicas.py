@@ -1,9 +1,9 @@
 """Lost replicas and their replacement (docs/protocols/consensus.md, "Lost replicas")."""
 
-from support.raft_replica import FIVE, THREE, Harness, entry, harness
+from support.raft_replica import FIVE, THREE, Harness, entry, harness, initial_configuration
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor, initial_configuration
+from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
 from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE, CONFIRM_LEADER, GONE, SNAPSHOT_OFFER
 from ringhold.node.raft.progress import ENTRIES_PER_MESSAGE_MAX
 

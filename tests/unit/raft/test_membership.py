@@ -1,8 +1,8 @@
 """Configurations, replica ids, removed leaders and voters (chapter 4 of the dissertation)."""
 
-from support.raft_replica import FIVE, THREE, entry, harness
+from support.raft_replica import FIVE, THREE, entry, harness, initial_configuration
 
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor, initial_configuration
+from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
 from ringhold.node.raft.messages import (
     APPEND,
     APPEND_RESPONSE,

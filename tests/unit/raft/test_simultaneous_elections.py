@@ -2,10 +2,9 @@
 
 import random
 
-from support.raft_replica import Harness
+from support.raft_replica import Harness, initial_configuration
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState
-from ringhold.node.raft.configuration import initial_configuration
 from ringhold.node.raft.log import Log
 from ringhold.node.raft.messages import Outbound
 from ringhold.node.raft.replica import ELECTION_TIMEOUT_S, Replica

@@ -1,10 +1,10 @@
 """Snapshots (chapter 5 of the dissertation), unhealthy replicas, and the limits of the log."""
 
 import pytest
-from support.raft_replica import FIVE, THREE, Harness, entry, harness, log_of
+from support.raft_replica import FIVE, THREE, Harness, entry, harness, initial_configuration, log_of
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor, initial_configuration
+from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
 from ringhold.node.raft.messages import (
     APPEND,
     APPEND_RESPONSE,

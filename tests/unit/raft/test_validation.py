@@ -1,10 +1,10 @@
 """Messages that no correct member sends are refused before they change anything."""
 
 import pytest
-from support.raft_replica import Harness, entry, harness
+from support.raft_replica import Harness, entry, harness, initial_configuration
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftKind, RaftMessage
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor, initial_configuration
+from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
 from ringhold.node.raft.messages import (
     APPEND,
     APPEND_RESPONSE,

@@ -6,6 +6,7 @@ import pytest
 from simulation.loop import simulate
 from support.rows import set_of
 from support.single_node_groups import leading_groups, propose
+from support.stored_keys import kind_of
 from support.virtual_time import run_ready_tasks, virtual_time
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
@@ -89,9 +90,7 @@ class SizingEngine(MemoryEngine):
         self.appended: list[int] = []
 
     def write(self, batch: WriteBatch) -> None:
-        logged = (
-            len(value or b"") for key, value in batch.changes.items() if keyspace.kind_of(key) is keyspace.Kind.LOG
-        )
+        logged = (len(value or b"") for key, value in batch.changes.items() if kind_of(key) is keyspace.Kind.LOG)
         self.appended.append(sum(logged))
         super().write(batch)
 

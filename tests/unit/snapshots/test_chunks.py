@@ -5,10 +5,10 @@ from collections.abc import Callable, Sequence
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.raft_replica import initial_configuration
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, StoredRow
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.node.raft.configuration import initial_configuration
 from ringhold.node.snapshots import chunks
 from ringhold.node.snapshots.chunks import (
     InvalidChunk,

@@ -3,6 +3,7 @@
 import doctest
 
 import pytest
+from support.stored_keys import GROUP_MAX
 
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import Damaged, add_checksum, verify_checksum
@@ -43,7 +44,7 @@ def test_numbers_of_kinds() -> None:
 
 def test_range_of_highest_group_and_kind() -> None:
     """The range is correct for the highest numbers."""
-    assert keyspace.kind_range(Kind.ROW, keyspace.GROUP_MAX) == Bounds(b"\x05\xff\xff\xff\xff", b"\x06\x00\x00\x00\x00")
+    assert keyspace.kind_range(Kind.ROW, GROUP_MAX) == Bounds(b"\x05\xff\xff\xff\xff", b"\x06\x00\x00\x00\x00")
 
 
 def test_split_pair_without_end() -> None:
@@ -56,13 +57,6 @@ def test_split_pair_without_end() -> None:
     ):
         with pytest.raises(ValueError, match="without an end"):
             keyspace.split_pair(encoded)
-
-
-def test_unknown_kind() -> None:
-    """A key with an unknown first byte is rejected."""
-    assert keyspace.kind_of(keyspace.state_key(1)) is Kind.STATE
-    with pytest.raises(ValueError, match="11"):
-        keyspace.kind_of(b"\x0b")
 
 
 def test_envelope_round_trip() -> None:

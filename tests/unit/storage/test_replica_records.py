@@ -1,6 +1,7 @@
 """The records of replicas, including lost and damaged ones."""
 
 from support.rows import DictEngine
+from support.stored_keys import GROUP_MAX
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, ReplicaRecord
 from ringhold.node.storage import keyspace
@@ -28,7 +29,7 @@ def rows_of(batch: WriteBatch) -> DictEngine:
 def test_hosted_groups() -> None:
     """They are ascending, without destroyed replicas, and include the highest possible group."""
     batch = WriteBatch()
-    groups = [0, 1, 7, 2_000, *range(3_000, 6_000), keyspace.GROUP_MAX]
+    groups = [0, 1, 7, 2_000, *range(3_000, 6_000), GROUP_MAX]
     for group in reversed(groups):
         put_initial_replica(batch, group, GroupState())
     put_replica_record(batch, 2, ReplicaRecord(status=GONE, replica_id=4))
