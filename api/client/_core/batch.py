@@ -50,11 +50,14 @@ class BatchCall(Call[list[OperationResult]]):
         return super().start(now) if self._requests else Finish([])
 
     def _attempt(self, now: float) -> Effect[list[OperationResult]]:
+        routing = self._context.routing
         if not self._groups:
-            routing = self._context.routing
             partitions = self._partitions or [routing.partition_of(key) for key in self._keys]
             self._groups = group_operations(self._operations, self._keys, partitions, self._request_id)
-        without_anchor = self._groups_without_anchor(now)
+        for group in self._groups:
+            if isinstance(group.retries, MutationRetryState) and group.retries.anchor is None:
+                group.retries.anchor = routing.log_time_ms(group.partition, now)
+        without_anchor = [group for group in self._groups if group.needs_anchor and not group.is_complete]
         if without_anchor and not self._has_requested_anchors:
             # The response to a Get carries the log time of the partition, so one key of each group is read.
             self._has_requested_anchors, self._sent = True, without_anchor
@@ -65,13 +68,6 @@ class BatchCall(Call[list[OperationResult]]):
         return self._send_operations(now)
 
     # Anchors
-
-    def _groups_without_anchor(self, now: float) -> list[RetryGroup]:
-        """The incomplete groups that need an anchor, after the known log times have been used."""
-        for group in self._groups:
-            if isinstance(group.retries, MutationRetryState) and group.retries.anchor is None:
-                group.retries.anchor = self._context.routing.log_time_ms(group.partition, now)
-        return [group for group in self._groups if group.needs_anchor and not group.is_complete]
 
     def _handle_anchors(self, response: kv_pb2.BatchResponse, now: float) -> Effect[list[OperationResult]]:
         # A group that still has no anchor is left out of the next attempt, and requests one again after it.
@@ -115,14 +111,11 @@ class BatchCall(Call[list[OperationResult]]):
                 for mutation in [self._requests[position] for position in group.positions]:
                     assert not isinstance(mutation, kv_pb2.GetRequest)
                     mutation.anchor = group.retries.anchor
-        return self._send(self._request_to_send(), now, self._handle_response, self._handle_error)
-
-    def _request_to_send(self) -> kv_pb2.BatchRequest:
-        """The whole request, or a copy with the operations that are sent again."""
-        if len(self._sent) == len(self._groups):
-            return self._request
-        operations = [self._request.operations[position] for position in self._sent_positions()]
-        return kv_pb2.BatchRequest(operations=operations, request_id=self._request_id)
+        request = self._request
+        if len(self._sent) < len(self._groups):  # only a retry pays for a copy
+            operations = [request.operations[position] for position in self._sent_positions()]
+            request = kv_pb2.BatchRequest(operations=operations, request_id=self._request_id)
+        return self._send(request, now, self._handle_response, self._handle_error)
 
     def _sent_positions(self) -> list[int]:
         return sorted(position for group in self._sent for position in group.positions)
@@ -136,16 +129,12 @@ class BatchCall(Call[list[OperationResult]]):
         received = dict(zip(positions, response.results, strict=True))
         errors = [group.record_results(self._results_of(group, received, now)) for group in self._sent]
         failures = [error for error in errors if error is not None]
-        if len(failures) == len(errors):
-            self._observe_failure(failures[0], now)
+        if len(failures) == len(errors):  # the endpoint has completed nothing, so it may be the cause
+            if failures[0].reason in ENDPOINT_FAILURES:
+                self._context.routing.mark_unreachable(self._address, now)
+            else:
+                self._context.routing.observe_error(None, self._address, failures[0], now)
         return self._finish_or_retry(failures[0] if failures else None, now)
-
-    def _observe_failure(self, error: RingholdError, now: float) -> None:
-        """Records that the endpoint answered, but completed nothing."""
-        if error.reason in ENDPOINT_FAILURES:
-            self._context.routing.mark_unreachable(self._address, now)
-        else:
-            self._context.routing.observe_error(None, self._address, error, now)
 
     def _results_of(
         self, group: RetryGroup, received: Mapping[int, kv_pb2.OperationResult], now: float

@@ -163,7 +163,11 @@ class Call(ABC, Generic[Result]):
     def handle(self, event: Event, now: float) -> Effect[Result]:
         """Returns the next effect, given the event that followed the previous one."""
         if isinstance(event, SleepEnded):
-            return self._retry_within_budget(now) if self._is_refused else self._next_step(now)
+            if self._is_refused and self._is_out_of_budget(now):
+                return self._on_deadline()
+            if self._is_refused and not self._context.retry_budget.take_retry(now):
+                return self._pause(0, now)
+            return self._next_step(now)
         on_response, on_error = self._on_response, self._on_error
         del self._on_response, self._on_error  # a reference cycle would keep the request until a garbage collection
         match event:
@@ -211,9 +215,7 @@ class Call(ABC, Generic[Result]):
 
     def _request_topology(self, now: float, timeout_s: float, address: str | None = None) -> SendRequest:
         """Requests the topology from an endpoint: the given one, or the best one."""
-        send = self._send(
-            TopologyRequest(), now, self._on_topology, self._on_topology_error, attempt_timeout_s=timeout_s
-        )
+        send = self._send(TopologyRequest(), now, self._on_topology, self._on_topology_error, timeout_s)
         if address is not None:
             send.address = self._address = address
         return send
@@ -239,7 +241,6 @@ class Call(ABC, Generic[Result]):
         now: float,
         on_response: Callable[[Any, float], Effect[Result]],
         on_error: Callable[[RingholdError, float], Effect[Result]],
-        *,
         attempt_timeout_s: float | None = None,
     ) -> SendRequest:
         self._on_response, self._on_error, self._kind = on_response, on_error, type(request)
@@ -289,11 +290,6 @@ class Call(ABC, Generic[Result]):
             return self._on_deadline()
         self._attempt_timeout_s = min(2 * self._attempt_timeout_s, self._timeout_s)
         return self._pause(retry_after_ms, now)
-
-    def _retry_within_budget(self, now: float) -> Effect[Result]:
-        if self._is_out_of_budget(now):
-            return self._on_deadline()
-        return self._next_step(now) if self._context.retry_budget.take_retry(now) else self._pause(0, now)
 
     def _is_out_of_budget(self, now: float) -> bool:
         """A call that has met another failure goes on, because it may have lost a node, or have an unknown outcome."""
