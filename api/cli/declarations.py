@@ -64,11 +64,10 @@ def with_option_groups(command: Callable[..., None]) -> Callable[..., None]:
     groups = {name: each.annotation for name, each in own.items() if hasattr(each.annotation, "_fields")}
     if not groups:
         return command
-    fields = {name: [each for each in fields_of(kind) if each.name != "shell_client"] for name, kind in groups.items()}
 
     def run(ctx: Any, **given: Any) -> None:
         for name, kind in groups.items():
-            values = {each.name: given.pop(each.name) for each in fields[name]}
+            values = {each.name: given.pop(each.name) for each in fields_of(kind)}
             if kind is ClientOptions and ctx.obj is not None:
                 typed = [each for each in values if ctx.get_parameter_source(each).name == "COMMANDLINE"]
                 given[name] = ctx.obj.in_shell({each: values[each] for each in typed})
@@ -77,13 +76,14 @@ def with_option_groups(command: Callable[..., None]) -> Callable[..., None]:
         command(**given)
 
     shown = sorted(own.values(), key=lambda each: each.annotation is ClientOptions)
-    options = [field for each in shown for field in fields.get(each.name, [each])]
+    options = [field for each in shown for field in (fields_of(each.annotation) if each.name in groups else [each])]
     return with_signature(run, command, [*options, inspect.Parameter("ctx", BY_NAME, annotation=typer.Context)])
 
 
 @cache
 def fields_of(group: type) -> list[inspect.Parameter]:
-    return list(inspect.signature(group).parameters.values())
+    fields = inspect.signature(group).parameters.values()
+    return [each.replace(kind=BY_NAME) for each in fields if each.name != "shell_client"]
 
 
 def with_shared_options(callback: Callable[..., None], names: Iterable[str] = SHARED_OPTIONS) -> Callable[..., None]:
@@ -103,7 +103,7 @@ def with_shared_options(callback: Callable[..., None], names: Iterable[str] = SH
 def with_signature(run: Function, command: object, options: list[inspect.Parameter]) -> Function:
     """Make Typer see `run` as a command with these options and the help text of `command`."""
     run.__doc__ = command.__doc__
-    run.__signature__ = inspect.Signature([each.replace(kind=BY_NAME) for each in options])  # type: ignore[attr-defined]
+    run.__signature__ = inspect.Signature(options)  # type: ignore[attr-defined]
     run.__annotations__ = {each.name: each.annotation for each in options}
     return run
 
