@@ -26,8 +26,8 @@ from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.gossip.config import local
 from ringhold.gossip.ports import FakeGossipTransport, RequestHandler
 from ringhold.node.config import REPLICATION_FACTOR_DEFAULT
+from ringhold.node.context import NodeSettings
 from ringhold.node.datadir.disk_space import FakeDevice
-from ringhold.node.membership.identity import NodeSettings
 from ringhold.node.node import NodeParts, RunningNode
 from ringhold.node.peers.dial_log import DialLog
 from ringhold.node.peers.incarnations import Incarnations
@@ -405,7 +405,7 @@ def create_node(
         on_request_error=lambda request, error: failures.append(error),
     )
     node = RunningNode(settings, parts)
-    exchange_handlers[settings.node.http_address] = node.handle_exchange
+    exchange_handlers[settings.node.http_address] = node.membership.handle_exchange
     return node
 
 

@@ -8,10 +8,11 @@ from typing import NamedTuple
 from ... import __version__
 from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, ScrubState, UnreachablePeer
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
-from ..membership.identity import NodeSettings
+from ..context import NodeSettings
 from ..own_records.topology_store import TopologyStore
 from ..peers.transport import Transport
 from ..replication.groups import Groups
+from ..replication.replication import Replication
 from ..scrub.scrubber import Scrubber
 from ..statemachine.records import RecordStateMachine
 from .status import find_unhealthy_replicas
@@ -42,7 +43,7 @@ class ConnectionSecurity:
 def describe_node(
     *,
     settings: NodeSettings,
-    groups: Groups,
+    replication: Replication,
     topology_store: TopologyStore,
     scrubber: Scrubber,
     transport: Transport,
@@ -50,6 +51,7 @@ def describe_node(
     security: ConnectionSecurity,
 ) -> DescribeReply:
     """The groups, load and health of this node. `keys` and `bytes` count the partitions that it leads."""
+    groups = replication.groups
     led = groups.led_groups
     states = [groups.state_machine(group).state for group in led if group != SYSTEM_GROUP]
     topology, fullest = topology_store.current, find_fullest_table(groups, led)
@@ -65,8 +67,8 @@ def describe_node(
         feature_level_max=settings.feature_level_max,
         uptime_s=uptime_s,
         topology_epoch=topology.epoch if topology else 0,
-        leadership_blockers=groups.leadership_blockers,
-        unhealthy_replicas=find_unhealthy_replicas(groups.replica_set.records, topology, settings.node.id),
+        leadership_blockers=replication.transfers.leadership_blockers,
+        unhealthy_replicas=find_unhealthy_replicas(replication.replica_set.records, topology, settings.node.id),
         scrub=ScrubState(
             age_s=scrubber.last_pass_age_s,
             bytes=scrubber.bytes_read,

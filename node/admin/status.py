@@ -38,22 +38,12 @@ HEALTH = {
 class DescriptionCollector:
     """Collects the descriptions that all nodes give of themselves. `describe` returns that of this node."""
 
-    def __init__(
-        self,
-        *,
-        node_id: str,
-        describe: Callable[[], DescribeReply],
-        router: Router,
-        leader_cache: LeaderCache,
-        clock: Clock,
-        timeout_factor: float = 1.0,
-    ) -> None:
-        self._node_id = node_id
+    def __init__(self, *, describe: Callable[[], DescribeReply], router: Router, timeout_factor: float = 1.0) -> None:
         self._timeout_factor = timeout_factor
         self._describe = describe
         self._router = router
-        self._leader_cache = leader_cache
-        self._clock = clock
+        self._leader_cache = router.leader_cache
+        self._clock = router.clock
 
     async def collect(self, topology: Topology, wait_s: float, deadline: float) -> dict[str, DescribeReply]:
         """The description of each node that answers in time, by node id. Also updates the leader cache from them."""

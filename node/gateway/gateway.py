@@ -20,7 +20,10 @@ from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..peers.exchange import Exchange
 from ..replication.groups import Groups
+from ..replication.liveness import Liveness
 from ..replication.pending import Applied
+from ..replication.proposals import Proposals
+from ..replication.replicas import ReplicaSet
 from ..runtime.clock import Clock
 from ..runtime.supervisor import Supervisor
 from ..statemachine.encoding import Outcome, Verdict, decode_row
@@ -58,8 +61,10 @@ REQUEST_OUTCOMES: Mapping[Verdict, kv_pb2.RequestOutcome] = {
 class GatewayHost:
     """What a gateway needs of its node. `topology` returns the newest one."""
 
-    node_id: str
     groups: Groups
+    proposals: Proposals
+    replica_set: ReplicaSet
+    liveness: Liveness
     engine: Engine
     exchange: Exchange
     topology: Callable[[], Topology]
@@ -68,6 +73,7 @@ class GatewayHost:
     supervisor: Supervisor
     clock: Clock
     rng: random.Random
+    timeout_factor: float = 1.0
 
 
 class Gateway:
@@ -79,13 +85,29 @@ class Gateway:
     def __init__(self, host: GatewayHost) -> None:
         groups, limits, clock, rng = host.groups, host.limits, host.clock, host.rng
         self._topology, self._limits, self._rng = host.topology, limits, rng
-        self.local_queries = LocalQueries(groups)
-        history = LocalHistory(
-            groups=groups, local_queries=self.local_queries, engine=host.engine, clock=clock, topology=host.topology
+        self.local_queries = LocalQueries(
+            groups=groups, replica_set=host.replica_set, timeout_factor=host.timeout_factor
         )
-        self.leader = LeaderService(groups=groups, queries=self.local_queries, history=history, limits=limits)
+        history = LocalHistory(
+            groups=groups,
+            proposals=host.proposals,
+            replica_set=host.replica_set,
+            local_queries=self.local_queries,
+            engine=host.engine,
+            clock=clock,
+            topology=host.topology,
+        )
+        self.leader = LeaderService(
+            groups=groups, proposals=host.proposals, queries=self.local_queries, history=history, limits=limits
+        )
         self.router = router = Router(
-            node_id=host.node_id, groups=groups, exchange=host.exchange, retries=host.retries, clock=clock, rng=rng
+            groups=groups,
+            proposals=host.proposals,
+            liveness=host.liveness,
+            exchange=host.exchange,
+            retries=host.retries,
+            clock=clock,
+            rng=rng,
         )
         self.leader_cache = router.leader_cache
         self._batch_room = GatheringRoom(limits.gathered_bytes_max)

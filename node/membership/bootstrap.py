@@ -12,6 +12,7 @@ from ...gossip.core.wire import WireError, decode
 from ...gossip.ports import GossipRequestFailed, GossipTransport, OtherCluster
 from ...ring.placement import initial_topology
 from ...ring.topology import TOPOLOGY_BYTES_MAX, InvalidTopology, NodeState, Topology
+from ..context import NodeSettings
 from ..own_records.topology_store import TopologyStore
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
@@ -25,7 +26,7 @@ from .formation import (
     decide,
     decide_after_engine_loss,
 )
-from .identity import NodeSettings, formation_state
+from .identity import formation_state
 
 REQUEST_TIMEOUT_S = 0.5
 RETRY_S_MIN = 0.03

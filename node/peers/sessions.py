@@ -1,12 +1,13 @@
 """The sessions of this node with its peers: requests and Raft messages over one transport."""
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
-from .exchange import Exchange, RequestServer
-from .links import Links
-from .raft_exchange import HeartbeatRider, RaftExchange, RaftReceiver
+from ..context import NodeContext
+from .exchange import Exchange, ExchangeConfig, RequestServer
+from .links import LinkChanged, Links
+from .raft_exchange import HeartbeatRider, RaftExchange, RaftExchangeConfig, RaftReceiver
 from .transport import PeerAddress, PeerHandlers, SnapshotServer, Transport
 
 FLUSH_S_MAX = 1.0
@@ -59,3 +60,14 @@ class PeerSessions:
             self.requests.session_ended(request_queue.session)
         for raft_queue in self.raft.queues.all():
             self.raft.session_ended(raft_queue.session)
+
+
+def peer_sessions(context: NodeContext, transport: Transport, publish: Callable[[LinkChanged], None]) -> PeerSessions:
+    """Build the links and both exchanges over a transport. They begin when `start` says who handles what arrives."""
+    supervisor, memory = context.supervisor, context.settings.memory
+    links = Links(clock=context.clock, publish=publish, timeout_factor=context.settings.timeout_factor)
+    raft_queues = RaftExchangeConfig(unsent_bytes_max=memory.unsent_raft_bytes)
+    raft = RaftExchange(heartbeat_transport=transport, links=links, supervisor=supervisor, config=raft_queues)
+    reply_queues = ExchangeConfig(unsent_reply_bytes_max=memory.unsent_reply_bytes)
+    requests = Exchange(links=links, supervisor=supervisor, config=reply_queues)
+    return PeerSessions(transport=transport, requests=requests, raft=raft, links=links)

@@ -12,10 +12,10 @@ from ...gossip.http import HttpGossipTransport
 from ...ring.node import NodeDescriptor
 from ..admin.node_description import ConnectionSecurity
 from ..config import NodeConfig
+from ..context import NodeSettings
 from ..datadir.disk_space import FolderDevice
 from ..datadir.folder import Identity
 from ..logs import event_log, get_logger
-from ..membership.identity import NodeSettings
 from ..node import NodeParts, RunningNode
 from ..peers.authentication import Authenticator
 from ..peers.dial_log import DialLog

@@ -120,10 +120,10 @@ async def start_servers(
     )
     backends = Backends(
         gateway=node.gateway,
-        status=node.cluster_status,
-        explainer=node.key_explainer,
-        admin=node.admin_commands,
-        access=node.access_commands,
+        status=node.administration.status,
+        explainer=node.administration.key_explainer,
+        admin=node.rebalancing.admin_commands,
+        access=node.administration.access_commands,
         scrubs=scrubs,
         secrets=checks.secrets,
     )
@@ -136,7 +136,7 @@ async def start_servers(
         supervisor=node.supervisor,
         access=access,
     )
-    transport = node.transport
+    transport = node.peering.transport
     assert isinstance(transport, NetworkTransport)
     server.add_generic_rpc_handlers((*client_services(dispatcher), transport.service()))
     await server.start()

@@ -60,7 +60,7 @@ def make_shutdown(
     return Shutdown(
         signals=signals,
         policy=stop_policy(config, clock),
-        decommission=node.decommission,
+        decommission=node.rebalancing.decommission,
         clock=clock,
         supervisor=node.supervisor,
         warn=event_log(logger.warning),

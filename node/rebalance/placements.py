@@ -16,8 +16,8 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     PlacementReply,
 )
 from ..own_records.topology_store import TopologyStore
-from ..replication.groups import Groups
-from ..replication.membership_change import LedGroup, MembershipChangeRefused
+from ..replication.membership_change import LedGroup, MembershipChangeRefused, MembershipChanges
+from ..replication.replicas import ReplicaSet
 from ..snapshots.installer import InstallCounts
 from .steps import Placement
 
@@ -25,8 +25,16 @@ from .steps import Placement
 class PlacementService:
     """Answers requests about the groups of this node."""
 
-    def __init__(self, *, groups: Groups, topology_store: TopologyStore, installs: InstallCounts) -> None:
-        self._groups = groups
+    def __init__(
+        self,
+        *,
+        replica_set: ReplicaSet,
+        changes: MembershipChanges,
+        topology_store: TopologyStore,
+        installs: InstallCounts,
+    ) -> None:
+        self._replica_set = replica_set
+        self._changes = changes
         self._store = topology_store
         self._installs = installs
 
@@ -35,7 +43,7 @@ class PlacementService:
         topology = self._store.topology
         reply = PlacementReply(epoch=topology.epoch)
         settled, unsettled = [], []
-        for led in self._groups.membership_changes.led_groups():
+        for led in self._changes.led_groups():
             voters = led.configuration.voting_nodes
             is_settled = led.is_committed and not led.configuration.learners
             if is_settled and set(voters) == set(topology.targets_of(led.group)):
@@ -45,7 +53,7 @@ class PlacementService:
         reply.settled_groups.extend(settled)
         reply.unsettled_groups.extend(map(encode_placement, unsettled))
         groups = [*settled, *(led.group for led in unsettled)]
-        reply.bytes.extend(self._groups.state_machine(group).state.bytes for group in groups)
+        reply.bytes.extend(map(self._replica_set.stored_bytes, groups))
         running = self._installs.running.values()
         reply.installing.extend(InstallState(group=each.group, bytes=each.bytes) for each in running)
         return reply
@@ -55,19 +63,18 @@ class PlacementService:
         epoch = self._store.topology.epoch
         if request.epoch != epoch:
             return ChangeReplicasReply(message=f"this node has topology epoch {epoch}, not {request.epoch}")
-        changes = self._groups.membership_changes
         try:
             if request.add:
-                changes.add_learner(request.group, request.add, request.configuration_index)
+                self._changes.add_learner(request.group, request.add, request.configuration_index)
             else:
-                changes.remove_member(request.group, request.remove, request.configuration_index)
+                self._changes.remove_member(request.group, request.remove, request.configuration_index)
         except MembershipChangeRefused as refusal:
             return ChangeReplicasReply(message=str(refusal))
         return ChangeReplicasReply(is_appended=True)
 
     def check_membership(self, request: MembershipRequest) -> MembershipReply:
         """Whether this node has applied a configuration that removed the replica."""
-        index = self._groups.membership_changes.removal_index(request.group, request.node_id, request.replica_id)
+        index = self._changes.removal_index(request.group, request.node_id, request.replica_id)
         return MembershipReply(is_removed=index > 0, configuration_index=index)
 
 

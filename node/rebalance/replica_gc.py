@@ -12,7 +12,7 @@ from ...ring.topology import NodeState
 from ..gateway.routing.failures import PEER_ERRORS
 from ..gateway.routing.router import Router
 from ..own_records.topology_store import TopologyStore
-from ..replication.groups import Groups
+from ..replication.replicas import ReplicaSet
 from ..runtime.clock import Clock
 
 CHECK_INTERVAL_S = 1.0
@@ -28,10 +28,10 @@ class ReplicaGarbageCollector:
     """Checks all replicas of this node periodically."""
 
     def __init__(
-        self, *, node_id: str, groups: Groups, topology_store: TopologyStore, router: Router, clock: Clock
+        self, *, node_id: str, replica_set: ReplicaSet, topology_store: TopologyStore, router: Router, clock: Clock
     ) -> None:
         self._node_id = node_id
-        self._groups = groups
+        self._replica_set = replica_set
         self._store = topology_store
         self._router = router
         self._clock = clock
@@ -42,7 +42,7 @@ class ReplicaGarbageCollector:
         """Run checks until cancelled."""
         while True:
             await self._clock.sleep(CHECK_INTERVAL_S)
-            suspects = filter(self._may_be_orphaned, self._groups.group_ids)
+            suspects = filter(self._may_be_orphaned, list(self._replica_set.replicas))
             self._suspect_checks = {group: self._suspect_checks.get(group, 0) + 1 for group in suspects}
             due = [group for group, checks in self._suspect_checks.items() if checks >= CHECKS_BEFORE_QUERY]
             for group in due[:QUERIES_PER_CHECK_MAX]:
@@ -52,11 +52,11 @@ class ReplicaGarbageCollector:
     def _may_be_orphaned(self, group: int) -> bool:
         """Whether this node is not a target of the group, or its replica knows no leader."""
         is_target = self._node_id in self._store.topology.targets_of(group)
-        return not is_target or self._groups.leader_hint(group)[0] is None
+        return not is_target or self._replica_set.leader(group) is None
 
     async def _query_membership(self, group: int) -> None:
         """Destroy the replica of the group if one of the possible members confirms that it was removed."""
-        replica_id = self._groups.replica_set.replica_id(group)
+        replica_id = self._replica_set.replica_id(group)
         for node_id in self._possible_members(group):
             if replica_id is None:
                 return
@@ -67,8 +67,8 @@ class ReplicaGarbageCollector:
                 continue
             index = reply.membership.configuration_index
             is_removed = reply.membership.is_removed and index > replica_id
-            if is_removed and self._groups.replica_set.replica_id(group) == replica_id:
-                self._groups.replica_set.destroy_replica(group, f"removed by the configuration at index {index}")
+            if is_removed and self._replica_set.replica_id(group) == replica_id:
+                self._replica_set.destroy_replica(group, f"removed by the configuration at index {index}")
                 return
 
     def _possible_members(self, group: int) -> Iterator[str]:

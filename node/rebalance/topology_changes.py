@@ -17,6 +17,7 @@ from ...ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
 from ..own_records.topology_store import TopologyStore
 from ..replication.groups import Groups
 from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
+from ..replication.proposals import Proposals
 from ..statemachine.topology import TopologyOutcome, TopologyStateMachine, TopologyVerdict, encode_change
 
 PROPOSAL_S_MAX = 5.0
@@ -55,8 +56,11 @@ def errors_for_clients() -> Iterator[None]:
 class TopologyChanges:
     """Reads the topology from this node's replica of the system group, and commits changes to it."""
 
-    def __init__(self, *, groups: Groups, store: TopologyStore, run_in_thread: RunInThread) -> None:
+    def __init__(
+        self, *, groups: Groups, proposals: Proposals, store: TopologyStore, run_in_thread: RunInThread
+    ) -> None:
         self._groups = groups
+        self._proposals = proposals
         self._store = store
         self._run_in_thread = run_in_thread
         self._commit_lock = asyncio.Lock()
@@ -64,7 +68,7 @@ class TopologyChanges:
     @property
     def topology(self) -> Topology | None:
         """The topology after the last applied command; None if this node has no healthy replica of the system group."""
-        if not self._groups.replica_set.is_healthy(SYSTEM_GROUP):
+        if not self._groups.is_healthy(SYSTEM_GROUP):
             return None
         state_machine = self._groups.state_machine(SYSTEM_GROUP)
         assert isinstance(state_machine, TopologyStateMachine)
@@ -90,8 +94,8 @@ class TopologyChanges:
         """Commit `change(topology)`, adopt it on this node, and return the topologies before and after.
 
         If `change` returns its argument, nothing is committed. `change` may be called more than once, each time with a
-        newer topology. Raises what `change` raises, InvalidTopology, NotLeader, and what `Groups.propose` raises. After
-        LeadershipLost and TimeoutError the outcome is unknown; the caller can repeat the call safely.
+        newer topology. Raises what `change` raises, InvalidTopology, NotLeader, and what `Proposals.propose` raises.
+        After LeadershipLost and TimeoutError the outcome is unknown; the caller can repeat the call safely.
         """
         async with self._commit_lock:
             while True:
@@ -122,5 +126,5 @@ class TopologyChanges:
     async def _propose(self, change: TopologyChange) -> TopologyOutcome:
         anchor_ms = self._groups.log_time_ms(SYSTEM_GROUP)
         async with asyncio.timeout(PROPOSAL_S_MAX):
-            applied = await self._groups.propose(SYSTEM_GROUP, encode_change(change), anchor_ms)
+            applied = await self._proposals.propose(SYSTEM_GROUP, encode_change(change), anchor_ms)
         return TopologyOutcome.decode(applied.outcome)

@@ -5,7 +5,7 @@ records that have expired by then. So a record that a client has renewed in the 
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -13,13 +13,13 @@ from math import inf
 from ...api.commands import MUTATIONS_PER_COMMAND_MAX
 from ...api.errors import Overloaded, Unavailable
 from ..raft.replica import Replica
-from ..runtime.clock import Clock
 from ..statemachine.contract import StateMachine
-from ..statemachine.expiry import ReadTime
 from ..statemachine.operations import CHECK, Command, encode_operation
 from ..statemachine.records import RecordStateMachine
 from ..storage.engine import Engine
 from .pending import AnchorOutOfRange, Applied, PendingCommand
+from .proposals import Proposals
+from .replicas import ReplicaSet
 
 ROUND_INTERVAL_S = 0.25
 """How late the records of an idle group expire. Lowering it causes more and smaller log entries."""
@@ -43,22 +43,13 @@ The groups of a node do this in the same round, and share one sync.
 
 
 class RecordExpiry:
-    """The records with a TTL in all groups of a node. `propose` is `Groups.propose`."""
+    """The records with a TTL in all groups of a node."""
 
-    def __init__(
-        self,
-        *,
-        engine: Engine,
-        clock: Clock,
-        replicas: Mapping[int, Replica[PendingCommand]],
-        state_machines: Mapping[int, StateMachine],
-        propose: Callable[..., "asyncio.Future[Applied]"],
-    ) -> None:
+    def __init__(self, *, engine: Engine, replica_set: ReplicaSet, proposals: Proposals) -> None:
         self._engine = engine
-        self._clock = clock
-        self._replicas = replicas
-        self._state_machines = state_machines
-        self._propose = propose
+        self._replicas = replica_set.replicas
+        self._state_machines = replica_set.state_machines
+        self._proposals = proposals
         self._round_at = self._time_entries_at = -inf
         self._credit = KEYS_PER_ROUND_MAX
         """The number of keys that may be removed now (a token bucket)."""
@@ -68,22 +59,13 @@ class RecordExpiry:
         self._pending: dict[int, int] = {}
         """The groups of the commands that have no outcome yet, by number."""
 
-    def read_times(self, groups: Iterable[int]) -> dict[int, ReadTime]:
-        """The log times of a view that is opened now, for those of the groups that have records with a TTL."""
-        times: dict[int, ReadTime] = {}
-        for group, machine in self._expiring(groups):
-            applied_ms = machine.state.log_time_ms
-            expired = machine.expiry_index.due_keys(self._engine, applied_ms, 1)
-            times[group] = ReadTime(applied_ms, self._replicas[group].log_time_ms(self._clock.now()), bool(expired))
-        return times
-
     def tick(self, now: float, pending_commands: int) -> None:
         """Propose the removal of records that are due, if it is time for a round. `pending_commands` are the node's."""
         self._credit += KEYS_PER_TICK_BUSY if pending_commands > len(self._pending) else KEYS_PER_TICK_IDLE
         if now < self._round_at:
             return
         busy, led = set(self._pending.values()), []
-        for group, machine in self._expiring(self._replicas):
+        for group, machine in expiring(self._state_machines, self._replicas):
             attached = machine.expiry_index.take_attached()
             if self._replicas[group].has_applied_current_term:
                 self._credit += attached
@@ -106,14 +88,6 @@ class RecordExpiry:
         may_remove_more = (busy or not self._credit) and allowed >= KEYS_PER_TICK_IDLE
         self._round_at = now if may_remove_more else now + ROUND_INTERVAL_S
 
-    def _expiring(self, groups: Iterable[int]) -> list[tuple[int, RecordStateMachine]]:
-        machines = self._state_machines
-        return [
-            (group, machine)
-            for group in groups
-            if isinstance(machine := machines.get(group), RecordStateMachine) and machine.state.expiring_keys
-        ]
-
     def _propose_removal(self, replica: Replica[PendingCommand], keys: Sequence[bytes], log_time_ms: int) -> None:
         """Without keys, one command only advances the log time."""
         for start in range(0, len(keys) or 1, MUTATIONS_PER_COMMAND_MAX):
@@ -122,10 +96,19 @@ class RecordExpiry:
             if keys:
                 self._last_command[replica.group] = number
             command = Command(b"expiry/%d/%d" % (replica.term, number), log_time_ms, b"".join(checks))
-            outcome = self._propose(replica.group, command.encode(), log_time_ms, len(checks) or 1)
+            outcome = self._proposals.propose(replica.group, command.encode(), log_time_ms, len(checks) or 1)
             self._pending[number] = replica.group
             outcome.add_done_callback(partial(self._end_command, number))
 
     def _end_command(self, number: int, outcome: "asyncio.Future[Applied]") -> None:
         del self._pending[number]
         outcome.exception()  # the leadership may be lost: then the next leader finds the same keys
+
+
+def expiring(machines: Mapping[int, StateMachine], groups: Iterable[int]) -> list[tuple[int, RecordStateMachine]]:
+    """Those of the groups that have records with a TTL, each with its state machine."""
+    return [
+        (group, machine)
+        for group in groups
+        if isinstance(machine := machines.get(group), RecordStateMachine) and machine.state.expiring_keys
+    ]

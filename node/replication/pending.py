@@ -114,8 +114,10 @@ class CommandAdmission:
         self.refused = 0
         self.dropped = 0
         self._backlog_limit = BacklogLimit(BACKLOG_BYTES_MIN)
-        self.idle = asyncio.Event()
-        self.idle.set()
+        self.is_closed = False
+        """Whether new commands are rejected, because the node stops."""
+        self._idle = asyncio.Event()
+        self._idle.set()
         self._commands_max = commands_max
         self._bytes_max = bytes_max
         self._pending: dict[CommandId, PendingCommand] = {}
@@ -142,11 +144,21 @@ class CommandAdmission:
             raise Overloaded(Reason.OVERLOADED, "too many commands wait for their commit", {"retry_after_ms": "50"})
         self.pending_commands += 1
         self.pending_bytes += size
-        self.idle.clear()
+        self._idle.clear()
         pending = PendingCommand(asyncio.get_running_loop().create_future(), size, now, command_id)
         pending.backlog = backlog + size + COMMAND_OVERHEAD_BYTES
         self._pending[command_id] = pending
         return pending
+
+    async def drain(self) -> None:
+        """Reject new commands, and return when all pending ones are answered or `abandon` is called."""
+        self.is_closed = True
+        await self._idle.wait()
+
+    def abandon(self) -> None:
+        """The write loop has ended, so no command will be answered."""
+        self.is_closed = True
+        self._idle.set()
 
     def has_old_commands(self, now: float) -> bool:
         """Whether it is worth looking for abandoned commands."""
@@ -176,7 +188,7 @@ class CommandAdmission:
                 future.set_result(outcome)
         if self.pending_commands == 0:
             assert not self._pending, "a command waits, and is not counted"
-            self.idle.set()
+            self._idle.set()
 
 
 def only_copy_damaged(group: int, error: Damaged) -> RecordLost:

@@ -6,7 +6,7 @@ another id. A destroyed replica leaves a tombstone, so that its id is never used
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from math import inf
 from typing import TypeAlias
 
@@ -19,6 +19,7 @@ from ..raft.configuration import Configuration
 from ..raft.messages import SNAPSHOT_OFFER
 from ..raft.replica import Replica
 from ..raft.states import RecoveredReplica, SnapshotMetadata
+from ..raft.support import RESTART_HOLD_S
 from ..raft.validation import InvalidMessage, check_numbers
 from ..runtime.clock import Clock
 from ..statemachine.contract import StateMachine, load_state
@@ -39,9 +40,10 @@ from ..storage.replica_records import (
 )
 from .applier import Applier
 from .events import ReplicaStatusChanged
-from .pending import PendingCommand
+from .pending import NotLeader, PendingCommand
 from .raft_storage import RaftStateLost, delete_entries, load_replica
-from .write_loop import WriteLoop
+from .repair import ReplicaRepair
+from .write_loop import BACKLOG_CHECK_S, WriteLoop, not_leader
 
 ReplicaFactory: TypeAlias = Callable[[int, RecoveredReplica, float], Replica[PendingCommand]]
 
@@ -64,70 +66,99 @@ class ReplicaSet:
         generation: int,
     ) -> None:
         rebuilt_engine = load_rebuilt_engine(engine)
-        self.rebuilt_since = 0 if rebuilt_engine is None else rebuilt_engine.generation
+        self._rebuilt_since = 0 if rebuilt_engine is None else rebuilt_engine.generation
         """The generation in which the engine was rebuilt, because the old one was lost; 0 if it never was. The replicas
         of the old engine are unknown."""
         self._engine = engine
         self._clock = clock
-        self._replicas = replicas
+        self.replicas = replicas
+        self.state_machines: Mapping[int, StateMachine] = applier.state_machines
+        """Only this class adds to these two and removes from them. A replica that is not healthy has no machine."""
         self._applier = applier
         self._write_loop = write_loop
         self._make_replica = make_replica
         self._generation = generation
-        self._records: dict[int, ReplicaRecord] = {}
+        self._may_vote_from = clock.now() + RESTART_HOLD_S
+        self.records: dict[int, ReplicaRecord] = {}
+        """The record of the last replica of each group. A destroyed replica has status GONE."""
+        self.repair = ReplicaRepair(engine=engine, replicas=replicas, records=self.records)
         self._deleting: dict[int, None] = {}
         self._deletion_due = asyncio.Event()
-
-    @property
-    def records(self) -> dict[int, ReplicaRecord]:
-        """The record of the last replica of each group. A destroyed replica has status GONE."""
-        return self._records
 
     def _report(self, name: str, **figures: object) -> None:
         self._write_loop.publish(ReplicaStatusChanged(name, figures))
 
     def is_healthy(self, group: int) -> bool:
         """Whether there is a local replica of the group, and its rows can be used."""
-        return group in self._replicas and self._records[group].status == HEALTHY
+        return group in self.replicas and self.records[group].status == HEALTHY
 
     def replica_id(self, group: int) -> int | None:
         """The id of the local replica of the group; None if there is none."""
-        replica = self._replicas.get(group)
+        replica = self.replicas.get(group)
         return None if replica is None else replica.replica_id
+
+    def leader(self, group: int) -> str | None:
+        """The leader that the local replica knows; None if there is none."""
+        replica = self.replicas.get(group)
+        return None if replica is None else replica.leader
+
+    def is_replica_lost(self, group: int) -> bool:
+        """Whether this node should have a replica of the group but has no healthy one.
+
+        True for all groups without a record if the engine was rebuilt: it is unknown which replicas the old one had.
+        """
+        record = self.records.get(group)
+        return record.status != HEALTHY if record is not None else self._rebuilt_since > 0
+
+    def not_leader(self, group: int) -> NotLeader:
+        """The error for a request that needs the leader, with what this node knows of the group."""
+        replica = self.replicas.get(group)
+        if replica is None:
+            return NotLeader(group, None, 0, is_replica_lost=self.is_replica_lost(group))
+        return not_leader(replica)
 
     # Opening replicas
 
-    def open(self, group: int, may_vote_from: float) -> None:
-        """Open the replica of a group from what the engine contains, or destroy it if its log or vote is lost."""
+    def open(self, group: int, *, is_new: bool = False) -> None:
+        """Open the replica of a group from what the engine contains, or destroy it if its log or vote is lost.
+
+        Unless `is_new`, an earlier process may have made promises for it. It does not vote until these have expired.
+        """
         try:
             record = load_replica_record(self._engine, group)
         except Damaged as error:
             self.destroy_replica(group, f"its record is damaged: {error}", loss_generation=self._generation)
             return
         assert record is not None, f"group {group} was opened and has no replica on this node"
-        self._records[group] = record
+        self.records[group] = record
         if record.status == GONE:
             self._stop_and_delete(group, record)
             return
         try:
-            self._open(group, record, may_vote_from)
+            replica = self._open(group, record, -inf if is_new else self._may_vote_from)
         except RaftStateLost as error:
             self.destroy_replica(group, str(error))
+            return
+        if replica.is_sole_voter:
+            self._write_loop.carry_out(replica, replica.campaign(self._clock.now()))
 
-    def _open(self, group: int, record: ReplicaRecord, may_vote_from: float) -> None:
+    def _open(self, group: int, record: ReplicaRecord, may_vote_from: float) -> Replica[PendingCommand]:
         """Raises RaftStateLost."""
         state = record.last_valid_state
         if record.status == HEALTHY:
             try:
-                state = self._healthy_state(group)
+                if self._engine.get(keyspace.state_key(group)) is None:
+                    raise Damaged("it is missing")  # the rows can't be used without it
+                state = load_state(self._engine, group)
                 self._applier.state_machines[group] = self._make_state_machine(group, state)
             except Damaged as error:
                 record = unusable_replica_record(record, state, f"its state is damaged: {error}")
                 self._write_record(group, record)
         found = load_replica(self._engine, group, record, state)
-        self._replicas[group] = self._make_replica(group, found, may_vote_from)
+        self.replicas[group] = self._make_replica(group, found, may_vote_from)
         if record.status != HEALTHY:
             self._report("replica_needs_snapshot", group=group, reason=record.reason)
+        return self.replicas[group]
 
     def _make_state_machine(self, group: int, state: GroupState) -> StateMachine:
         """Raises Damaged."""
@@ -138,46 +169,57 @@ class ReplicaSet:
             raise Damaged("the system group has no topology")
         return TopologyStateMachine(state=state, topology=topology, publish=self._write_loop.publish)
 
-    def _healthy_state(self, group: int) -> GroupState:
-        """Raises Damaged if the state is missing, too: the rows can't be used without it."""
-        if self._engine.get(keyspace.state_key(group)) is None:
-            raise Damaged("it is missing")
-        return load_state(self._engine, group)
-
     # Damaged rows and snapshots
 
     def mark_damaged(self, group: int, reason: str) -> None:
         """Stop using the rows of a replica. It keeps its log and vote, and waits for a snapshot."""
-        if self._records[group].status == HEALTHY:
+        if self.records[group].status == HEALTHY:
             self._mark_unusable(group, reason, installing=False)
             self._report("replica_damaged", group=group, reason=reason)
+
+    def rebuild_from_peers(self, group: int, reason: str) -> bool:
+        """Stop using the rows of a group, because one is damaged, and wait for a snapshot from another replica.
+
+        Returns False and changes nothing if this is the sole voter: there is no other copy, and most rows are good.
+        """
+        replica = self.replicas.get(group)
+        if replica is not None and replica.is_sole_voter:
+            return False
+        if replica is not None:
+            self.mark_damaged(group, reason)
+        return True
 
     def stop_serving(self, group: int, reason: str) -> None:
         """Stop applying and serving the log of a replica, because this version can't read it.
 
         Storage stays as it is: a newer version continues from there. Until then a snapshot helps as well.
         """
-        record, replica = self._records[group], self._replicas[group]
+        record, replica = self.records[group], self.replicas[group]
         if record.status == HEALTHY:
             self._applier.state_machines.pop(group, None)
-            self._records[group] = unusable_replica_record(record, position_of(replica), reason, installing=False)
+            self.records[group] = unusable_replica_record(record, position_of(replica), reason, installing=False)
             self._write_loop.carry_out(replica, replica.invalidate_rows())
             self._report("replica_stopped", group=group, reason=reason)
 
+    def stored_bytes(self, group: int) -> int:
+        """The size of the records of the local replica; 0 if its rows can't be used."""
+        state_machine = self._applier.state_machines.get(group)
+        return state_machine.state.bytes if state_machine is not None else 0
+
     def needs_snapshot(self, group: int, index: int) -> bool:
         """Whether a snapshot at `index` would help the local replica."""
-        return self._replicas[group].accepts_snapshot(index)
+        return self.replicas[group].accepts_snapshot(index)
 
     def contradicts_committed(self, group: int, state: GroupState) -> bool:
         """Whether installing a snapshot with this state would remove committed entries of the local replica."""
-        return self._replicas[group].contradicts_committed(state.applied_index, state.applied_term)
+        return self.replicas[group].contradicts_committed(state.applied_index, state.applied_term)
 
     def report_snapshot_progress(self, group: int, node_id: str, index: int) -> None:
         """Report that a snapshot at `index` is being sent from here to a node.
 
         If the local replica is the leader, it keeps the log after that index for the node.
         """
-        replica = self._replicas.get(group)
+        replica = self.replicas.get(group)
         if replica is not None:
             replica.record_snapshot_progress(node_id, index, self._clock.now())
 
@@ -187,20 +229,25 @@ class ReplicaSet:
         self._write_loop.call_after_sync(lambda: None if done.done() else done.set_result(None))
         await done
 
+    async def wait_for_compactions(self) -> None:
+        """Return when the engine can be written to without blocking the event loop."""
+        while self._write_loop.is_paused:
+            await self._clock.sleep(BACKLOG_CHECK_S)
+
     def begin_install(self, group: int) -> None:
         """Mark the rows as unusable, because a snapshot is going to replace them.
 
         If the node crashes before `finish_install`, the replica starts without usable rows and needs another snapshot.
         """
-        if self._records[group].status != INSTALLING:
+        if self.records[group].status != INSTALLING:
             self._mark_unusable(group, "a snapshot is being installed", installing=True)
 
     def _mark_unusable(self, group: int, reason: str, *, installing: bool) -> None:
-        replica = self._replicas[group]
+        replica = self.replicas[group]
         self._applier.state_machines.pop(group, None)
-        before = position_of(replica) if replica.is_healthy else self._records[group].last_valid_state
+        before = position_of(replica) if replica.is_healthy else self.records[group].last_valid_state
         ready = replica.invalidate_rows()
-        self._write_record(group, unusable_replica_record(self._records[group], before, reason, installing=installing))
+        self._write_record(group, unusable_replica_record(self.records[group], before, reason, installing=installing))
         self._write_loop.carry_out(replica, ready)
 
     def _write_record(self, group: int, record: ReplicaRecord) -> None:
@@ -209,7 +256,7 @@ class ReplicaSet:
         put_replica_record(batch, group, record)
         batch.delete(keyspace.state_key(group))
         self._engine.write(batch)
-        self._records[group] = record
+        self.records[group] = record
 
     def finish_install(self, group: int, state: GroupState) -> None:
         """Make the rows of a snapshot, which are all written, those of the replica.
@@ -217,14 +264,14 @@ class ReplicaSet:
         One atomic engine write stores the state, marks the replica healthy and deletes the log entries that conflict
         with the snapshot.
         """
-        replica = self._replicas[group]
+        replica = self.replicas[group]
         batch = WriteBatch()
         delete_entries(batch, group, replica.conflicting_entries(state.applied_index, state.applied_term))
         record = ReplicaRecord(status=HEALTHY, replica_id=replica.replica_id)
         put_replica_record(batch, group, record)
         batch.put(keyspace.state_key(group), add_checksum(state.SerializeToString()))
         self._engine.write(batch)
-        self._records[group] = record
+        self.records[group] = record
         self._applier.state_machines[group] = self._make_state_machine(group, load_state(self._engine, group))
         snapshot = SnapshotMetadata(
             state.applied_index,
@@ -245,7 +292,7 @@ class ReplicaSet:
         `loss_generation` is set if it is unknown which replica was lost. Only replicas that were added after this
         generation of the node had reported the loss can be created then.
         """
-        known = self._records.get(group, ReplicaRecord())
+        known = self.records.get(group, ReplicaRecord())
         record = ReplicaRecord(status=GONE, replica_id=known.replica_id, reason=reason, loss_generation=loss_generation)
         batch = WriteBatch()
         put_replica_record(batch, group, record)
@@ -254,18 +301,18 @@ class ReplicaSet:
         self._report("replica_destroyed", group=group, replica=record.replica_id, reason=reason)
 
     def _stop_and_delete(self, group: int, record: ReplicaRecord) -> None:
-        self._records[group] = record
-        replica = self._replicas.get(group)
+        self.records[group] = record
+        replica = self.replicas.get(group)
         if replica is not None:
             self._write_loop.carry_out(replica, replica.stop(self._clock.now()))
-            del self._replicas[group]
+            del self.replicas[group]
         self._applier.state_machines.pop(group, None)
         self._deleting[group] = None
         self._deletion_due.set()
 
     def remove_if_not_member(self, group: int, index: int, configuration: Configuration) -> None:
         """Destroy the local replica if a committed configuration that is newer than the replica does not contain it."""
-        replica = self._replicas[group]
+        replica = self.replicas[group]
         if index > replica.replica_id and configuration.replica_ids.get(replica.node_id) != replica.replica_id:
             self.destroy_replica(group, f"removed by the configuration at index {index}")
 
@@ -282,8 +329,8 @@ class ReplicaSet:
         if message.kind not in messages.LEADER_KINDS:
             return None
         group, replica_id = message.group, message.target_replica
-        record = self._records.get(group, ReplicaRecord(status=GONE, loss_generation=self.rebuilt_since))
-        is_known_gone = group in self._records and record.status == GONE and replica_id <= record.replica_id
+        record = self.records.get(group, ReplicaRecord(status=GONE, loss_generation=self._rebuilt_since))
+        is_known_gone = group in self.records and record.status == GONE and replica_id <= record.replica_id
         if replica_id < record.replica_id or is_known_gone or message.loss_generation < record.loss_generation:
             self._write_loop.call_after_sync(lambda: self._send_gone(peer_id, message))
             return None
@@ -291,7 +338,7 @@ class ReplicaSet:
             return None
         check_numbers(message)
         if record.status != GONE:
-            check_replacement(self._replicas[group], replica_id)
+            check_replacement(self.replicas[group], replica_id)
             self.destroy_replica(group, f"it is replaced by replica {replica_id}")
         return self._create_replica(group, replica_id)
 
@@ -315,9 +362,8 @@ class ReplicaSet:
         batch = WriteBatch()
         put_new_replica(batch, group, record)
         self._engine.write(batch)
-        self._records[group] = record
-        self._open(group, record, may_vote_from=-inf)  # it has made no promises yet
-        return self._replicas[group]
+        self.records[group] = record
+        return self._open(group, record, may_vote_from=-inf)  # it has made no promises yet
 
     async def run_deletion(self) -> None:
         """Delete the data of destroyed replicas, until cancelled."""

@@ -164,7 +164,7 @@ class WriteLoop:
         finally:
             if self._sync_task is not None:
                 self._sync_task.cancel()
-            self._admission.idle.set()
+            self._admission.abandon()
 
     async def _wait_for_pace(self, last_cycle_at: float) -> None:
         """Wait for the rest of the minimum interval between two cycles. See `CYCLE_S_PER_COMMAND`."""

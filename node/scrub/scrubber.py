@@ -15,7 +15,8 @@ from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..own_records.topology_store import TopologyStore
-from ..replication.groups import Groups
+from ..replication.command_latency import CommandLatency
+from ..replication.replicas import ReplicaSet
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from ..storage import keyspace
@@ -102,7 +103,8 @@ class Scrubber:
         self,
         *,
         engine: Engine,
-        groups: Groups,
+        replica_set: ReplicaSet,
+        latency: CommandLatency,
         store: TopologyStore,
         clock: Clock,
         log: EventLog,
@@ -113,7 +115,8 @@ class Scrubber:
         self.damage_found = 0
         """Damaged records that were found since the process started."""
         self._engine = engine
-        self._groups = groups
+        self._replica_set = replica_set
+        self._latency = latency
         self._store = store
         self._clock = clock
         self._log = log
@@ -160,7 +163,7 @@ class Scrubber:
 
     async def _wait_for_snapshots(self) -> None:
         """Pause the scrub in the background during snapshot transfers, because these already delay commands."""
-        while not (self._groups.command_latency.is_baseline(self._clock.now()) or self._requested or self._is_closed):
+        while not (self._latency.is_baseline(self._clock.now()) or self._requested or self._is_closed):
             await self._clock.sleep(SNAPSHOT_POLL_S)
 
     async def scrub(self, bytes_per_s: int) -> AsyncGenerator[ScrubPass, None]:
@@ -188,12 +191,12 @@ class Scrubber:
             self._is_free.set()
 
     def _new_pass(self) -> ScrubPass:
-        return ScrubPass(self._clock.now(), len(self._groups.replica_set.records))
+        return ScrubPass(self._clock.now(), len(self._replica_set.records))
 
     async def _steps(self, scrub_pass: ScrubPass, bytes_per_s: int) -> AsyncGenerator[None, None]:
         """One scrub. Each step is a slice."""
         throttle = ScrubThrottle(self._clock, bytes_per_s)
-        for group in (None, *sorted(self._groups.replica_set.records)):
+        for group in (None, *sorted(self._replica_set.records)):
             with closing(self._group_steps(scrub_pass, group)) as steps:
                 for step in steps:
                     scrub_pass.records += step.records
@@ -227,7 +230,7 @@ class Scrubber:
         if group is None:
             yield from self._handle_findings(scrub_pass, None, None, check_node_records(view))
             return
-        record = self._groups.replica_set.records[group]
+        record = self._replica_set.records[group]
         if record.status == HEALTHY:
             counted = RecordCount()
             yield from self._handle_findings(scrub_pass, group, record, check_group(view, now, group, counted))
@@ -245,11 +248,11 @@ class Scrubber:
         """Handle the findings of the steps. Ends early if the rows are no longer those that `record` describes."""
         with closing(steps):
             for step in steps:
-                if record is not None and self._groups.replica_set.records[group or 0] is not record:
+                if record is not None and self._replica_set.records[group or 0] is not record:
                     return
                 for finding in step.findings:
                     self._handle_finding(scrub_pass, group, finding)
-                    if record is not None and self._groups.replica_set.records[group or 0] is not record:
+                    if record is not None and self._replica_set.records[group or 0] is not record:
                         break
                 yield step
 
@@ -267,14 +270,16 @@ class Scrubber:
         """Repair the damage and return what was done. None if the value is no longer damaged or no longer needed."""
         if finding.part is DamagedPart.ROWS:
             assert group is not None
-            is_rebuilding = self._groups.rebuild_from_peers(group, f"a scrub has found damage: {finding.description}")
+            is_rebuilding = self._replica_set.rebuild_from_peers(
+                group, f"a scrub has found damage: {finding.description}"
+            )
             return "rebuilding from another replica" if is_rebuilding else "kept: there is no other copy"
         if not is_damaged(self._engine, finding.stored_key):
             return None
         if finding.part is DamagedPart.NODE:
             return REWRITTEN if self._store.repair(finding.stored_key) else "not repaired"
         assert group is not None
-        repair = self._groups.repair
+        repair = self._replica_set.repair
         if finding.part is DamagedPart.VOTE:
             return REWRITTEN if repair.rewrite_vote(group) else None
         if finding.part is DamagedPart.REPLICA:

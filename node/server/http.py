@@ -56,12 +56,12 @@ def application(
     registry: CollectorRegistry,
 ) -> web.Application:
     """Build the web application of a node. The REST API is not a part of it: see `serving_http`."""
-    middlewares = [log_refusals(node.refusal_log)]
+    middlewares = [log_refusals(node.membership.refusal_log)]
     if checks.tls is not None and checks.tls.client_auth:
         middlewares.append(require_certificates(checks.tls.cluster))
     app = web.Application(middlewares=middlewares)
     gossip_routes = routes(
-        node.handle_exchange,
+        node.membership.handle_exchange,
         (*ROUTES, FORMATION_ROUTE, TOPOLOGY_ROUTE, PIN_ROUTE),
         guard=checks.guard,
         receiver=RequestReceiver(checks.secrets),
@@ -120,7 +120,7 @@ def readiness(node: RunningNode) -> Endpoint:
     async def ready(_: web.Request) -> web.Response:
         if node.is_ready:
             return web.Response(text="ready\n")
-        reason = "draining" if node.is_draining else node.bootstrap.waiting_for or "starting"
+        reason = "draining" if node.is_draining else node.membership.bootstrap.waiting_for or "starting"
         return web.Response(status=503, text=f"not ready: {reason}\n")
 
     return ready

@@ -81,7 +81,7 @@ class NodeCollector(Collector):
         waited = {name: lane.waited_s for name, lane in lanes}
         yield counter("ringhold_admission_waited_seconds", "Time that requests waited.", waited, labels=["lane"])
         refused = {(name, cause): count for name, lane in lanes for cause, count in lane.refused.items()}
-        commands = self._node.groups.admission
+        commands = self._node.replication.admission
         refused["commands", "leader"] = commands.refused
         refused["queries", "leader"] = self._node.gateway.local_queries.refused
         overloaded = "Requests refused because of load."
@@ -91,7 +91,8 @@ class NodeCollector(Collector):
         yield counter("ringhold_loop_idle_seconds", "Time for which the event loop had nothing to do.", idle_s())
 
     def _groups(self) -> Iterable[Metric]:
-        described, groups = self._node.describe(), self._node.groups
+        described, replication = self._node.describe(), self._node.replication
+        pending = replication.admission
         led = sum(1 for group in described.led_groups if group.group)
         yield gauge("ringhold_ready", "1 if the node serves requests, else 0.", int(self._node.is_ready))
         if described.HasField("certificate_expires_in_s"):
@@ -106,12 +107,12 @@ class NodeCollector(Collector):
         yield gauge("ringhold_outcome_bytes", size, described.outcome_bytes)
         fullest = "Use of the fullest table of outcomes. From 0.5 on, requests may fail with DEDUPE_FULL."
         yield gauge("ringhold_outcomes_fullest_ratio", fullest, described.fullest_outcomes_ratio)
-        yield gauge("ringhold_commands_pending", "Commands without an outcome.", groups.pending_commands)
-        yield gauge("ringhold_commands_pending_bytes", "Size of commands without an outcome.", groups.pending_bytes)
-        yield gauge("ringhold_replicas", "Replicas on this node.", len(groups.group_ids))
-        yield gauge("ringhold_replicas_leaderless", "Replicas that know no leader.", groups.leaderless_replicas)
-        yield gauge("ringhold_log_entries_max", "Entries in the longest Raft log.", groups.longest_log_entries)
-        yield gauge("ringhold_log_bytes", "Size of all Raft logs.", groups.log_bytes)
+        yield gauge("ringhold_commands_pending", "Commands without an outcome.", pending.pending_commands)
+        yield gauge("ringhold_commands_pending_bytes", "Size of commands without an outcome.", pending.pending_bytes)
+        yield gauge("ringhold_replicas", "Replicas on this node.", described.replicas)
+        yield gauge("ringhold_replicas_leaderless", "Replicas that know no leader.", replication.leaderless_replicas)
+        yield gauge("ringhold_log_entries_max", "Entries in the longest Raft log.", replication.longest_log_entries)
+        yield gauge("ringhold_log_bytes", "Size of all Raft logs.", replication.log_bytes)
         yield from self._snapshots()
         yield from self._sessions()
         unsent = self._node.peering.raft.unsent_bytes
@@ -120,7 +121,7 @@ class NodeCollector(Collector):
     def _sessions(self) -> Iterable[Metric]:
         """Sessions with other nodes, by the stream that they carry."""
         peering = self._node.peering
-        unreachable = len(self._node.transport.unreachable())
+        unreachable = len(peering.transport.unreachable())
         yield gauge("ringhold_peers_unreachable", "Nodes that this node has no connection to.", unreachable)
         refused = "Requests and streams of callers that do not know the cluster secret."
         yield counter("ringhold_peers_not_authenticated", refused, self._refused_callers.total)
@@ -131,10 +132,10 @@ class NodeCollector(Collector):
         aborted = {stream: queues.slow_peers_disconnected for stream, queues in streams}
         yield counter("ringhold_peer_sessions_aborted", too_slow, aborted, labels=["stream"])
         invalid = "Messages of other nodes that broke the protocol."
-        yield counter("ringhold_peer_messages_invalid", invalid, self._node.refusals.counts(), labels=["peer"])
+        yield counter("ringhold_peer_messages_invalid", invalid, self._node.faulty_peers.counts(), labels=["peer"])
 
     def _snapshots(self) -> Iterable[Metric]:
-        source, installer = self._node.snapshot_source, self._node.snapshot_installer
+        source, installer = self._node.snapshots.source, self._node.snapshots.installer
         counts = installer.counts
         yield gauge("ringhold_snapshots_sending", "Snapshots being sent.", source.open_views)
         yield counter("ringhold_snapshot_sent_bytes", "Snapshot data sent.", source.bytes_sent)
@@ -143,8 +144,8 @@ class NodeCollector(Collector):
         yield counter("ringhold_snapshots_installed", "Snapshots installed.", counts.completed)
         yield counter("ringhold_snapshots_aborted", "Snapshots whose installation was aborted.", counts.aborted)
         yield counter("ringhold_snapshot_received_bytes", "Snapshot data received.", counts.bytes_received)
-        now, latency = self._clock.now(), self._node.groups.command_latency
-        ratio = self._node.pace.rate_factor(now)
+        now, latency = self._clock.now(), self._node.replication.command_latency
+        ratio = self._node.snapshots.pace.rate_factor(now)
         yield gauge("ringhold_snapshot_rate_ratio", "Share of the rate limit that snapshots may use now.", ratio)
         recent = "99th percentile of the latency of recent commands; 0 if there are too few."
         yield gauge("ringhold_command_latency_p99_seconds", recent, latency.p99_s(now) or 0)
@@ -152,7 +153,7 @@ class NodeCollector(Collector):
         yield gauge("ringhold_command_latency_baseline_p99_seconds", baseline, latency.baseline_p99_s or 0)
 
     def _gossip(self) -> Iterable[Metric]:
-        gossip = self._node.gossip
+        gossip = self._node.membership.gossip
         states = Counter(sorted(member.state.name for member in gossip.members()))
         yield gauge("ringhold_members", "Members by state, including this node.", states, labels=["state"])
         totals = gossip.counters
@@ -178,15 +179,15 @@ class NodeCollector(Collector):
         yield gauge("ringhold_disk_reusable_bytes", "Free space inside the engine's files.", reserve.reusable_bytes)
         yield gauge("ringhold_disk_reserve_bytes", "With less space than this, Sets are rejected.", reserve.bytes)
         yield gauge("ringhold_disk_full", "1 while Sets are rejected for lack of space.", int(reserve.is_short))
-        groups = self._node.groups
+        write_loop = self._node.replication.write_loop
         blocked = "1 for each reason not to accept leadership."
-        blockers = dict.fromkeys(groups.leadership_blockers, 1)
+        blockers = dict.fromkeys(self._node.replication.transfers.leadership_blockers, 1)
         yield gauge("ringhold_leadership_blocked", blocked, blockers, labels=["reason"])
-        yield gauge("ringhold_sync_running_seconds", "Duration of the current sync so far.", groups.sync_running_s)
-        yield gauge("ringhold_sync_max_seconds", "Duration of the longest sync since the start.", groups.sync_s_max)
+        yield gauge("ringhold_sync_running_seconds", "Duration of the current sync so far.", write_loop.sync_running_s)
+        yield gauge("ringhold_sync_max_seconds", "Duration of the longest sync since the start.", write_loop.sync_s_max)
         yield from self._replica_health()
         backlog = "1 if writes have to wait for compactions. Above 0.5 commands are refused."
-        yield gauge("ringhold_engine_compaction_backlog", backlog, groups.compaction_backlog)
+        yield gauge("ringhold_engine_compaction_backlog", backlog, write_loop.compaction_backlog)
         yield gauge("ringhold_engine_bytes", "Size of the engine's files.", stats.disk_bytes)
         yield counter("ringhold_batches_written", "Engine batches written.", stats.batches_written)
         yield counter("ringhold_batches_synced", "Engine batches synced to disk.", stats.batches_synced)

@@ -14,8 +14,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRe
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..datadir.disk_space import Reserve
 from ..peers.transport import Chunks, SessionEnded, SnapshotRefused
-from ..replication.groups import Groups
-from ..replication.write_loop import BACKLOG_CHECK_S
+from ..replication.replicas import ReplicaSet
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from ..storage.engine import Engine, WriteBatch
@@ -110,7 +109,7 @@ class SnapshotInstaller:
         self,
         *,
         engine: Engine,
-        groups: Groups,
+        replica_set: ReplicaSet,
         fetch: FetchSnapshot,
         clock: Clock,
         throttle: SnapshotThrottle,
@@ -119,8 +118,7 @@ class SnapshotInstaller:
     ) -> None:
         """An installation is aborted if it would use space of `disk_reserve`."""
         self._engine = engine
-        self._groups = groups
-        self._replica_set = groups.replica_set
+        self._replica_set = replica_set
         self._fetch = fetch
         self._clock = clock
         self._throttle = throttle
@@ -189,7 +187,7 @@ class SnapshotInstaller:
                 raise InstallAborted(f"the first chunk did not arrive: {broken}") from broken
             if self._clock.now() - installation.progress_at >= PROGRESS_TIMEOUT_S:
                 raise InstallAborted(f"no chunk arrived for {PROGRESS_TIMEOUT_S:g} s: {broken}") from broken
-            if self._groups.leader_hint(installation.group)[0] not in {installation.source, None}:
+            if self._replica_set.leader(installation.group) not in {installation.source, None}:
                 raise InstallAborted("the group has another leader") from broken
             await self._clock.sleep(RESUME_PAUSE_S)
 
@@ -226,7 +224,7 @@ class SnapshotInstaller:
         self._check_replica(installation)
         if not self._replica_set.needs_snapshot(group, state.applied_index):
             raise InstallAborted(f"the snapshot is not newer than the replica: index {state.applied_index}")
-        installation.growth_bytes = state.bytes - self._groups.stored_bytes(group)
+        installation.growth_bytes = state.bytes - self._replica_set.stored_bytes(group)
         if not self._disk_reserve.has_room_for(installation.growth_bytes):
             raise InstallAborted("the disk is full")
         figures = {"source": installation.source, "index": state.applied_index}
@@ -241,8 +239,7 @@ class SnapshotInstaller:
         size = chunk.ByteSize()
         if not self._disk_reserve.has_room_for(size if installation.growth_bytes > 0 else 0):
             raise InstallAborted("the disk is full")
-        while self._groups.is_storing_paused:
-            await self._clock.sleep(BACKLOG_CHECK_S)
+        await self._replica_set.wait_for_compactions()
         self._check_replica(installation)
         began = self._clock.now()
         batch = WriteBatch()

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import SnapshotRequest
 from ..peers.transport import Chunks, SnapshotRefusal, SnapshotRefused
-from ..replication.groups import Groups
+from ..replication.replicas import ReplicaSet
 from ..runtime.clock import Clock
 from ..statemachine.contract import load_state
 from ..storage import keyspace
@@ -52,10 +52,10 @@ class SnapshotSource:
     """Serves the snapshots of this node's groups."""
 
     def __init__(
-        self, *, engine: Engine, groups: Groups, clock: Clock, rng: random.Random, throttle: SnapshotThrottle
+        self, *, engine: Engine, replica_set: ReplicaSet, clock: Clock, rng: random.Random, throttle: SnapshotThrottle
     ) -> None:
         self._engine = engine
-        self._groups = groups
+        self._replica_set = replica_set
         self._clock = clock
         self._rng = rng
         self._throttle = throttle
@@ -100,7 +100,7 @@ class SnapshotSource:
                 with self._refuse_on_error(served, stream):
                     chunk = make_chunk(served.id, rows.next_rows(), checksum, state=state, is_last=rows.is_at_end)
                 worked_s = self._clock.now() - began
-                self._groups.replica_set.report_snapshot_progress(served.group, peer_id, served.applied_index)
+                self._replica_set.report_snapshot_progress(served.group, peer_id, served.applied_index)
                 yield chunk
                 checksum, state, is_last = chunk.checksum, b"", chunk.is_last
                 self.bytes_sent += chunk.ByteSize()
@@ -116,7 +116,7 @@ class SnapshotSource:
         for earlier in list(self._views.values()):
             if (earlier.peer_id, earlier.group) == (peer_id, group):
                 self._close(earlier)
-        if self._is_closed or not self._groups.replica_set.is_healthy(group):
+        if self._is_closed or not self._replica_set.is_healthy(group):
             raise SnapshotRefused(
                 SnapshotRefusal.NO_HEALTHY_REPLICA, f"this node has no healthy replica of group {group}"
             )
@@ -158,7 +158,7 @@ class SnapshotSource:
 
     def _report_damage(self, group: int, reason: str) -> SnapshotRefused:
         """Stop using the damaged rows of the local replica, and return the refusal."""
-        self._groups.replica_set.mark_damaged(group, reason)
+        self._replica_set.mark_damaged(group, reason)
         return SnapshotRefused(SnapshotRefusal.DAMAGED, reason)
 
     def _close(self, served: ServedView) -> None:

@@ -26,7 +26,7 @@ from ...ring.topology import (
 )
 from ..datadir.disk_space import read_disk_space, reserve_in_bytes
 from ..datadir.folder import FORMAT, Identity
-from ..replication.groups import ANCHOR_AHEAD_MS_MAX
+from ..replication.proposals import ANCHOR_AHEAD_MS_MAX
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS
 from ..statemachine.encoding import ROW_HEAD_BYTES, StoredRecord, split_indexes
 from ..statemachine.records import record_bytes

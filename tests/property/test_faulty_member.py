@@ -26,8 +26,8 @@ from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE, KINDS, SNAPSHOT
 from ringhold.node.raft.states import LogBounds, ReplicaConfig
 from ringhold.node.raft.validation import InvalidMessage, check_numbers, decode_entries
 from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.groups import GroupsConfig
 from ringhold.node.replication.pending import Applied, NotLeader
+from ringhold.node.replication.replication import GroupsConfig
 from ringhold.node.statemachine.encoding import decode_outcome
 
 GROUP = 1
@@ -153,7 +153,7 @@ class Run:
                 key = b"%d" % self._requests
                 with suppress(NotLeader, RingholdError):
                     if node.groups.is_leader(GROUP):
-                        request = propose(node.groups, GROUP, set_of(key), request_id=key)
+                        request = propose(node.replication, GROUP, set_of(key), request_id=key)
                         request.add_done_callback(partial(self._record, key))
                 if node.node_id == self._slow and self._rng.random() < 0.3:
                     node.gate.release_waiting()
@@ -173,7 +173,7 @@ class Run:
         self.restart(rng.choice([[], [], [FAULTY], rng.sample(NODES, 2)]))
         preferred, isolated = rng.choice(NODES), rng.choice([*NODES, *leaders, *leaders])
         for node in nodes.nodes.values():
-            node.groups.set_preferred_leaders({GROUP: preferred})
+            node.replication.transfers.preferred_leaders = {GROUP: preferred}
             node.gate.open()
         nodes.network.heal()
         nodes.network.cut(isolated, rng.sample(nodes.other_ids(isolated), rng.choice([0, 1, 2, 2, 2])))
@@ -279,7 +279,7 @@ async def writes_lost_by_a_false_promise() -> set[bytes]:
 
     async with groups_cluster(GROUP) as nodes:
         for node in nodes.nodes.values():
-            node.groups.set_preferred_leaders({GROUP: "n1"})
+            node.replication.transfers.preferred_leaders = {GROUP: "n1"}
         await eventually(lambda: nodes.leader_of(GROUP) == "n1" and nodes.is_settled())
         run, nodes.network.on_message = Run(nodes, random.Random(0)), send
         await run.work(1)

@@ -52,7 +52,9 @@ class FaultFreeCluster:
     ) -> ChangeResponse:
         request = ChangeRequest(operations=changes, dry_run=dry_run)
         clock = self.machine(through).clock
-        answer = await self.run_on(through, lambda node: node.admin_commands.execute(request, clock.now() + 10))
+        answer = await self.run_on(
+            through, lambda node: node.rebalancing.admin_commands.execute(request, clock.now() + 10)
+        )
         assert isinstance(answer, ChangeResponse)
         return answer
 

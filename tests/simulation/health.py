@@ -44,8 +44,8 @@ def expected_groups(machine: Machine, machines: Sequence[Machine]) -> Iterator[i
 
 def replica_problem(machine: Machine, machines: Sequence[Machine], group: int) -> str | None:
     assert machine.node is not None
-    groups = machine.node.groups
-    replica, record = groups._replicas.get(group), groups.replica_set.records.get(group)
+    replication = machine.node.replication
+    replica, record = replication._replicas.get(group), replication.replica_set.records.get(group)
     leader = leader_of(group, machines)
     if replica is None or record is None or record.status != HEALTHY or not replica.is_healthy:
         return f"{machine.name} has no healthy replica of group {group}: {record}"

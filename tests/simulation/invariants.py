@@ -22,8 +22,8 @@ from ringhold.node.raft.progress import ENTRIES_PER_MESSAGE_MAX
 from ringhold.node.raft.replica import LeaderState, Replica
 from ringhold.node.raft.states import Ready, StalenessBound, Writes
 from ringhold.node.raft.support import DRIFT_MAX
-from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.replicas import ReplicaSet
+from ringhold.node.replication.replication import Replication
 from ringhold.node.replication.write_loop import WriteLoop
 from ringhold.node.statemachine.operations import ParsedCommand
 from ringhold.node.statemachine.records import RecordStateMachine
@@ -52,7 +52,7 @@ class WatchedNode:
 
     name: str
     process: Process
-    groups: Groups
+    replication: Replication
 
 
 class InvariantChecker:
@@ -78,13 +78,13 @@ class InvariantChecker:
         self._read_indexes: dict[Any, int] = {}
         """By pending ReadIndex request, the visible index when the read started."""
 
-    def node_started(self, groups: Groups) -> None:
-        """A process has created its `Groups`."""
+    def node_started(self, replication: Replication) -> None:
+        """A process has created its `Replication`."""
         process = CURRENT_PROCESS.get()
         assert process is not None, "a node must run in a process"
         self._nodes = [node for node in self._nodes if not node.process.has_exited]
-        name = f"{process.name} generation {groups._support._generation}"
-        self._nodes.append(WatchedNode(name, process, groups))
+        name = f"{process.name} generation {replication._support._generation}"
+        self._nodes.append(WatchedNode(name, process, replication))
 
     def frame_sent(self, sender: SimulatedTransport, peer_id: str, frame: RaftFrame) -> None:
         """A node has sent a Raft frame."""
@@ -125,7 +125,7 @@ class InvariantChecker:
         if (group, *learner[:2]) not in self._opened:
             self._report(f"{learner} is promoted in group {group}, but its node has not created it")
         for node in self._nodes:
-            replica = node.groups._replicas.get(group)
+            replica = node.replication._replicas.get(group)
             if replica is None or node.process.has_exited or (replica.node_id, replica.replica_id) != learner[:2]:
                 continue
             missing = self._visible_index.get(group, 0) - replica.log.last_index
@@ -136,7 +136,7 @@ class InvariantChecker:
         """A replica has installed a snapshot."""
         if not state.HasField("unfinished"):
             self.state_reached(group, state.applied_index, state)
-        number = self._current_node().groups._replicas[group].replica_id
+        number = self._current_node().replication._replicas[group].replica_id
         self._durable_state.persisted(process_name(), group, number, 0, (0, 0))  # the snapshot may replace the log
 
     def leader_elected(self, replica: Replica[Any]) -> None:
@@ -163,7 +163,7 @@ class InvariantChecker:
     def _check_leases(self, group: int) -> None:
         for node in self._nodes:
             if not node.process.has_exited:
-                self.check_lease(node, node.groups._replicas.get(group))
+                self.check_lease(node, node.replication._replicas.get(group))
 
     def ticked(self, replica: Replica[Any], now: float) -> None:
         if replica.leader_state is not None:
@@ -195,7 +195,7 @@ class InvariantChecker:
         visible = self._visible_index.get(replica.group, 0)
         if term <= replica.term and visible <= replica.applied_index:
             return
-        if may_read(replica, node.groups._clock.now()):
+        if may_read(replica, node.replication._clock.now()):
             self._report(
                 f"{node.name} has a lease for group {replica.group} in term {replica.term} and has applied "
                 f"{replica.applied_index}; {leader} has committed in term {term}, {visible} is visible"
@@ -225,7 +225,7 @@ class InvariantChecker:
 
     def applied(self, replica: Replica[Any], index: int) -> None:
         current = self._current_node()
-        incarnation = (current.groups._support._generation, replica.replica_id)
+        incarnation = (current.replication._support._generation, replica.replica_id)
         self._report(self._logs.applied(current.process.name, incarnation, replica.group, index))
         if replica.leader_state is not None and index > self._visible_index.get(replica.group, 0):
             self._visible_index[replica.group] = index
@@ -275,7 +275,7 @@ def checking_invariants() -> Iterator[InvariantChecker]:
     """Check all invariants during the block."""
     checker = InvariantChecker()
     places: list[tuple[seams.Seam, Callable[[InvariantChecker], Callable[[Any], Any]]]] = [
-        (seams.GROUPS_INIT, watch_nodes),
+        (seams.REPLICATION_INIT, watch_nodes),
         (seams.REPLICA_BECOME_LEADER, watch_elections),
         (seams.REPLICA_TICK, watch_ticks),
         (seams.REPLICA_TAKE_COMMITTED, watch_committed),
@@ -287,7 +287,7 @@ def checking_invariants() -> Iterator[InvariantChecker]:
         (seams.RECORD_STATE_MACHINE_APPLY, watch_states),
         (seams.REPLICA_SET_FINISH_INSTALL, watch_installs),
         (seams.REPLICA_PERSISTED, watch_persisted),
-        (seams.GROUPS_MAKE_REPLICA, watch_openings),
+        (seams.REPLICATION_MAKE_REPLICA, watch_openings),
         (seams.REPLICA_CHANGE_FOR, watch_promotions),
         (seams.REPLICA_APPEND_CONFIGURATION, watch_configurations),
         (seams.REPLICA_SET_DESTROY_REPLICA, watch_destroyed_replicas),
@@ -300,7 +300,7 @@ def checking_invariants() -> Iterator[InvariantChecker]:
 
 def watch_nodes(checker: InvariantChecker) -> Callable[[Any], Any]:
     def make(original: Any) -> Any:
-        def begin(self: Groups, *arguments: Any, **settings: Any) -> None:
+        def begin(self: Replication, *arguments: Any, **settings: Any) -> None:
             original(self, *arguments, **settings)
             checker.node_started(self)
 
@@ -472,7 +472,7 @@ def watch_persisted(checker: InvariantChecker) -> Callable[[Any], Any]:
 
 def watch_openings(checker: InvariantChecker) -> Callable[[Any], Any]:
     def make(original: Any) -> Any:
-        def make_replica(self: Groups, *arguments: Any) -> Replica[Any]:
+        def make_replica(self: Replication, *arguments: Any) -> Replica[Any]:
             replica: Replica[Any] = original(self, *arguments)
             checker.replica_opened(replica)
             return replica

@@ -11,9 +11,9 @@ from support.events import ignore_readiness
 from ringhold.api.limits import Limits
 from ringhold.gossip.config import local
 from ringhold.node.config import REPLICATION_FACTOR_DEFAULT
+from ringhold.node.context import NodeSettings
 from ringhold.node.datadir.disk_space import FakeDevice
 from ringhold.node.datadir.verification import EngineLoss, find_engine_loss, read_salvageable, stage_accepted_position
-from ringhold.node.membership.identity import NodeSettings
 from ringhold.node.membership.identity_conflict import IdentityConflict
 from ringhold.node.node import NodeParts, RunningNode
 from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
@@ -218,7 +218,7 @@ class Machine:
         """
         assert self.process is not None
         assert self.node is not None
-        if any(each.state is not None for each in self.node.snapshot_installer.counts.running.values()):
+        if any(each.state is not None for each in self.node.snapshots.installer.counts.running.values()):
             self.environment.trace.count("snapshot interrupted by a crash")
         process, self.process, self.node = self.process, None, None
         loop = asyncio.get_running_loop()
@@ -305,7 +305,9 @@ class Machine:
         )
         node: RunningNode = RunningNode(self._settings(), parts)
         apply_small_limits(node)
-        environment.gossip_network.servers[self.http_address] = Server(process, self.name, node.handle_exchange)
+        environment.gossip_network.servers[self.http_address] = Server(
+            process, self.name, node.membership.handle_exchange
+        )
         environment.client_network.servers[self.grpc_address] = Server(
             process, self.name, ClientService(node, self.clock.now).handle
         )
@@ -374,6 +376,6 @@ class Machine:
 
 def apply_small_limits(node: RunningNode) -> None:
     """Lower some limits of a node, so that a run of a minute reaches them."""
-    applier = node.groups._applier
+    applier = node.replication._applier
     applier.config = replace(applier.config, compact_entries_min=LOG_DROP_MIN, compact_bytes_min=LOG_DROP_BYTES_MIN)
-    node.groups._config = replace(node.groups._config, replica=ReplicaConfig(log_bounds=LOG))
+    node.replication._config = replace(node.replication._config, replica=ReplicaConfig(log_bounds=LOG))

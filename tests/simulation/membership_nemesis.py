@@ -158,7 +158,7 @@ class MembershipNemesis:
         assert process is not None
         assert node is not None
         request = ChangeRequest(operations=[change])
-        changed = node.admin_commands.execute(request, machine.clock.now() + CHANGE_S_MAX)
+        changed = node.rebalancing.admin_commands.execute(request, machine.clock.now() + CHANGE_S_MAX)
         answer = process.run(asyncio.ensure_future, changed)
         if not await holds_within(CHANGE_S_MAX * 2, lambda: process.has_exited or answer.done()) or not answer.done():
             return None

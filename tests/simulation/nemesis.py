@@ -340,7 +340,7 @@ class Nemesis:
             for stream in list(self._peer_network.streams.values()):
                 stream.sever((0.0, 0.5))
         elif how == "view":
-            for served in list(source.node.snapshot_source._views.values()):
+            for served in list(source.node.snapshots.source._views.values()):
                 served.view.close()  # as an engine does if it can't keep the view any longer
         elif how == "leader":
             others = [machine.name for machine in self._machines if machine is not source]

@@ -145,7 +145,7 @@ def counting_paths() -> Iterator["Counter[str]"]:
 
     places: list[Probe] = [
         (seams.ATTEMPTS_HANDLE_FAILURE, count_failed_attempts),
-        (seams.GROUPS_PROPOSE, count_refused_anchors),
+        (seams.PROPOSALS_PROPOSE, count_refused_anchors),
         (seams.DEDUPE_TABLE_REPEATED, count_dedupe_hits),
         (seams.DEDUPE_TABLE_REFUSAL, count_expired),
         (seams.DEDUPE_TABLE_EVICT, count_evictions),

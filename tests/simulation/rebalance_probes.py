@@ -46,7 +46,7 @@ def count_garbage_collections(note: CountPath) -> Replace:
     def make(original: Any) -> Any:
         async def ask(self: ReplicaGarbageCollector, group: int) -> None:
             await original(self, group)
-            if self._groups.replica_set.replica_id(group) is None:
+            if self._replica_set.replica_id(group) is None:
                 note("orphaned replica destroyed")
 
         return ask

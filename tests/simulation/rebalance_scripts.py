@@ -45,7 +45,7 @@ async def node_is_dead_for_a_while(cluster: ScriptedCluster) -> None:
     """It returns after gossip has reported it as dead."""
     leader, absent, _ = cluster.leader_first(SYSTEM_GROUP)
     absent.crash(0.0, silently=False)
-    members, reachable = leader.node.gossip.members, (MemberState.ALIVE, MemberState.SUSPECT)
+    members, reachable = leader.node.membership.gossip.members, (MemberState.ALIVE, MemberState.SUSPECT)
     await cluster.wait_until(lambda: absent.node_id not in [m.node.id for m in members() if m.state in reachable])
     await asyncio.sleep(1.0)
 
@@ -78,7 +78,7 @@ async def topology_changes_during_a_round(cluster: ScriptedCluster) -> None:
     """The rebalancer waits for a node that gets no requests, so its steps are outdated when it sends them."""
     leader, _, deaf = cluster.leader_first(SYSTEM_GROUP)
     for machine in cluster.machines:
-        machine.node._links._stalled_checks_max = inf  # else the link counts as down, which ends the wait
+        machine.node.peering._links._stalled_checks_max = inf  # else the link counts as down, which ends the wait
     cluster.block_to(deaf, Channel.REQUESTS)
     cordons = [ClusterOperation(cordon=deaf.name), ClusterOperation(uncordon=deaf.name)] * 3
     running = []

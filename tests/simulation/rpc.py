@@ -181,7 +181,7 @@ class ClientService:
         self._now = now
         self._loop = asyncio.get_running_loop()
         self._streams: dict[int, tuple[WatchStream, asyncio.TimerHandle]] = {}
-        gateway, overview = node.gateway, node.cluster_status
+        gateway, overview = node.gateway, node.administration.status
         self._methods: dict[str, tuple[type[Message], Callable[[Any, float], Awaitable[Message]]]] = {
             "Get": (kv_pb2.GetRequest, gateway.get),
             "Set": (kv_pb2.SetRequest, gateway.mutate),

@@ -154,11 +154,11 @@ class ScriptedCluster(FaultFreeCluster):
 
     def give_up_rows(self, machine: Machine) -> None:
         """Make the replica of `GROUP` wait for a snapshot, as it does after finding a damaged row."""
-        machine.process.run(machine.node.groups.rebuild_from_peers, GROUP, "the script says so")
+        machine.process.run(machine.node.replication.replica_set.rebuild_from_peers, GROUP, "the script says so")
 
     async def running_installation(self, machine: Machine) -> Installation:
         """Wait until the machine has received the first rows of a snapshot of `GROUP`."""
-        running = machine.node.snapshot_installer.counts.running
+        running = machine.node.snapshots.installer.counts.running
         await self.wait_until(lambda: GROUP in running and running[GROUP].rows > 0)
         return running[GROUP]
 

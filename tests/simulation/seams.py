@@ -14,14 +14,12 @@ from typing import Any
 from ringhold.api.client._core import watch_stream
 from ringhold.node.datadir import verification
 from ringhold.node.gateway.delete_range import RangeDeletes
-from ringhold.node.gateway.leader import service
 from ringhold.node.gateway.leader.local_query import LocalQueries
 from ringhold.node.gateway.queries import coverage, page_token
 from ringhold.node.gateway.queries.coverage import PageQuestion
-from ringhold.node.gateway.routing import router
 from ringhold.node.gateway.routing.leader_cache import LeaderCache
 from ringhold.node.gateway.routing.retries import Attempts
-from ringhold.node.gateway.routing.router import Router, propose_locally
+from ringhold.node.gateway.routing.router import Router
 from ringhold.node.gateway.watch.core import positions
 from ringhold.node.gateway.watch.core.positions import Positions
 from ringhold.node.gateway.watch.core.turns import Turns
@@ -45,8 +43,10 @@ from ringhold.node.replication.expiry import RecordExpiry
 from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.leader_transfer import LeaderTransfers
 from ringhold.node.replication.membership_change import MembershipChanges
+from ringhold.node.replication.proposals import Proposals
 from ringhold.node.replication.raft_storage import load_replica, put_writes
 from ringhold.node.replication.replicas import ReplicaSet
+from ringhold.node.replication.replication import Replication
 from ringhold.node.replication.write_loop import WriteLoop
 from ringhold.node.scrub import scrubber
 from ringhold.node.snapshots import chunks
@@ -117,11 +117,9 @@ DEDUPE_TABLE_RECORD = method(DedupeTable.record)
 DEDUPE_TABLE_REFUSAL = method(DedupeTable._refusal)
 DEDUPE_TABLE_REPEATED = method(DedupeTable._repeated)
 EXPIRY_INDEX_ATTACH = method(ExpiryIndex.attach)
-GROUPS_INIT = method(Groups.__init__)
-GROUPS_MAKE_REPLICA = method(Groups._make_replica)
-GROUPS_PROPOSE = method(Groups.propose)
 GROUPS_READ = method(Groups.read)
 GROUPS_READ_STALE = method(Groups.read_stale)
+GROUPS_READ_TIMES = method(Groups.read_times)
 GROUPS_VERIFY_CHECKSUM = used_by(groups, verify_checksum)
 HISTORY_BYTES_MAX = constant(history, "HISTORY_BYTES_MAX")
 HISTORY_RECORD = method(History.record)
@@ -142,11 +140,12 @@ MEMORY_ENGINE_WRITE = method(MemoryEngine.write)
 MERGE_UP_TO_FIRST_CUT = used_by(merge, merge._up_to_first_cut)
 NODE_ADMISSION_COMMIT_DIFFERENCES = method(NodeAdmission._commit_differences)
 PAGE_TOKEN_QUERY_CHECKSUM = used_by(page_token, page_token.query_checksum)
-LEADER_SERVICE_PROPOSE_LOCALLY = used_by(service, propose_locally)
 PAGE_QUESTION_ASSIGN = method(PageQuestion.assign)
 PLACEMENT_SERVICE_CHANGE_REPLICAS = method(PlacementService.change_replicas)
 POSITIONS_ACCEPT = method(Positions.accept)
 POSITIONS_CACHED_BYTES_MAX = constant(positions, "CACHED_BYTES_MAX")
+PROPOSALS_PROPOSE = method(Proposals.propose)
+PROPOSALS_PROPOSE_REQUEST = method(Proposals.propose_request)
 QUERIES_MEETS = used_by(queries, queries._meets)
 RAFT_STORAGE_LOAD_HARD_STATE = used_by(raft_storage, raft_storage.load_hard_state)
 RAFT_STORAGE_SCAN_ENTRIES = used_by(raft_storage, raft_storage.scan_entries)
@@ -158,7 +157,6 @@ REBALANCER_RUN_ROUND = method(Rebalancer._run_round)
 RECORDS_RANGE_KEYS_MAX = constant(records, "RANGE_KEYS_MAX")
 RECORDS_REFUSED = constant(records, "REFUSED")
 RECORDS_TO_PLAIN_OPERATION = used_by(records, to_plain_operation)
-RECORD_EXPIRY_READ_TIMES = method(RecordExpiry.read_times)
 RECORD_EXPIRY_TICK = method(RecordExpiry.tick)
 RECORD_STATE_MACHINE_REMOVE_EXPIRED = method(RecordStateMachine._remove_expired)
 RECORD_STATE_MACHINE_APPLY = method(RecordStateMachine.apply)
@@ -169,6 +167,8 @@ RECORD_STATE_MACHINE_RUN = method(RecordStateMachine._run)
 RECORD_STATE_MACHINE_TRANSACT = method(RecordStateMachine._transact)
 REPLICAS_DELETE_RANGES = used_by(replicas, delete_ranges)
 REPLICAS_LOAD_REPLICA = used_by(replicas, load_replica)
+REPLICATION_INIT = method(Replication.__init__)
+REPLICATION_MAKE_REPLICA = method(Replication._make_replica)
 REPLICA_ACCEPT_ENTRY = method(Replica._accept_entry)
 REPLICA_ADOPT_TERM = method(Replica._adopt_term)
 REPLICA_ADVANCE_COMMIT = method(Replica._advance_commit)
@@ -209,7 +209,6 @@ REPLICA_TICK = method(Replica.tick)
 REPLICA_TICK_LEADER = method(Replica._tick_leader)
 REPLICA_TRANSFER_LEADERSHIP = method(Replica.transfer_leadership)
 REPLICA_TRUNCATE = method(Replica._truncate)
-ROUTER_PROPOSE_LOCALLY = used_by(router, router.propose_locally)
 ROUTER_READ = method(Router.read)
 SCRUBBER_FIRST_PASS_DELAY_S = constant(scrubber, "FIRST_PASS_DELAY_S")
 SCRUBBER_PASS_INTERVAL_S = constant(scrubber, "PASS_INTERVAL_S")

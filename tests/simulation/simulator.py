@@ -264,7 +264,7 @@ class Simulator:
             node = machine.node
             if node is None or not node.is_ready:
                 return f"{machine.name} is not ready"
-            states = {member.node.id: member.state for member in node.gossip.members()}
+            states = {member.node.id: member.state for member in node.membership.gossip.members()}
             if {states.get(each) for each in ids} != {MemberState.ALIVE}:
                 return f"{machine.name} sees the member states {states}"
             missing = [peer for peer in sorted(ids - {machine.node_id}) if not node.peering.is_connected(peer)]
@@ -289,14 +289,14 @@ class Simulator:
         ids = {machine.node_id for machine in self.machines}
         for machine in self.machines:
             assert machine.node is not None
-            groups = machine.node.groups
-            for group, preferred in groups._transfers.preferred_leaders.items():
+            replication = machine.node.replication
+            for group, preferred in replication.transfers.preferred_leaders.items():
                 if preferred not in ids:
                     continue
-                if groups.has_replica(group) and groups.leader_hint(group)[0] != preferred:
-                    leader = groups.leader_hint(group)[0]
+                if replication.groups.has_replica(group) and replication.groups.leader_hint(group)[0] != preferred:
+                    leader = replication.groups.leader_hint(group)[0]
                     return f"{machine.name} believes that {leader} leads group {group}, not {preferred}"
-                if preferred == machine.node_id and not groups.has_read_lease(group):
+                if preferred == machine.node_id and not replication.groups.has_read_lease(group):
                     return f"{machine.name} has no lease of group {group}"
         return None
 

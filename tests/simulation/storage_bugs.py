@@ -13,6 +13,7 @@ from ringhold.node.raft.replica import Replica
 from ringhold.node.replication import raft_storage
 from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.pending import ReadAnswer
+from ringhold.node.replication.proposals import Proposals
 from ringhold.node.replication.replicas import ReplicaSet
 from ringhold.node.snapshots.chunks import SnapshotRows
 from ringhold.node.snapshots.source import ServedView, SnapshotSource
@@ -74,7 +75,7 @@ def old_replica_id_accepted() -> Iterator[None]:
 
     def make(original: Any) -> Any:
         def strange(self: ReplicaSet, peer_id: str, message: Any) -> Any:
-            is_unknown = message.group not in self._records and self.rebuilt_since
+            is_unknown = message.group not in self.records and self._rebuilt_since
             if is_unknown and message.kind in LEADER_KINDS:
                 return recreated_replica(self, message.group, message.target_replica)
             return original(self, peer_id, message)
@@ -92,7 +93,7 @@ def tombstones_ignored() -> Iterator[None]:
     def make(original: Any) -> Any:
         def strange(self: ReplicaSet, peer_id: str, message: Any) -> Any:
             group, number = message.group, message.target_replica
-            record = self._records.get(group)
+            record = self.records.get(group)
             is_buried = record is not None and record.status == GONE and number == record.replica_id
             if is_buried and message.kind in LEADER_KINDS and group not in self._deleting:
                 return recreated_replica(self, group, number)
@@ -110,9 +111,9 @@ def recreated_replica(replica_set: ReplicaSet, group: int, number: int) -> Any:
     batch = WriteBatch()
     put_new_replica(batch, group, record)
     replica_set._engine.write(batch)
-    replica_set._records[group] = record
+    replica_set.records[group] = record
     replica_set._open(group, record, may_vote_from=float("-inf"))
-    return replica_set._replicas[group]
+    return replica_set.replicas[group]
 
 
 @contextmanager
@@ -170,14 +171,14 @@ def expired_request_applied_again() -> Iterator[None]:
         return answer
 
     def admit(original: Any) -> Any:
-        def propose(self: Groups, group: int, command: bytes, anchor_ms: int, *arguments: Any, **named: Any) -> Any:
+        def propose(self: Proposals, group: int, command: bytes, anchor_ms: int, *arguments: Any, **named: Any) -> Any:
             replica = self._replicas.get(group)
-            young = anchor_ms if replica is None else max(anchor_ms, self.log_time_ms(group))
+            young = anchor_ms if replica is None else max(anchor_ms, replica.log_time_ms(self._clock.now()))
             return original(self, group, command, young, *arguments, **named)
 
         return propose
 
-    with patched(seams.DEDUPE_TABLE_FIND_OUTCOME, make), patched(seams.GROUPS_PROPOSE, admit):
+    with patched(seams.DEDUPE_TABLE_FIND_OUTCOME, make), patched(seams.PROPOSALS_PROPOSE, admit):
         yield
 
 

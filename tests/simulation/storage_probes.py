@@ -78,7 +78,7 @@ def count_restarted_installs(note: CountPath) -> Replace:
 
     def make(original: Any) -> Any:
         def begin_install(self: ReplicaSet, group: int) -> None:
-            replica = self._replicas[group]
+            replica = self.replicas[group]
             one = (replica.node_id, group, replica.replica_id)
             if one in begun and not replica.is_healthy:
                 note("snapshot restarted")

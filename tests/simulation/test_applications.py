@@ -89,8 +89,11 @@ def forget_expiries(original: Any) -> Any:
 
 def check_when_proposed(original: Any) -> Any:
     def propose(self: Any, group: int, command: bytes, *arguments: Any, **named: Any) -> Any:
-        if group and self.is_leader(group) and (parsed := parse_command(command)).operations:
-            operations = b"".join(without_met_condition(self, group, *each) for each in parsed.operations)
+        replica = self._replicas.get(group)
+        is_leader = replica is not None and replica.is_leader and replica.is_healthy
+        if group and is_leader and (parsed := parse_command(command)).operations:
+            groups = self._write_loop.publish.__self__.groups  # of the Replication that has built these proposals
+            operations = b"".join(without_met_condition(groups, group, *each) for each in parsed.operations)
             command = Command(parsed.request_id, parsed.anchor_ms, operations).encode()
         return original(self, group, command, *arguments, **named)
 
@@ -129,12 +132,12 @@ def write_in_two_batches(original: Any) -> Any:
 
 BUGS: Mapping[str, tuple[seams.Seam, Replace]] = {
     "conditions_ignored": (seams.CONDITION_IS_MET, lambda _: lambda self, version: True),
-    "condition_read_before_log_order": (seams.GROUPS_PROPOSE, check_when_proposed),
+    "condition_read_before_log_order": (seams.PROPOSALS_PROPOSE, check_when_proposed),
     "ttl_by_wall_clock": (seams.EXPIRY_INDEX_ATTACH, expire_by_wall_clock),
     "transaction_in_two_batches": (seams.RECORD_STATE_MACHINE_TRANSACT, write_in_two_batches),
     "transaction_not_undone": (seams.RECORDS_REFUSED, lambda _: ()),
     "expired_early": (seams.EXPIRY_INDEX_ATTACH, expire_early),
-    "queries_see_expired_records": (seams.RECORD_EXPIRY_READ_TIMES, lambda _: lambda self, groups: {}),
+    "queries_see_expired_records": (seams.GROUPS_READ_TIMES, lambda _: lambda self, groups: {}),
     "expired_records_kept": (seams.RECORD_EXPIRY_TICK, lambda _: lambda *_: None),
     "expiry_keeps_index_entries": (seams.RECORD_STATE_MACHINE_REMOVE_EXPIRED, keep_index_entries),
     "watch_skips_at_failover": (seams.POSITIONS_ACCEPT, skip_after_failover),

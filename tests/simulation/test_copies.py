@@ -64,7 +64,7 @@ async def check_originals(cluster: FaultFreeCluster, records: int) -> None:
     await cluster.simulator.wait_until_healthy()
     addresses = {machine.http_address for machine in cluster.machines}
     for machine in cluster.machines:
-        assert {member.node.http_address for member in machine.node.gossip.members()} == addresses
+        assert {member.node.http_address for member in machine.node.membership.gossip.members()} == addresses
         await cluster.check_records(records, machine.name)
 
 

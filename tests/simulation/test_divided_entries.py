@@ -35,7 +35,7 @@ def test_applications_through_all_faults(seed):
 
         return apply_backlog
 
-    with patched(seams.GROUPS_INIT, with_tiny_slices), patched(seams.WRITE_LOOP_APPLY_BACKLOG, pausing):
+    with patched(seams.REPLICATION_INIT, with_tiny_slices), patched(seams.WRITE_LOOP_APPLY_BACKLOG, pausing):
         result = run_applications(seed)
     assert not result.violations, result.describe()
     assert sum(divided) > 100

@@ -29,7 +29,7 @@ def forged(original: RaftMessage, rng: random.Random) -> RaftMessage:
 
 def deliver(node: RunningNode, impostor: str, message: RaftMessage) -> None:
     with suppress(InvalidMessage):  # the impostor would connect again
-        node.groups.receive(impostor, [message], 0)
+        node.replication.inbox.receive(impostor, [message], 0)
 
 
 async def run_with_impostors(simulator: Simulator) -> None:

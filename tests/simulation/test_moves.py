@@ -52,10 +52,10 @@ def test_a_decommissioned_node_serves_until_it_is_removed() -> None:
         await cluster.write_records(20)
         machine = await cluster.join()
         await cluster.wait_until_settled()
-        await cluster.run_on("n1", lambda node: node.decommission.decommission_self())
+        await cluster.run_on("n1", lambda node: node.rebalancing.decommission.decommission_self())
         assert cluster.state("n1") is NodeState.LEAVING
         assert cluster.node("n1").is_ready
-        await cluster.run_on("n1", lambda node: node.decommission.wait_until_removed())
+        await cluster.run_on("n1", lambda node: node.rebalancing.decommission.wait_until_removed())
         assert cluster.state("n1") is NodeState.REMOVED
         assert not cluster.node("n1").is_ready
         assert all("n1" not in cluster.nodes_holding(group) for group in cluster.topology.groups)
@@ -127,7 +127,7 @@ def test_an_invalid_change_from_a_peer_is_refused() -> None:
 
     async def scenario(cluster: FaultFreeCluster) -> None:
         async def ask(node: RunningNode) -> object:
-            return await node.admin_commands.serve_forwarded(
+            return await node.rebalancing.admin_commands.serve_forwarded(
                 Request(change_topology=ChangeTopologyRequest(change=b"\xff"))
             )
 
@@ -267,7 +267,7 @@ def test_the_status_lists_moves() -> None:
         seen: list[cluster_pb2.StatusResponse] = []
         while not seen or not seen[-1].is_settled:
             clock = cluster.machine("n2").clock
-            answer = await cluster.run_on("n2", lambda node: node.cluster_status.status(clock.now() + 5))  # noqa: B023
+            answer = await cluster.run_on("n2", lambda node: node.administration.status.status(clock.now() + 5))  # noqa: B023
             assert isinstance(answer, cluster_pb2.StatusResponse)
             seen.append(answer)
             await pass_time(0.1)

@@ -32,9 +32,9 @@ from ringhold.node.raft.replica import Replica
 from ringhold.node.raft.support import SUPPORT_S, Support
 from ringhold.node.rebalance.node_admission import NodeAdmission
 from ringhold.node.rebalance.topology_changes import TopologyChanges, run_inline
-from ringhold.node.replication.groups import Groups, NodeProcess
 from ringhold.node.replication.pending import AnchorOutOfRange, Applied
 from ringhold.node.replication.raft_storage import load_replica
+from ringhold.node.replication.replication import NodeProcess, Replication
 from ringhold.node.statemachine.encoding import Verdict, encode_outcome
 from ringhold.node.statemachine.operations import Command
 from ringhold.node.statemachine.queries import QuerySpec
@@ -121,7 +121,7 @@ def test_a_committed_admission_is_published_after_a_restart() -> None:
         topology = initial_topology("c", "id", 8, 1, [empty("a", 1).node])
         store = TopologyStore(node_id="id-a", engine=engine, publish=ignore)
         await store.adopt(topology)
-        groups = Groups(
+        replication = Replication(
             process=NodeProcess("id-a", 1),
             engine=engine,
             clock=clock,
@@ -129,16 +129,18 @@ def test_a_committed_admission_is_published_after_a_restart() -> None:
             transport=NoPeers(),
             publish=ignore,
         )
-        groups.open(SYSTEM_GROUP)
-        running = asyncio.ensure_future(groups.run_write_loop())
-        await wait_until(lambda: groups.has_read_lease(SYSTEM_GROUP))
+        replication.replica_set.open(SYSTEM_GROUP)
+        running = asyncio.ensure_future(replication.write_loop.run())
+        await wait_until(lambda: replication.groups.has_read_lease(SYSTEM_GROUP))
         joining = NodeRecord.of(empty("b", 0).node, NodeState.JOINING)
         command = encode_change(TopologyChange.between(store.topology, with_node(store.topology, joining)))
-        await groups.propose(SYSTEM_GROUP, command, groups.log_time_ms(SYSTEM_GROUP))
+        await replication.proposals.propose(SYSTEM_GROUP, command, replication.groups.log_time_ms(SYSTEM_GROUP))
         assert store.topology.epoch == 1
         admission = NodeAdmission(
             placement_collector=None,  # no node is replaced
-            topology_changes=TopologyChanges(groups=groups, store=store, run_in_thread=run_inline),
+            topology_changes=TopologyChanges(
+                groups=replication.groups, proposals=replication.proposals, store=store, run_in_thread=run_inline
+            ),
             feature_levels=None,  # no member is new
             members=tuple,
             clock=clock,
@@ -226,7 +228,7 @@ def test_a_node_without_replicas_refuses_a_stale_query() -> None:
 
     async def scenario() -> Sequence[int]:
         clock = SimulatedClock(asyncio.get_running_loop().time, random.Random(1))
-        groups = Groups(
+        replication = Replication(
             process=NodeProcess("n4", 1),
             engine=MemoryEngine(),
             clock=clock,
@@ -235,6 +237,8 @@ def test_a_node_without_replicas_refuses_a_stale_query() -> None:
             publish=ignore,
         )
         spec = QuerySpec("city", keyspace.range_bounds(None, None), False, 1, 1_000, False)
-        return (await LocalQueries(groups).query_stale([1, 2], spec)).refused
+        return (
+            await LocalQueries(groups=replication.groups, replica_set=replication.replica_set).query_stale([1, 2], spec)
+        ).refused
 
     assert simulate(scenario()) == [1, 2]

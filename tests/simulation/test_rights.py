@@ -25,7 +25,9 @@ OLD = Author(user="old", token_id=TOKEN.id)
 async def change_access(cluster: FaultFreeCluster, through: str, *operations, author=None):
     request = ChangeAccessRequest(operations=map(message_of, operations))
     deadline = cluster.machine(through).clock.now() + 10
-    return await cluster.run_on(through, lambda node: node.access_commands.change_access(request, deadline, author))
+    return await cluster.run_on(
+        through, lambda node: node.administration.access_commands.change_access(request, deadline, author)
+    )
 
 
 @pytest.mark.parametrize(
@@ -43,7 +45,7 @@ def test_the_leader_checks_the_author_of_a_change(revocation, author) -> None:
             with pytest.raises(AccessDenied):
                 await change_access(cluster, machine.name, User("back", ("admin",)), author=author)
             for operation in ({"cordon": "n1"}, {"raise_feature_level": True}):
-                change = machine.node.admin_commands.execute(
+                change = machine.node.rebalancing.admin_commands.execute(
                     ChangeRequest(operations=[operation]), machine.clock.now() + 10, author
                 )
                 with pytest.raises(AccessDenied):

@@ -52,7 +52,7 @@ async def limits_wait_for_the_level(simulator, releases):
     async def put_role():
         machine = simulator.machines[1]
         request = ChangeAccessRequest(operations=[{"put_role": {"name": "slow", "requests_per_s_max": 5}}])
-        change = machine.node.access_commands.change_access(request, machine.clock.now() + 10)
+        change = machine.node.administration.access_commands.change_access(request, machine.clock.now() + 10)
         await machine.process.run(asyncio.ensure_future, change)
 
     await start(simulator, releases)
@@ -101,7 +101,7 @@ async def old_node_joins_a_new_cluster(simulator, releases):
     await holds_within(3, lambda: joining.is_ready)
     releases.check_members()
     if not simulator.history.violations:
-        assert "feature level 2: this node needs a newer release" in joining.node.bootstrap.waiting_for
+        assert "feature level 2: this node needs a newer release" in joining.node.membership.bootstrap.waiting_for
         assert any("node_admission_refused" in line for line in simulator.trace.lines)
         releases.upgrade_refused_nodes()
         await simulator.wait_until_healthy()

@@ -19,21 +19,21 @@ from ringhold.node.raft.validation import InvalidMessage
 
 
 def claim_higher_position(faulty: RunningNode, node_id: str) -> None:
-    positions = faulty._reported_positions._by_node
+    positions = faulty.membership.reported_positions._by_node
     positions[node_id] = replace(positions[node_id], position=positions[node_id].position._replace(sequence=10**9))
 
 
 def claim_later_generation(faulty: RunningNode, node_id: str) -> None:
-    member = faulty.gossip.member(node_id)
+    member = faulty.membership.gossip.member(node_id)
     assert member is not None
-    faulty.gossip._core._table.put(MemberUpdate(replace(member, generation=member.generation + 5)))
+    faulty.membership.gossip._core._table.put(MemberUpdate(replace(member, generation=member.generation + 5)))
 
 
 def claim_copy(faulty: RunningNode, node_id: str) -> None:
-    member = faulty.gossip.member(node_id)
+    member = faulty.membership.gossip.member(node_id)
     assert member is not None
     copy = replace(member, generation=member.generation + 1, node=replace(member.node, http_address="copy:50052"))
-    faulty.gossip._core._table.put(MemberUpdate(copy))
+    faulty.membership.gossip._core._table.put(MemberUpdate(copy))
 
 
 async def run_with_claim(claim: Callable[[RunningNode, str], None], simulator: Simulator) -> None:
@@ -70,7 +70,7 @@ async def offer_snapshot_of_unknown_group(simulator: Simulator) -> None:
     assert healthy.node is not None
     offer = RaftMessage(kind=SNAPSHOT_OFFER, group=PARTITIONS + 1, term=1, target_replica=5, commit=5)
     with pytest.raises(InvalidMessage, match="there is no group 9"):
-        healthy.node.groups.receive(faulty.node_id, [offer], 0)
+        healthy.node.replication.inbox.receive(faulty.node_id, [offer], 0)
     await simulator.read_all()
 
 
@@ -89,8 +89,8 @@ async def report_removal(simulator: Simulator) -> None:
     assert healthy.node is not None
     assert healthy.process is not None
     wrong = Reply(membership={"is_removed": True})
-    faulty.node._placement_service.answer = lambda request: wrong  # type: ignore[method-assign]
-    await healthy.process.run(asyncio.ensure_future, healthy.node.replica_gc._query_membership(1))
+    faulty.node.rebalancing.placements.answer = lambda request: wrong  # type: ignore[method-assign]
+    await healthy.process.run(asyncio.ensure_future, healthy.node.rebalancing.replica_gc._query_membership(1))
     assert healthy.node.groups.has_replica(1)
     await simulator.read_all()
 

@@ -14,7 +14,7 @@ from support.virtual_time import eventually
 
 from ringhold.node.datadir.disk_space import Reserve
 from ringhold.node.replication.events import GroupsEvent, LeaderChanged, ReplicaStatusChanged, SnapshotOffered
-from ringhold.node.replication.groups import Groups, GroupsConfig, NodeProcess
+from ringhold.node.replication.replication import GroupsConfig, NodeProcess, Replication
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.snapshots.installer import SnapshotInstaller
 from ringhold.node.snapshots.pace import SnapshotPacer
@@ -39,21 +39,22 @@ class GroupsNode:
         node_id: str,
         engine: MemoryEngine,
         gate: Gate,
-        groups: Groups,
+        replication: Replication,
         source: SnapshotSource,
         installer: SnapshotInstaller,
     ) -> None:
         self.node_id = node_id
         self.engine = engine
         self.gate = gate
-        self.groups = groups
+        self.replication = replication
+        self.groups = replication.groups
         self.source = source
         self.installer = installer
-        self.running = asyncio.ensure_future(groups.run_write_loop())
+        self.running = asyncio.ensure_future(replication.write_loop.run())
         loops = (
-            groups.run_ticks(),
-            groups.run_heartbeats(),
-            groups.replica_set.run_deletion(),
+            replication.run_ticks(),
+            replication.liveness.run(),
+            replication.replica_set.run_deletion(),
             source.run(),
             installer.run(),
         )
@@ -138,7 +139,7 @@ class GroupsCluster:
         return all(self._is_settled(group) for group in self._group_ids)
 
     def _is_settled(self, group: int) -> bool:
-        if not all(node.groups.replica_set.is_healthy(group) for node in self.nodes.values()):
+        if not all(node.replication.replica_set.is_healthy(group) for node in self.nodes.values()):
             return False
         applied = {node.groups.state_machine(group).state.applied_index for node in self.nodes.values()}
         leaders = {node.groups.leader_hint(group) for node in self.nodes.values()}
@@ -148,8 +149,12 @@ class GroupsCluster:
         """Whether the node is the leader, with a lease if leases are used."""
         if leader is None or leader not in self.nodes:
             return False
-        groups = self.nodes[leader].groups
-        return groups.has_read_lease(group) if self._config.replica.uses_leases else groups.is_leader(group)
+        replication = self.nodes[leader].replication
+        return (
+            replication.groups.has_read_lease(group)
+            if self._config.replica.uses_leases
+            else replication.groups.is_leader(group)
+        )
 
     def _handle_event(self, node_id: str, event: GroupsEvent) -> None:
         match event:
@@ -163,7 +168,7 @@ class GroupsCluster:
     def _bring_up(self, node_id: str, engine: MemoryEngine, gate: Gate, *, is_new: bool) -> None:
         self._lives[node_id] += 1
         wire = NodeTransport(node_id, self.network)
-        groups = Groups(
+        replication = Replication(
             process=NodeProcess(node_id, self._lives[node_id]),
             engine=engine,
             clock=self.clock,
@@ -172,20 +177,20 @@ class GroupsCluster:
             publish=partial(self._handle_event, node_id),
             config=self._config,
         )
-        self.network.add(node_id, groups)
-        groups.set_peers(self.other_ids(node_id))
-        groups.set_preferred_leaders(dict.fromkeys(self._group_ids, self._node_ids[0]))
-        pace = SnapshotPacer(groups.command_latency, self.clock.now())
+        self.network.add(node_id, replication.inbox)
+        replication.liveness.set_peers(self.other_ids(node_id))
+        replication.transfers.preferred_leaders = dict.fromkeys(self._group_ids, self._node_ids[0])
+        pace = SnapshotPacer(replication.command_latency, self.clock.now())
         source = SnapshotSource(
             engine=engine,
-            groups=groups,
+            replica_set=replication.replica_set,
             clock=self.clock,
             rng=Random(node_id),
             throttle=SnapshotThrottle(clock=self.clock, bytes_per_s_max=0, pacer=pace),
         )
         installer = SnapshotInstaller(
             engine=engine,
-            groups=groups,
+            replica_set=replication.replica_set,
             fetch=wire.fetch_snapshot,
             clock=self.clock,
             throttle=SnapshotThrottle(clock=self.clock, bytes_per_s_max=0, pacer=pace),
@@ -193,9 +198,9 @@ class GroupsCluster:
             disk_reserve=Reserve(0),
         )
         wire.serve_snapshots(source)
-        self.nodes[node_id] = GroupsNode(node_id, engine, gate, groups, source, installer)
+        self.nodes[node_id] = GroupsNode(node_id, engine, gate, replication, source, installer)
         for group in self._group_ids:
-            groups.open(group, is_new=is_new)
+            replication.replica_set.open(group, is_new=is_new)
         self.network.connect(node_id)
 
 

@@ -2,7 +2,7 @@
 
 from ringhold.api.limits import Limits
 from ringhold.gossip.config import GossipConfig
-from ringhold.node.membership.identity import NodeSettings
+from ringhold.node.context import NodeSettings
 from ringhold.ring.node import NodeDescriptor
 
 

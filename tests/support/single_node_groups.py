@@ -11,8 +11,8 @@ from support.rows import command_of
 from support.virtual_time import end_tasks, eventually
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
-from ringhold.node.replication.groups import Groups, GroupsConfig, NodeProcess
 from ringhold.node.replication.pending import Applied
+from ringhold.node.replication.replication import GroupsConfig, NodeProcess, Replication
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.statemachine.contract import initial_state, load_state
 from ringhold.node.statemachine.encoding import StoredRecord, decode_row
@@ -26,10 +26,10 @@ def open_groups(
     engine: Engine,
     groups: Sequence[int] = (1, 2),
     config: GroupsConfig | None = None,
-) -> Groups:
+) -> Replication:
     """Open groups with a single voter. Groups that are missing in the engine are created."""
     store_founding_replicas("n1", engine, groups)
-    replicas = Groups(
+    replicas = Replication(
         process=NodeProcess("n1", 1),
         engine=engine,
         clock=LoopClock(),
@@ -39,7 +39,7 @@ def open_groups(
         config=config,
     )
     for group in groups:
-        replicas.open(group)
+        replicas.replica_set.open(group)
     return replicas
 
 
@@ -57,24 +57,24 @@ async def leading_groups(
     engine: Engine,
     groups: Sequence[int] = (1, 2),
     config: GroupsConfig | None = None,
-) -> AsyncIterator[Groups]:
+) -> AsyncIterator[Replication]:
     """Run groups with a single voter until it leads all of them."""
     replicas = open_groups(engine, groups, config)
-    running = [asyncio.ensure_future(loop) for loop in (replicas.run_write_loop(), replicas.run_ticks())]
+    running = [asyncio.ensure_future(loop) for loop in (replicas.write_loop.run(), replicas.run_ticks())]
     try:
-        await eventually(lambda: len(replicas.led_groups) == len(groups))
+        await eventually(lambda: len(replicas.groups.led_groups) == len(groups))
         yield replicas
     finally:
         await end_tasks(running)
 
 
 def propose(
-    replicas: Groups, group: int, *operations: bytes, request_id: bytes, anchor_ms: int | None = None
+    replicas: Replication, group: int, *operations: bytes, request_id: bytes, anchor_ms: int | None = None
 ) -> asyncio.Future[Applied]:
     """Propose a command with the anchor that a gateway would use."""
-    anchor = replicas.log_time_ms(group) if anchor_ms is None else anchor_ms
+    anchor = replicas.groups.log_time_ms(group) if anchor_ms is None else anchor_ms
     command = command_of(*operations, request_id=request_id, anchor_ms=anchor)
-    return replicas.propose(group, command, anchor, len(operations))
+    return replicas.proposals.propose(group, command, anchor, len(operations))
 
 
 def rows_of(engine: Engine, group: int) -> dict[bytes, StoredRecord]:

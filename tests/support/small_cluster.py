@@ -24,7 +24,8 @@ from ringhold.node.gateway.routing.retries import RetryConfig
 from ringhold.node.gateway.routing.router import Router
 from ringhold.node.peers.exchange import Exchange, RequestLost, RequestNotSent
 from ringhold.node.replication.events import GroupsEvent, LeaderChanged
-from ringhold.node.replication.groups import Groups, NodeProcess
+from ringhold.node.replication.groups import Groups
+from ringhold.node.replication.replication import NodeProcess, Replication
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.statemachine.initial_replicas import stage_initial_replicas
@@ -96,12 +97,16 @@ class SmallNode:
 
     engine: MemoryEngine
     gate: Gate
-    groups: Groups
+    replication: Replication
     leader_cache: LeaderCache
     router: Router
     local_queries: LocalQueries
     gateway: Gateway
     service: PeerService
+
+    @property
+    def groups(self) -> Groups:
+        return self.replication.groups
 
     def describe(self) -> DescribeReply:
         led = [
@@ -142,11 +147,13 @@ class SmallCluster:
     def _node(self, node_id: str, limits: Limits, attempts: RetryConfig) -> SmallNode:
         gate, rng = Gate(), Random(node_id)
         engine = founded_engine(self.topology, node_id, gate)
-        groups = self._groups(node_id, engine, rng, lambda: gateway.leader_cache)
+        replication = self._replication(node_id, engine, rng, lambda: gateway.leader_cache)
         gateway = Gateway(
             GatewayHost(
-                node_id=node_id,
-                groups=groups,
+                groups=replication.groups,
+                proposals=replication.proposals,
+                replica_set=replication.replica_set,
+                liveness=replication.liveness,
                 engine=engine,
                 exchange=cast("Exchange", FaultyExchange(node_id, self)),
                 topology=lambda: self.topology,
@@ -169,19 +176,21 @@ class SmallCluster:
         service = PeerService(handlers, self.supervisor)
         for group in hosted_groups(engine):
             if group != SYSTEM_GROUP:
-                groups.open(group, is_new=True)
-        for loop in (groups.run_write_loop(), groups.run_ticks(), groups.run_heartbeats()):
+                replication.replica_set.open(group, is_new=True)
+        for loop in (replication.write_loop.run(), replication.run_ticks(), replication.liveness.run()):
             self.supervisor.spawn(f"groups of {node_id}", loop)
         return SmallNode(
-            engine, gate, groups, gateway.leader_cache, gateway.router, gateway.local_queries, gateway, service
+            engine, gate, replication, gateway.leader_cache, gateway.router, gateway.local_queries, gateway, service
         )
 
-    def _groups(self, node_id: str, engine: MemoryEngine, rng: Random, cache: Callable[[], LeaderCache]) -> Groups:
+    def _replication(
+        self, node_id: str, engine: MemoryEngine, rng: Random, cache: Callable[[], LeaderCache]
+    ) -> Replication:
         def publish(event: GroupsEvent) -> None:
             if isinstance(event, LeaderChanged):
                 cache().update_from_replica(event.group, event.leader, event.term, self.clock.now())
 
-        groups = Groups(
+        replication = Replication(
             process=NodeProcess(node_id, 1),
             engine=engine,
             clock=self.clock,
@@ -189,10 +198,10 @@ class SmallCluster:
             transport=NodeTransport(node_id, self.network),
             publish=publish,
         )
-        self.network.add(node_id, groups)
-        groups.set_peers([node.id for node in self.topology.nodes if node.id != node_id])
-        groups.set_preferred_leaders(self.topology.preferred_leaders)
-        return groups
+        self.network.add(node_id, replication.inbox)
+        replication.liveness.set_peers([node.id for node in self.topology.nodes if node.id != node_id])
+        replication.transfers.preferred_leaders = self.topology.preferred_leaders
+        return replication
 
     def is_led(self, partition: int) -> bool:
         """Whether the preferred leader has a read lease, and all replicas know it as leader."""

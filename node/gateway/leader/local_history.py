@@ -10,6 +10,8 @@ from ....api.proto.ringhold.internal.v1.peer_pb2 import HistoryReply, HistoryReq
 from ....ring.topology import SYSTEM_GROUP, Topology
 from ...replication.groups import Groups
 from ...replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
+from ...replication.proposals import Proposals
+from ...replication.replicas import ReplicaSet
 from ...runtime.clock import Clock
 from ...statemachine.history import HISTORY_KEPT_MS, size_of
 from ...statemachine.operations import KEEP_ELASTIC_HISTORY, KEEP_HISTORY, OPCODES, Command, encode_operation
@@ -44,6 +46,8 @@ class LocalHistory:
         self,
         *,
         groups: Groups,
+        proposals: Proposals,
+        replica_set: ReplicaSet,
         local_queries: LocalQueries,
         engine: Engine,
         clock: Clock,
@@ -51,6 +55,8 @@ class LocalHistory:
     ) -> None:
         self._topology = topology
         self._groups = groups
+        self._proposals = proposals
+        self._replica_set = replica_set
         self._local_queries = local_queries
         self._engine = engine
         self._clock = clock
@@ -107,7 +113,7 @@ class LocalHistory:
         command = Command(b"history/%d" % log_time_ms, log_time_ms, encode_operation(self._keeping_kind(), b""))
         with suppress(NotLeader, LeadershipLost, AnchorOutOfRange, Overloaded, Unavailable, TimeoutError):
             async with asyncio.timeout(KEEP_TIMEOUT_S):
-                await self._groups.propose(group, command.encode(), log_time_ms)
+                await self._proposals.propose(group, command.encode(), log_time_ms)
 
     def _is_unchanged(self, after: Mapping[int, int]) -> bool:
         groups = self._groups
@@ -130,7 +136,7 @@ class LocalHistory:
                     read.changes.append(change)
                     size += size_of(change)
             except Damaged as error:
-                if self._groups.rebuild_from_peers(group, f"a change that was read is damaged: {error}"):
+                if self._replica_set.rebuild_from_peers(group, f"a change that was read is damaged: {error}"):
                     del reply.groups[-1]
                 elif not read.changes:  # this was the only copy
                     read.compacted = after[group] + 1

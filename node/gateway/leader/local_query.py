@@ -9,6 +9,7 @@ from typing import NamedTuple, TypeAlias
 from ....api.errors import Overloaded, Reason
 from ...replication.groups import Groups
 from ...replication.pending import NotLeader
+from ...replication.replicas import ReplicaSet
 from ...runtime.backlog_limit import BacklogLimit
 from ...runtime.event_loop import next_slice
 from ...statemachine.merge import NodeMatches
@@ -68,8 +69,10 @@ SelectGroups: TypeAlias = Callable[[Sequence[int]], SelectedGroups]
 class LocalQueries:
     """Answers queries from the groups that this node leads, or, for stale queries, from all of its replicas."""
 
-    def __init__(self, groups: Groups) -> None:
+    def __init__(self, *, groups: Groups, replica_set: ReplicaSet, timeout_factor: float = 1.0) -> None:
         self._groups = groups
+        self._replica_set = replica_set
+        self._confirm_s_max = CONFIRM_S_MAX * timeout_factor
         self._query_slots = asyncio.Semaphore(QUERIES_AT_ONCE_MAX)
         self._backlog = 0
         self._backlog_limit = BacklogLimit(QUERIES_AT_ONCE_MAX)
@@ -128,7 +131,7 @@ class LocalQueries:
                     except RowsDamaged as error:  # the other groups are read again without it
                         damaged[error.group] = None
                     else:
-                        lost = [*filter(self._groups.is_replica_lost, answer.refused), *damaged]
+                        lost = [*filter(self._replica_set.is_replica_lost, answer.refused), *damaged]
                         return answer._replace(refused=[*answer.refused, *damaged], lost=lost)
                     await asyncio.sleep(0)
             raise Overloaded(Reason.OVERLOADED, "too many concurrent queries on this node", {"retry_after_ms": "100"})
@@ -146,7 +149,7 @@ class LocalQueries:
                 confirmed.append(group)
 
         with suppress(TimeoutError):  # one group without a majority must not fail the others
-            async with asyncio.timeout(CONFIRM_S_MAX * self._groups.timeout_factor):
+            async with asyncio.timeout(self._confirm_s_max):
                 await asyncio.gather(*map(confirm, unconfirmed))
         return frozenset(confirmed)
 
@@ -179,9 +182,9 @@ class LocalQueries:
         if not groups:
             return NodeAnswer(NO_MATCHES, refused)
         view = self._groups.view()
-        records = {group: self._groups.replica_set.records[group] for group in groups}
+        records = {group: self._replica_set.records[group] for group in groups}
         try:
-            times = self._groups.expiry.read_times(groups)
+            times = self._groups.read_times(groups)
             steps = (count_in_slices if spec.count_only else query_in_slices)(view, groups, spec, times)
             while True:
                 try:
@@ -192,9 +195,9 @@ class LocalQueries:
                         return NodeAnswer(NO_MATCHES._replace(examined=examined), refused, behind_ms, counts=counts)
                     return NodeAnswer(end.value, refused, behind_ms)
                 except RowsDamaged as error:
-                    is_same_replica = self._groups.replica_set.records[error.group] is records[error.group]
+                    is_same_replica = self._replica_set.records[error.group] is records[error.group]
                     if is_same_replica:  # else the view shows one that was replaced meanwhile
-                        self._groups.rebuild_from_peers(error.group, error.reason)
+                        self._replica_set.rebuild_from_peers(error.group, error.reason)
                     raise
                 await next_slice()
         finally:

@@ -18,6 +18,7 @@ from ....ring.topology import SYSTEM_GROUP
 from ...peers.exchange import RequestLost, Respond
 from ...replication.groups import Groups
 from ...replication.pending import Applied, ReadAnswer
+from ...replication.proposals import Proposals
 from ...statemachine.contract import UnknownCommand
 from ...statemachine.encoding import NO_INDEXES, decode_indexes, value_of
 from ...statemachine.operations import SET, ParsedCommand, parse_command, record_content
@@ -25,7 +26,7 @@ from ...statemachine.queries import FILTERS_MAX, QuerySpec
 from ...storage.keyspace import Bounds
 from ..peer_service import in_task
 from ..routing.failures import NOT_APPENDED, PEER_ERRORS, to_failure
-from ..routing.router import call_when_done, propose_locally, read_confirmed, time_out
+from ..routing.router import call_when_done, read_confirmed, time_out
 from .local_history import LocalHistory
 from .local_query import LocalQueries
 
@@ -43,8 +44,11 @@ class LeaderService:
     Its public methods are for the table of `PeerService`.
     """
 
-    def __init__(self, *, groups: Groups, queries: LocalQueries, history: LocalHistory, limits: Limits) -> None:
+    def __init__(
+        self, *, groups: Groups, proposals: Proposals, queries: LocalQueries, history: LocalHistory, limits: Limits
+    ) -> None:
         self._groups = groups
+        self._proposals = proposals
         self._queries = queries
         self._history = history
         self._limits = limits
@@ -76,7 +80,7 @@ class LeaderService:
             else:
                 try:
                     command = parse_proposed(group, encoded, self._limits)
-                    outcome = propose_locally(self._groups, group, command, encoded)
+                    outcome = self._proposals.propose_request(group, command, encoded)
                 except NOT_APPENDED as error:  # the other commands of the request don't depend on this one
                     outcome = loop.create_future()
                     outcome.set_exception(error)

@@ -20,7 +20,7 @@ from ...replication.pending import Applied
 from ...statemachine.encoding import Verdict
 from ...statemachine.operations import Command, changed_keys
 from .failures import NOT_APPENDED, PEER_ERRORS
-from .router import Router, applied_in, propose_locally
+from .router import Router, applied_in
 
 ORDERED_COMMANDS_MAX = MUTATIONS_PER_COMMAND_MAX
 """Commands in one request. If each has one mutation, they fill one log entry."""
@@ -87,7 +87,7 @@ async def attempt_in_order(router: Router, group: int, commands: Sequence[Comman
     rejected: list[Outcome] = []
     for command in commands:
         try:
-            pending.append(propose_locally(router.groups, group, command, command.encode()))
+            pending.append(router.proposals.propose_request(group, command, command.encode()))
         except NOT_APPENDED as error:  # no later command may overtake it
             rejected = [error] * (len(commands) - len(pending))
             break

@@ -16,12 +16,14 @@ import msgspec
 from ....api.errors import DataLoss, RingholdError, Unavailable
 from ....api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, RelayRequest, Reply, Request
 from ...peers.exchange import Exchange, RequestLost, RequestNotSent
-from ...replication.groups import ANCHOR_AHEAD_MS_MAX, Groups
+from ...replication.groups import Groups
+from ...replication.liveness import Liveness
 from ...replication.pending import AnchorOutOfRange, Applied, DiskFullForNow, LeadershipLost, NotLeader, ReadAnswer
+from ...replication.proposals import Proposals
 from ...runtime.clock import Clock
-from ...statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
+from ...statemachine.dedupe import DEDUPE_WINDOW_MS
 from ...statemachine.encoding import Verdict
-from ...statemachine.operations import Command, ParsedCommand
+from ...statemachine.operations import Command
 from ..outcomes import check_room
 from .failures import NOT_APPENDED, PEER_ERRORS, UNANSWERED, from_failure
 from .leader_cache import IsReachable, LeaderCache
@@ -74,18 +76,21 @@ class Router:
     def __init__(
         self,
         *,
-        node_id: str,
         groups: Groups,
+        proposals: Proposals,
+        liveness: Liveness,
         exchange: Exchange,
         retries: RetryConfig,
         clock: Clock,
         rng: random.Random,
     ) -> None:
-        self.node_id = node_id
+        self.node_id = groups.node_id
         self.clock = clock
         self.leader_cache = LeaderCache()
         self.retry_policy = RetryPolicy(config=retries, clock=clock, rng=rng)
         self.groups = groups
+        self.proposals = proposals
+        self._liveness = liveness
         self._exchange = exchange
         self._rng = rng
 
@@ -161,15 +166,15 @@ class Router:
             ):
                 losses = (failure for failure in failures.values() if isinstance(failure, DataLoss))
                 raise next(losses, no_healthy_replica([group]))
-            if self.groups.is_isolated:
+            if self._liveness.is_isolated:
                 raise isolated_error("no replica was read")
             if not await attempts.pause():
                 raise attempts.no_replica_error() from failures.popitem()[1]
 
     @property
     def is_isolated(self) -> bool:
-        """See `Groups.is_isolated`."""
-        return self.groups.is_isolated
+        """See `Liveness.is_isolated`."""
+        return self._liveness.is_isolated
 
     def is_reachable(self, node_id: str) -> bool:
         """Whether a node can answer a request: it is this node or a connected one, or a connected one reaches it."""
@@ -177,7 +182,9 @@ class Router:
 
     def _is_connected(self, node_id: str) -> bool:
         """Whether a node is this one, or has a session and exchanges heartbeats. One that hangs keeps its session."""
-        return node_id == self.node_id or (self._exchange.is_connected(node_id) and self.groups.is_peer_alive(node_id))
+        return node_id == self.node_id or (
+            self._exchange.is_connected(node_id) and self._liveness.is_peer_alive(node_id)
+        )
 
     def _relay_to(self, node_id: str) -> str | None:
         """A connected node that follows the given one and so can reach it. None if none is known."""
@@ -304,7 +311,7 @@ class Router:
 
         An isolated leader steps down within a second, unless it is the sole voter and needs no other node.
         """
-        return self.groups.is_isolated and not self.groups.is_leader(group)
+        return self._liveness.is_isolated and not self.groups.is_leader(group)
 
     def _attempts(self, group: int, deadline: float, command: Command | None = None) -> Attempts:
         return Attempts(
@@ -326,7 +333,9 @@ class Router:
             timer = asyncio.get_running_loop().call_later(timeout_s, time_out, pending)  # one for all of them
             for proposal in proposals:
                 try:
-                    outcome = propose_locally(self.groups, proposal.group, proposal.command, proposal.command.encode())
+                    outcome = self.proposals.propose_request(
+                        proposal.group, proposal.command, proposal.command.encode()
+                    )
                 except NOT_APPENDED as error:
                     proposal.attempt = error
                 else:
@@ -385,7 +394,7 @@ class Router:
 
     def _send(self, node_id: str, request: Request, timeout_s: float) -> "asyncio.Future[Reply]":
         """See `Exchange.request`. If the connection to the node is down, the request goes through another one."""
-        if self.groups.is_isolated:  # a connection on which nothing arrives may still seem to be open
+        if self._liveness.is_isolated:  # a connection on which nothing arrives may still seem to be open
             raise RequestNotSent("this node has no connection to any other node")
         if self.leader_cache.relay_to(node_id) is not None and not self._is_connected(node_id):
             relay = self._relay_to(node_id)
@@ -429,23 +438,6 @@ async def read_confirmed(
     except TimeoutError as error:
         raise RequestLost("no majority has confirmed this leader in time") from error
     return groups.read_confirmed(group, keys, bytes_max)
-
-
-def propose_locally(
-    groups: Groups, group: int, command: Command | ParsedCommand, encoded: bytes
-) -> asyncio.Future[Applied]:
-    """Append a command to the log of this node; `encoded` is its encoding. See `Groups.propose`.
-
-    A command that resolves a request is never rejected because its anchor is too old for this leader's clock: the next
-    leader's clock may be behind, and might still accept the original request. Only the log time of the entry that
-    resolves it is binding for all later leaders.
-    """
-    anchor_ms = command.anchor_ms
-    if command.is_resolve and groups.has_replica(group):
-        anchor_ms = max(anchor_ms, groups.log_time_ms(group))
-    ahead_ms_max = ANCHOR_AHEAD_MS_MAX if command.owner is None else OWNED_ANCHOR_AHEAD_MS_MAX
-    mutations = max(1, command.operation_count)
-    return groups.propose(group, encoded, anchor_ms, mutations, ahead_ms_max=ahead_ms_max)
 
 
 def rows_in(reply: Reply, keys: Sequence[bytes], bytes_max: int) -> list[bytes | None]:

@@ -103,10 +103,12 @@ async def check(data: bytes) -> None:
             dials=DialLog(warn=ignore_log, name_of=str, is_ready=lambda: False),
             authenticator=authenticator(),
         )
-        links = Links(clock=LoopClock(), publish=lambda change: node.groups.set_link_state(PEER, change.state))
+        links = Links(
+            clock=LoopClock(), publish=lambda change: node.replication.liveness.set_link_state(PEER, change.state)
+        )
         links.set_peers([PEER])
         raft = RaftExchange(heartbeat_transport=transport, links=links, supervisor=supervisor)
-        raft.start(node.groups)
+        raft.start(node.replication.inbox)
         requests = Exchange(links=links, supervisor=supervisor)
         requests.start(node.service)
         transport.start(PeerHandlers(requests, raft, SwitchableSnapshots()))

@@ -37,17 +37,16 @@ async def status_collector(
         topology_store=store,
         leader_cache=node.leader_cache,
         members=lambda: members,
-        description_collector=DescriptionCollector(
-            node_id="a",
-            describe=node.describe,
-            router=node.router,
-            leader_cache=node.leader_cache,
-            clock=cluster.clock,
-        ),
+        description_collector=DescriptionCollector(describe=node.describe, router=node.router),
         placement_collector=PlacementCollector(
             node_id="a",
             router=node.router,
-            placement_service=PlacementService(groups=node.groups, topology_store=store, installs=InstallCounts()),
+            placement_service=PlacementService(
+                replica_set=node.replication.replica_set,
+                changes=node.replication.membership_changes,
+                topology_store=store,
+                installs=InstallCounts(),
+            ),
         ),
         clock=cluster.clock,
     )

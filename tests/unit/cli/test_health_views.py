@@ -36,7 +36,7 @@ def described(cluster: SmallCluster, node_id: str, node: SmallNode) -> Callable[
     def describe() -> DescribeReply:
         reply = plain()
         reply.unhealthy_replicas.extend(
-            find_unhealthy_replicas(node.groups.replica_set.records, cluster.topology, node_id)
+            find_unhealthy_replicas(node.replication.replica_set.records, cluster.topology, node_id)
         )
         reply.scrub.CopyFrom(ScrubState(age_s=7_300.0, damage_found=2) if node_id == "b" else ScrubState())
         return reply
@@ -53,17 +53,16 @@ async def status(cluster: SmallCluster) -> ClusterStatus:
         topology_store=store,
         leader_cache=node.leader_cache,
         members=tuple,
-        description_collector=DescriptionCollector(
-            node_id="a",
-            describe=node.describe,
-            router=node.router,
-            leader_cache=node.leader_cache,
-            clock=cluster.clock,
-        ),
+        description_collector=DescriptionCollector(describe=node.describe, router=node.router),
         placement_collector=PlacementCollector(
             node_id="a",
             router=node.router,
-            placement_service=PlacementService(groups=node.groups, topology_store=store, installs=InstallCounts()),
+            placement_service=PlacementService(
+                replica_set=node.replication.replica_set,
+                changes=node.replication.membership_changes,
+                topology_store=store,
+                installs=InstallCounts(),
+            ),
         ),
         clock=cluster.clock,
     )
@@ -128,7 +127,7 @@ async def test_status_says_plainly_that_a_partition_has_no_healthy_copy() -> Non
     async with small_cluster(replication_factor=3) as cluster:
         report_health(cluster)
         for node in cluster.nodes.values():
-            node.groups.replica_set.mark_damaged(group_of_partition(5), "a test says so")
+            node.replication.replica_set.mark_damaged(group_of_partition(5), "a test says so")
         await eventually(
             lambda: not any(node.groups.has_read_lease(group_of_partition(5)) for node in cluster.nodes.values())
         )

@@ -239,7 +239,7 @@ async def test_the_status_has_the_reasons_against_leadership() -> None:
     async with cluster() as made:
         made.machines[0].device.free_bytes = 0
         await eventually(lambda: not made.led_by(0), NOTICED_S_MAX)
-        overview = made.node(1).cluster_status
+        overview = made.node(1).administration.status
         status = result_of(ClusterStatus, await overview.status(made.node(1)._clock.now() + DEADLINE_S))
         assert {each.node.name: each.leadership_blockers for each in status.nodes} == {
             "n1": ("disk full",),
@@ -260,7 +260,7 @@ async def test_a_full_node_transfers_its_leaderships() -> None:
         await asyncio.gather(*sets)
         for number in range(3):
             assert await put(made.node(number), key, b"%d" % number)
-        assert made.node(0).groups.leadership_blockers == ("disk full",)
+        assert made.node(0).replication.transfers.leadership_blockers == ("disk full",)
         device.free_bytes = 2 * DISK_RESERVE_BYTES
         await eventually(lambda: made.leads_its_share(0), 10)
         assert await value_of(made.node(1), key) == b"2"
@@ -271,11 +271,11 @@ async def test_sets_wait_for_a_leader_with_free_space() -> None:
     """The gateway retries until the leadership was transferred, and the client sees no error."""
     async with cluster() as made:
         key = made.key_of(0)
-        made.node(0).groups._support.is_disk_full = True  # refuses Sets, but keeps its leaderships
+        made.node(0).replication._support.is_disk_full = True  # refuses Sets, but keeps its leaderships
         waiting = [asyncio.ensure_future(put(made.node(number), key)) for number in range(3)]
         await pass_time(3)
         assert not any(each.done() for each in waiting)
-        made.node(0).groups.set_disk_full(True)
+        made.node(0).replication.set_disk_full(True)
         await asyncio.gather(*waiting)
 
 
@@ -284,7 +284,7 @@ async def test_a_set_that_finds_no_free_space_reports_the_full_disk() -> None:
     """When the deadline expires, the error is the refusal, not an unknown outcome."""
     async with cluster() as made:
         key = made.key_of(0)
-        made.node(0).groups._support.is_disk_full = True  # permanently
+        made.node(0).replication._support.is_disk_full = True  # permanently
         for number in (0, 1):
             with pytest.raises(Overloaded, match="disk is full"):
                 await put(made.node(number), key)
@@ -299,7 +299,9 @@ async def test_a_full_cluster_accepts_reads_and_deletes_only() -> None:
             await put(made.node(0), key)
         for machine in made.machines:
             machine.device.free_bytes = 0
-        await eventually(lambda: all(made.node(each).groups.leadership_blockers for each in range(3)), NOTICED_S_MAX)
+        await eventually(
+            lambda: all(made.node(each).replication.transfers.leadership_blockers for each in range(3)), NOTICED_S_MAX
+        )
         await pass_time(1)
         began = asyncio.get_running_loop().time()
         for number, key in enumerate(keys):
@@ -323,24 +325,27 @@ async def test_a_full_cluster_accepts_reads_and_deletes_only() -> None:
 async def test_a_node_whose_sync_hangs_loses_its_leaderships() -> None:
     """Within two seconds. No operation fails, and the node leads again after a quiet period."""
     async with cluster() as made:
-        key, groups = made.key_of(0), made.node(0).groups
+        key, replication = made.key_of(0), made.node(0).replication
         made.gates[0].close()
         waiting = [asyncio.ensure_future(put(made.node(number), key)) for number in range(3)]
         await eventually(lambda: not made.led_by(0), NOTICED_S_MAX)
         await asyncio.gather(*waiting)
         for number in range(3):
             assert await put(made.node(number), key, b"%d" % number)
-        assert list(groups.leadership_blockers) == ["sync stuck"]
+        assert list(replication.transfers.leadership_blockers) == ["sync stuck"]
         await pass_time(20)
         assert not made.led_by(0)
-        assert groups.sync_running_s > 20
+        assert replication.write_loop.sync_running_s > 20
         assert 'ringhold_leadership_blocked{reason="sync stuck"} 1.0' in metrics_of(made.machines[0])
         made.gates[0].open()
         await pass_time(1)
-        assert (groups.sync_running_s, list(groups.leadership_blockers)) == (0, ["sync stuck"])
-        assert groups.sync_s_max > 20
+        assert (replication.write_loop.sync_running_s, list(replication.transfers.leadership_blockers)) == (
+            0,
+            ["sync stuck"],
+        )
+        assert replication.write_loop.sync_s_max > 20
         await eventually(lambda: made.leads_its_share(0), 10)
-        assert list(groups.leadership_blockers) == []
+        assert list(replication.transfers.leadership_blockers) == []
         assert await value_of(made.node(0), key) == b"2"
         assert made.failures == []
 
@@ -387,7 +392,7 @@ async def test_metrics_of_damaged_replicas_and_scrubs() -> None:
         async with aclosing(node.scrubber.scrub(0)) as reports:
             async for passing in reports:
                 assert not passing.unreported_damage
-        node.groups.replica_set.mark_damaged(1, "a test says so")
+        node.replication.replica_set.mark_damaged(1, "a test says so")
         shown = metrics_of(made.machines[0])
         assert 'ringhold_replicas_unhealthy{status="damaged"} 1.0' in shown
         assert "ringhold_scrub_read_bytes_total 0.0" not in shown
@@ -418,7 +423,9 @@ async def test_sets_are_refused_before_the_smaller_disks_are_full() -> None:
         await pass_time(5)
         assert await fill(made, 1) == 0
         assert min(machine.device.free_bytes for machine in made.machines) > DISK_RESERVE_BYTES // 2
-        status = result_of(ClusterStatus, await made.node(0).cluster_status.status(made.node(0)._clock.now() + 10))
+        status = result_of(
+            ClusterStatus, await made.node(0).administration.status.status(made.node(0)._clock.now() + 10)
+        )
         assert [problem.message for problem in status.problems if problem.reason == "DISK_FULL"] == [
             f"2 nodes have a full disk: n2, n3; {PARTITIONS} partitions can't store more data"
         ]
@@ -429,7 +436,9 @@ async def test_sets_are_refused_before_the_smaller_disks_are_full() -> None:
         for number in range(stored):
             assert await value_of(made.node(number % 3), b"fill:%d" % number) == bytes(50_000)
             assert await remove(made.node(number % 3), b"fill:%d" % number)
-        await eventually(lambda: not any(made.node(each).groups.leadership_blockers for each in range(3)), 10)
+        await eventually(
+            lambda: not any(made.node(each).replication.transfers.leadership_blockers for each in range(3)), 10
+        )
         assert await fill(made, 10) == 10
         assert made.failures == []
 
@@ -454,7 +463,7 @@ async def test_deleting_records_frees_a_small_disk() -> None:
     it has missed."""
     async with cluster(sizes=(100_000_000, 100_000_000, 4_000_000)) as made:
         assert await fill(made, 120) == 120
-        assert made.node(2).groups.leadership_blockers
+        assert made.node(2).replication.transfers.leadership_blockers
         for number in range(110):
             assert await remove(made.node(0), b"fill:%d" % number)
         await eventually(lambda: has_same_records(made), 600)
@@ -464,7 +473,7 @@ async def test_deleting_records_frees_a_small_disk() -> None:
 
 def has_same_records(made: Cluster) -> bool:
     """Whether all replicas of each partition have applied the same entries."""
-    applied = [made.node(number).groups._applier.state_machines for number in range(3)]
+    applied = [made.node(number).replication._applier.state_machines for number in range(3)]
     groups = made.node(0).groups.group_ids
     return all(
         group in states and states[group].state.applied_index == applied[0][group].state.applied_index

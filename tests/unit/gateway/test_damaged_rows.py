@@ -59,7 +59,7 @@ async def page(cluster: SmallCluster, through: str = "a", **fields: Any) -> kv_p
 def give_up_everywhere(cluster: SmallCluster, key: bytes, but: str = "") -> None:
     for node in holders(cluster, key):
         if node != but:
-            cluster.nodes[node].groups.replica_set.mark_damaged(group_of(key), "a test says so")
+            cluster.nodes[node].replication.replica_set.mark_damaged(group_of(key), "a test says so")
 
 
 @pytest.mark.parametrize("through", ["a", "b", "c"])
@@ -89,7 +89,7 @@ async def test_stale_read_of_a_damaged_row_uses_another_replica(through: str) ->
         await put_everywhere(cluster, key)
         flip_bit_of_record(cluster.nodes[through].engine, group_of(key), key)
         assert await value_of(cluster, key, through, STALE) == b"v"
-        assert cluster.nodes[through].groups.is_replica_lost(group_of(key))
+        assert cluster.nodes[through].replication.replica_set.is_replica_lost(group_of(key))
         assert await value_of(cluster, key, through, STALE) == b"v"
 
 
@@ -111,7 +111,9 @@ async def test_query_with_a_damaged_row_is_complete(missing: bool, fields: dict[
         assert sorted(match.key for match in found.matches) == sorted(keys)
         assert all(match.record.value == b"v" for match in found.matches)
         lost = [
-            group for group in cluster.nodes["a"].groups.group_ids if cluster.nodes["a"].groups.is_replica_lost(group)
+            group
+            for group in cluster.nodes["a"].groups.group_ids
+            if cluster.nodes["a"].replication.replica_set.is_replica_lost(group)
         ]
         assert lost == [group_of(bad)]
 
@@ -163,7 +165,7 @@ async def test_batch_reads_all_rows_but_the_damaged_one() -> None:
         operations = [kv_pb2.Operation(get=kv_pb2.GetRequest(key=key)) for key in keys]
         response = await cluster.nodes["a"].gateway.batch(kv_pb2.BatchRequest(operations=operations), cluster.deadline)
         assert [result.error.reason for result in response.results] == ["", "", "NO_HEALTHY_REPLICA", "", ""]
-        cluster.nodes["b"].groups.replica_set.mark_damaged(group_of(keys[0]), "a test says so")
+        cluster.nodes["b"].replication.replica_set.mark_damaged(group_of(keys[0]), "a test says so")
         cluster.requests.clear()
         response = await cluster.nodes["a"].gateway.batch(kv_pb2.BatchRequest(operations=operations), cluster.deadline)
         assert [result.error.reason for result in response.results] == ["NO_HEALTHY_REPLICA"] * 5
@@ -309,5 +311,5 @@ async def test_node_with_a_rebuilt_engine_has_no_replicas() -> None:
         engine = MemoryEngine()
         engine.write(WriteBatch({**stored}))
         async with leading_groups(engine, [3]) as replicas:
-            assert replicas.is_replica_lost(7) is bool(stored)
-            assert not replicas.is_replica_lost(3)
+            assert replicas.replica_set.is_replica_lost(7) is bool(stored)
+            assert not replicas.replica_set.is_replica_lost(3)

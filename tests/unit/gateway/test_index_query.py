@@ -128,7 +128,7 @@ async def test_refused_group_is_queried_at_the_named_leader() -> None:
         keys = await fill(cluster)
         key, (old, *_) = cluster.key_elsewhere("a")
         moved = group_of_partition(partition_of(key, cluster.topology.partitions))
-        cluster.nodes[old].groups.set_leadership_blocker("test", True)
+        cluster.nodes[old].replication.transfers.set_leadership_blocker("test", True)
         await eventually(lambda: not any(map(cluster.nodes[old].groups.is_leader, cluster.nodes[old].groups.group_ids)))
         leader_cache = cluster.nodes["a"].leader_cache
         assert leader_cache.leader(moved) == old

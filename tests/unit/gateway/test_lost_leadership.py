@@ -16,22 +16,22 @@ from ringhold.node.statemachine.encoding import decode_outcome
 async def test_outcome_of_appended_commands_is_unknown() -> None:
     """A command that was not appended is rejected. The outcome of an appended one depends on the next leader."""
     async with groups_cluster(1) as nodes:
-        groups = nodes["n1"].groups
+        replication = nodes["n1"].replication
         nodes["n1"].gate.close()
         nodes.network.hold("n1", "n2")
         nodes.network.hold("n1", "n3")
-        appended = propose(groups, 1, set_of(b"appended"), request_id=b"1")
+        appended = propose(replication, 1, set_of(b"appended"), request_id=b"1")
         await eventually(lambda: nodes["n1"].gate.waiting)
-        still_open = propose(groups, 1, set_of(b"open"), request_id=b"2")
+        still_open = propose(replication, 1, set_of(b"open"), request_id=b"2")
         nodes.network.cut("n1", ["n2", "n3"])
         with pytest.raises(LeadershipLost):
             await appended
         with pytest.raises(NotLeader) as caught:
             await still_open
         assert caught.value.leader_hint is None
-        assert (groups.pending_commands, groups.pending_bytes) == (0, 0)
+        assert (replication.admission.pending_commands, replication.admission.pending_bytes) == (0, 0)
         with pytest.raises(NotLeader):
-            propose(groups, 1, set_of(b"late"), request_id=b"3")
+            propose(replication, 1, set_of(b"late"), request_id=b"3")
         nodes["n1"].gate.open()
         nodes.network.heal()
         await eventually(nodes.is_settled)
@@ -43,20 +43,20 @@ async def test_outcome_of_appended_commands_is_unknown() -> None:
 async def test_waiting_read_fails_when_the_leader_steps_down() -> None:
     """A read without a lease waits for a majority. If none answers, another node may be the leader."""
     async with groups_cluster(1) as nodes:
-        groups = nodes["n1"].groups
+        replication = nodes["n1"].replication
         nodes.network.cut("n1", ["n2", "n3"])
-        await eventually(lambda: not groups.has_read_lease(1))
-        assert groups.is_leader(1)
+        await eventually(lambda: not replication.groups.has_read_lease(1))
+        assert replication.groups.is_leader(1)
         with pytest.raises(NotLeader):
-            groups.read(1, [b"k"])
-        confirming = asyncio.ensure_future(groups.confirm_leadership(1))
+            replication.groups.read(1, [b"k"])
+        confirming = asyncio.ensure_future(replication.groups.confirm_leadership(1))
         await run_ready_tasks()
         assert not confirming.done()
         with pytest.raises(NotLeader):
             await confirming
-        assert not groups.is_leader(1)
+        assert not replication.groups.is_leader(1)
         with pytest.raises(NotLeader):
-            await groups.confirm_leadership(1)
+            await replication.groups.confirm_leadership(1)
 
 
 @virtual_time
@@ -82,14 +82,14 @@ async def test_leases_of_two_leaders_never_overlap() -> None:
 async def test_entries_of_a_minority_leader_are_replaced() -> None:
     """Entries that only a minority has are replaced by those of the majority. Log and rows are then identical again."""
     async with groups_cluster(1) as nodes:
-        old = nodes["n1"].groups
+        old = nodes["n1"].replication
         await propose(old, 1, set_of(b"k", b"before"), request_id=b"0")
         nodes.network.cut("n1", ["n2", "n3"])
         lost = [propose(old, 1, set_of(b"k", b"lost"), request_id=b"lost:%d" % number) for number in range(3)]
         results = await asyncio.gather(*lost, return_exceptions=True)
         assert all(isinstance(result, LeadershipLost) for result in results)
         await eventually(lambda: nodes.leader_of(1))
-        await propose(nodes[nodes.leader_of(1) or ""].groups, 1, set_of(b"k", b"after"), request_id=b"1")
+        await propose(nodes[nodes.leader_of(1) or ""].replication, 1, set_of(b"k", b"after"), request_id=b"1")
         nodes.network.heal()
         await eventually(nodes.is_settled)
         for node in nodes.nodes.values():
@@ -101,8 +101,8 @@ async def test_entries_of_a_minority_leader_are_replaced() -> None:
 async def test_retry_at_the_next_leader_determines_the_outcome() -> None:
     """P3: the command is applied once, whether or not the first attempt was committed."""
     async with groups_cluster(1) as nodes:
-        old = nodes["n1"].groups
-        anchor = old.log_time_ms(1)
+        old = nodes["n1"].replication
+        anchor = old.groups.log_time_ms(1)
         nodes["n1"].gate.close()
         nodes.network.hold("n2", "n1")
         nodes.network.hold("n3", "n1")
@@ -111,7 +111,7 @@ async def test_retry_at_the_next_leader_determines_the_outcome() -> None:
         nodes.crash("n1")
         await eventually(lambda: nodes.leader_of(1))
         again = propose(
-            nodes[nodes.leader_of(1) or ""].groups, 1, set_of(b"k", b"v"), request_id=b"1", anchor_ms=anchor
+            nodes[nodes.leader_of(1) or ""].replication, 1, set_of(b"k", b"v"), request_id=b"1", anchor_ms=anchor
         )
         assert decode_outcome((await again).outcome).results[0].version == 1
         assert not pending.done()

@@ -90,7 +90,7 @@ async def test_nothing_overtakes_a_refused_command() -> None:
         key = cluster.key_at("b")
 
         def fill_disk(source: str, target: str, request: Request) -> str | None:
-            cluster.nodes["b"].groups.set_disk_full(len(cluster.requests) > 1)
+            cluster.nodes["b"].replication.set_disk_full(len(cluster.requests) > 1)
             return None
 
         cluster.request_faults = fill_disk

@@ -38,7 +38,7 @@ async def test_a_command_is_not_appended_after_its_deadline(gateway: str) -> Non
         await asyncio.gather(*writes)
         with pytest.raises(KeyNotFound):
             await leader.gateway.get(kv_pb2.GetRequest(key=late), cluster.deadline)
-        assert (leader.groups.admission.dropped, leader.groups.pending_commands) == (1, 0)
+        assert (leader.replication.admission.dropped, leader.replication.admission.pending_commands) == (1, 0)
 
 
 @virtual_time

@@ -12,8 +12,8 @@ from ringhold.api.errors import InDoubt, InvalidRequest, Overloaded, Unavailable
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.gateway import resolve_response
 from ringhold.node.raft.replica import TIME_ENTRY_INTERVAL_S
-from ringhold.node.replication.groups import ANCHOR_AHEAD_MS_MAX
 from ringhold.node.replication.pending import Applied
+from ringhold.node.replication.proposals import ANCHOR_AHEAD_MS_MAX
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
 from ringhold.node.statemachine.encoding import Verdict, encode_outcome
 from ringhold.ring.hashing import partition_of
@@ -166,7 +166,7 @@ async def test_resolve_works_on_a_full_disk() -> None:
     async with small_cluster() as cluster:
         key = cluster.key_at("a")
         anchor = log_time_ms(cluster, "a", key)
-        cluster.nodes["a"].groups.set_disk_full(True)
+        cluster.nodes["a"].replication.set_disk_full(True)
         with pytest.raises(Overloaded):
             await change(cluster, key, anchor)
         assert (await resolve(cluster, key, anchor)).outcome == kv_pb2.REQUEST_OUTCOME_ABORTED

@@ -124,7 +124,7 @@ async def test_command_leaves_a_draining_leader() -> None:
     """It appends nothing, and another replica may be the leader already."""
     async with small_cluster(replication_factor=3) as cluster:
         key = cluster.key_at("b")
-        await cluster.nodes["b"].groups.drain()
+        await cluster.nodes["b"].replication.admission.drain()
         with pytest.raises(Unavailable):
             await cluster.nodes["a"].router.propose(group_of(cluster, key), command(key), cluster.clock.now() + 2)
         assert {target for _, target, _ in cluster.requests} == {"b", "c"}
@@ -253,7 +253,7 @@ async def test_an_isolated_gateway_says_so_at_once() -> None:
         for peer in "bc":
             cluster.network.lose_beats("a", peer)
             cluster.network.lose_beats(peer, "a")
-        await eventually(lambda: node.groups.is_isolated, 1.6)
+        await eventually(lambda: node.replication.liveness.is_isolated, 1.6)
         began = cluster.clock.now()
         for asked in (
             node.router.propose(group, command(key, request_id=b"2"), cluster.deadline),
@@ -268,7 +268,7 @@ async def test_an_isolated_gateway_says_so_at_once() -> None:
         assert cluster.clock.now() - began < 0.2
         cluster.network.heal()
         cluster.request_faults = lambda *_: None
-        await eventually(lambda: not node.groups.is_isolated, 0.5)
+        await eventually(lambda: not node.replication.liveness.is_isolated, 0.5)
         await node.router.propose(group, command(key, request_id=b"2"), cluster.deadline)
 
 
@@ -282,7 +282,7 @@ async def test_a_short_interruption_is_no_isolation() -> None:
         assert not cluster.nodes["a"].router.is_reachable("b")
         cluster.network.heal()
         for _ in range(10):
-            assert not cluster.nodes["a"].groups.is_isolated
+            assert not cluster.nodes["a"].replication.liveness.is_isolated
             await pass_time(0.05)
 
 
@@ -368,7 +368,7 @@ async def test_overload_after_a_lost_attempt_is_in_doubt() -> None:
     async with small_cluster() as cluster:
         key = cluster.key_at("b")
         router, group = cluster.nodes["a"].router, group_of(cluster, key)
-        leader = cluster.nodes["b"].groups
+        leader = cluster.nodes["b"].replication.proposals
         propose = leader.propose
 
         def refuse(*_arguments: object, **_named: object) -> NoReturn:
@@ -396,10 +396,10 @@ async def test_slow_local_commit_is_in_doubt() -> None:
         node.gate.close()
         with pytest.raises(InDoubt):
             await node.router.propose(group, command(key), cluster.clock.now() + 2)
-        assert node.groups.pending_commands > 0
+        assert node.replication.admission.pending_commands > 0
         node.gate.open()
-        await eventually(lambda: node.groups.has_read_lease(group) and not node.groups.pending_commands)
-        assert node.groups.pending_commands == 0
+        await eventually(lambda: node.groups.has_read_lease(group) and not node.replication.admission.pending_commands)
+        assert node.replication.admission.pending_commands == 0
         answer = await node.router.read(group, [key], cluster.deadline)
         row = answer.rows[0]
         assert row is not None
@@ -411,7 +411,7 @@ async def test_command_is_retried_after_a_draining_leader() -> None:
     """The next leader can accept it."""
     async with small_cluster() as cluster:
         key = cluster.key_at("b")
-        await cluster.nodes["b"].groups.drain()
+        await cluster.nodes["b"].replication.admission.drain()
         with pytest.raises(Unavailable):
             await cluster.nodes["a"].router.propose(group_of(cluster, key), command(key), cluster.clock.now() + 2)
         assert len(cluster.requests_to("b", "propose")) > 3
@@ -429,7 +429,7 @@ async def test_invalid_command_is_never_appended(garbage: bytes) -> None:
         reply = await cluster.nodes["a"].router.request("b", group, request, 1.0)
         with pytest.raises(RingholdError, match="can't run"):
             applied_in(reply, 0, group)
-        assert cluster.nodes["b"].groups.pending_commands == 0
+        assert cluster.nodes["b"].replication.admission.pending_commands == 0
 
 
 @virtual_time
@@ -458,7 +458,7 @@ async def test_request_with_a_missing_group_is_rejected() -> None:
         request.propose.commands.append(command(key, anchor_ms=1).encode())
         with pytest.raises(RingholdError, match="needs a group"):
             await cluster.nodes["a"].router.request("b", group_of(cluster, key), request, 1.0)
-        assert cluster.nodes["b"].groups.pending_commands == 0
+        assert cluster.nodes["b"].replication.admission.pending_commands == 0
 
 
 @virtual_time

@@ -12,7 +12,6 @@ from ringhold.api.limits import TTL_MS_MAX, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.leader.service import parse_proposed
 from ringhold.node.replication import expiry
-from ringhold.node.replication.groups import Groups
 from ringhold.node.statemachine import queries
 from ringhold.node.statemachine.operations import Command, encode_set_keeping_ttl, needs_space
 from ringhold.node.storage.keyspace import Kind
@@ -183,25 +182,33 @@ async def test_many_records_are_removed_in_rounds() -> None:
     """A round removes a limited number, and the rest follows at the pace of an idle node."""
     async with small_cluster("a") as cluster:
         await cluster.store(*(set_of(b"%d" % number, 100) for number in range(1_000)))
-        groups = cluster.nodes["a"].groups
+        replication = cluster.nodes["a"].replication
         for left, within_s in ((1_000 - expiry.KEYS_PER_ROUND_MAX, 1.0), (0, 0.16)):
-            await eventually(lambda n=left: sum(groups.state_machine(g).state.keys for g in GROUPS) == n, within_s)  # type: ignore[misc]
+            await eventually(
+                lambda n=left: sum(replication.groups.state_machine(g).state.keys for g in GROUPS) == n, within_s
+            )  # type: ignore[misc]
 
 
 @virtual_time
 async def test_a_new_leader_extends_a_ttl_by_a_second_at_most() -> None:
     """Also in an idle group. The first leader does not shorten it again when it returns."""
     async with small_cluster(replication_factor=3) as cluster:
-        key, groups = cluster.key_at("b"), cluster.nodes["b"].groups
+        key, replication = cluster.key_at("b"), cluster.nodes["b"].replication
         await cluster.store(set_of(key, 100_000))
         await pass_time(28)
-        groups.set_leadership_blocker("test", True)
-        await eventually(lambda: not groups.led_groups)
+        replication.transfers.set_leadership_blocker("test", True)
+        await eventually(lambda: not replication.groups.led_groups)
         left_ms, began = await ttl_ms_of(cluster, key), cluster.clock.now()
         assert 72_000 <= left_ms <= 73_000
-        groups.set_leadership_blocker("test", False)
+        replication.transfers.set_leadership_blocker("test", False)
         await eventually(lambda: all(map(cluster.is_led, range(PARTITIONS))))
         assert await ttl_ms_of(cluster, key) >= left_ms - (cluster.clock.now() - began) * 1000
+
+
+def seem_busy(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Removals see 100 pending commands."""
+    tick = expiry.RecordExpiry.tick
+    monkeypatch.setattr(expiry.RecordExpiry, "tick", lambda self, now, _: tick(self, now, 100))
 
 
 @virtual_time
@@ -211,7 +218,7 @@ async def test_removals_yield_to_clients(monkeypatch: pytest.MonkeyPatch) -> Non
         for batch in range(3):
             await cluster.store(*(set_of(b"%d/%d" % (batch, number), 1_000) for number in range(1_000)))
         with monkeypatch.context() as busy:
-            busy.setattr(Groups, "pending_commands", 100)
+            seem_busy(busy)
             await pass_time(2.4)
         assert 1_500 < stored(cluster, Kind.ROW) < 2_200
         count = kv_pb2.ScanRequest(prefix=b"", count_only=True)
@@ -223,7 +230,7 @@ async def test_removals_yield_to_clients(monkeypatch: pytest.MonkeyPatch) -> Non
 @virtual_time
 async def test_removals_keep_up_with_writes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Even if the node is always busy."""
-    monkeypatch.setattr(Groups, "pending_commands", 100)
+    seem_busy(monkeypatch)
     async with small_cluster("a") as cluster:
         for batch in range(40):
             await cluster.store(*(set_of(b"%d/%d" % (batch, number), 1) for number in range(100)))

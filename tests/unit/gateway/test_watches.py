@@ -237,7 +237,7 @@ async def test_a_damaged_change_is_read_from_another_replica() -> None:
         flip_bit(leader.engine, history_key(1, 1))
         watcher.connect("a")
         assert [each.record.value for each in await watcher.read()] == [b"v"]
-        assert leader.groups.is_replica_lost(1)
+        assert leader.replication.replica_set.is_replica_lost(1)
 
 
 @virtual_time

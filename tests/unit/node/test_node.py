@@ -86,7 +86,7 @@ class World:
         node = RunningNode(
             node_settings(name, expect=expect, seeds=seeds, replication_factor=replication_factor), parts
         )
-        self.handlers[address] = node.handle_exchange
+        self.handlers[address] = node.membership.handle_exchange
         return node
 
 

@@ -22,8 +22,8 @@ from ringhold.node.rebalance.rebalancer import CollectedPlacements
 from ringhold.node.rebalance.steps import Placement
 from ringhold.node.rebalance.topology_changes import TopologyChanges, run_inline
 from ringhold.node.replication.events import GroupsEvent
-from ringhold.node.replication.groups import Groups, NodeProcess
 from ringhold.node.replication.pending import AnchorOutOfRange, NotLeader
+from ringhold.node.replication.replication import NodeProcess, Replication
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.statemachine.topology import TopologyStateMachine, TopologyWritten, encode_change
@@ -37,7 +37,7 @@ from ringhold.ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology
 class Leader:
     """A node that leads the system group, and the members that its gossip reports."""
 
-    groups: Groups
+    replication: Replication
     store: TopologyStore
     admission: NodeAdmission
     topology_changes: TopologyChanges
@@ -76,7 +76,7 @@ async def leader() -> AsyncIterator[Leader]:
         if isinstance(event, TopologyWritten):
             admission.wake()
 
-    groups = Groups(
+    replication = Replication(
         process=NodeProcess(node_id, 1),
         engine=engine,
         clock=LoopClock(),
@@ -91,7 +91,9 @@ async def leader() -> AsyncIterator[Leader]:
     def log(event: str, /, **figures: object) -> None:
         logged.append((event, figures))
 
-    topology_changes = TopologyChanges(groups=groups, store=store, run_in_thread=run_inline)
+    topology_changes = TopologyChanges(
+        groups=replication.groups, proposals=replication.proposals, store=store, run_in_thread=run_inline
+    )
     admission = NodeAdmission(
         topology_changes=topology_changes,
         feature_levels=None,  # at level 1 no node is asked
@@ -101,12 +103,12 @@ async def leader() -> AsyncIterator[Leader]:
         log=log,
         replace_after_s=60.0,
     )
-    groups.open(SYSTEM_GROUP)
+    replication.replica_set.open(SYSTEM_GROUP)
     supervisor = Supervisor(lambda _, error: failures.append(error))
-    supervisor.spawn("groups", groups.run_write_loop())
+    supervisor.spawn("groups", replication.write_loop.run())
     supervisor.spawn("admission", admission.run())
-    await eventually(lambda: groups.has_read_lease(SYSTEM_GROUP))
-    yield Leader(groups, store, admission, topology_changes, members, logged, failures)
+    await eventually(lambda: replication.groups.has_read_lease(SYSTEM_GROUP))
+    yield Leader(replication, store, admission, topology_changes, members, logged, failures)
     await supervisor.stop()
     assert failures == []
 
@@ -225,7 +227,7 @@ async def test_a_refused_proposal_is_repeated() -> None:
     )
     for refusal in refusals:
         async with leader() as node:
-            propose = node.groups.propose
+            propose = node.replication.proposals.propose
             remaining: list[Exception] = [refusal] * 3
 
             def refuse(*arguments: Any, propose: Any = propose, remaining: list[Exception] = remaining) -> Any:
@@ -233,7 +235,7 @@ async def test_a_refused_proposal_is_repeated() -> None:
                     raise remaining.pop()
                 return propose(*arguments)
 
-            node.groups.propose = refuse  # type: ignore[method-assign, assignment]
+            node.replication.proposals.propose = refuse  # type: ignore[method-assign, assignment]
             node.add_members(member("x"))
             await eventually(lambda: node.is_admitted("x"))
             assert remaining == []
@@ -243,9 +245,9 @@ async def test_a_refused_proposal_is_repeated() -> None:
 async def test_a_lease_that_begins_after_the_wake_is_used() -> None:
     """A new leader gets its lease a little after the wake, and no other wake follows."""
     async with leader() as node:
-        has_read_lease = node.groups.has_read_lease
+        has_read_lease = node.replication.groups.has_read_lease
         lease_from = asyncio.get_running_loop().time() + 1.5
-        node.groups.has_read_lease = lambda group: (  # type: ignore[method-assign]
+        node.replication.groups.has_read_lease = lambda group: (  # type: ignore[method-assign]
             asyncio.get_running_loop().time() >= lease_from and has_read_lease(group)
         )
         node.add_members(member("x"))
@@ -256,14 +258,14 @@ async def test_a_lease_that_begins_after_the_wake_is_used() -> None:
 async def test_a_follower_admits_no_nodes_and_does_not_poll() -> None:
     """It admits them after the wake that comes with its leadership, however much later that is."""
     async with leader() as node:
-        has_read_lease, checks, is_leader = node.groups.has_read_lease, 0, False
+        has_read_lease, checks, is_leader = node.replication.groups.has_read_lease, 0, False
 
         def counted(group: int) -> bool:
             nonlocal checks
             checks += 1
             return is_leader and has_read_lease(group)
 
-        node.groups.has_read_lease = counted  # type: ignore[method-assign]
+        node.replication.groups.has_read_lease = counted  # type: ignore[method-assign]
         node.add_members(member("x"))
         await pass_time(60)
         assert not node.is_admitted("x")
@@ -277,9 +279,9 @@ async def test_a_follower_admits_no_nodes_and_does_not_poll() -> None:
 async def test_a_follower_adopts_the_committed_topology() -> None:
     """The state machine reports the applied change, and the node adopts it without asking other nodes."""
     async with leader() as node:
-        machine = node.groups.state_machine(SYSTEM_GROUP)
+        machine = node.replication.groups.state_machine(SYSTEM_GROUP)
         assert isinstance(machine, TopologyStateMachine)
-        node.groups.has_read_lease = lambda group: False  # type: ignore[method-assign]
+        node.replication.groups.has_read_lease = lambda group: False  # type: ignore[method-assign]
         machine.topology = with_node(machine.topology, NodeRecord.of(member("x").node, NodeState.JOINING))
         machine.after_write()
         await eventually(lambda: node.is_admitted("x"), 1)
@@ -289,7 +291,7 @@ async def test_a_follower_adopts_the_committed_topology() -> None:
 async def test_a_change_for_an_older_epoch_is_computed_again() -> None:
     """If another change is committed first, it is kept, and the new node is admitted in the epoch after it."""
     async with leader() as node:
-        propose = node.groups.propose
+        propose = node.replication.proposals.propose
         proposed = 0
 
         def propose_after_another(group: int, command: bytes, anchor_ms: int) -> Any:
@@ -304,7 +306,7 @@ async def test_a_change_for_an_older_epoch_is_computed_again() -> None:
                 propose(group, encode_change(other), anchor_ms)
             return propose(group, command, anchor_ms)
 
-        node.groups.propose = propose_after_another  # type: ignore[method-assign, assignment]
+        node.replication.proposals.propose = propose_after_another  # type: ignore[method-assign, assignment]
         node.add_members(member("x"))
         await eventually(lambda: node.is_admitted("x"))
         assert [each.id for each in node.store.topology.nodes if each.state is NodeState.JOINING] == ["other", "x"]
@@ -316,7 +318,7 @@ async def test_a_change_for_an_older_epoch_is_computed_again() -> None:
 async def test_a_proposal_with_an_unknown_outcome_admits_a_node_once(is_committed: bool) -> None:
     """A partitioned leader never gets the outcome. It stops waiting, and compares the topology again."""
     async with leader() as node:
-        propose = node.groups.propose
+        propose = node.replication.proposals.propose
         proposed = 0
 
         def lose_outcome(group: int, command: bytes, anchor_ms: int) -> Any:
@@ -326,7 +328,7 @@ async def test_a_proposal_with_an_unknown_outcome_admits_a_node_once(is_committe
                 outcome = propose(group, command, anchor_ms)
             return outcome if proposed > 1 else asyncio.get_running_loop().create_future()
 
-        node.groups.propose = lose_outcome  # type: ignore[method-assign, assignment]
+        node.replication.proposals.propose = lose_outcome  # type: ignore[method-assign, assignment]
         node.add_members(member("x"))
         await eventually(lambda: node.is_admitted("x"), 10)
         assert (proposed, node.store.topology.epoch) == (1 if is_committed else 2, 2)
@@ -336,7 +338,7 @@ async def test_a_proposal_with_an_unknown_outcome_admits_a_node_once(is_committe
 async def test_a_draining_leader_admits_no_nodes() -> None:
     """Its loop continues without an error."""
     async with leader() as node:
-        await node.groups.drain()
+        await node.replication.admission.drain()
         node.add_members(member("x"))
         await pass_time(1)
         assert not node.is_admitted("x")

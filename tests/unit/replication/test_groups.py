@@ -12,8 +12,9 @@ from support.virtual_time import eventually, pass_time, run_ready_tasks, virtual
 
 from ringhold.api.errors import DataLoss, Overloaded, Unavailable
 from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.groups import ANCHOR_AHEAD_MS_MAX, GroupsConfig
 from ringhold.node.replication.pending import AnchorOutOfRange, NotLeader
+from ringhold.node.replication.proposals import ANCHOR_AHEAD_MS_MAX
+from ringhold.node.replication.replication import GroupsConfig
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
 from ringhold.node.statemachine.encoding import Verdict, decode_outcome, decode_row
 from ringhold.node.storage import keyspace
@@ -32,10 +33,10 @@ async def test_a_write_is_acknowledged_and_visible_only_after_its_sync() -> None
         await run_ready_tasks()
         assert gate.waiting
         assert not future.done()
-        assert replicas.read(1, [b"k"]).rows == [None]
+        assert replicas.groups.read(1, [b"k"]).rows == [None]
         gate.open()
         applied = await future
-        row = replicas.read(1, [b"k"]).rows[0]
+        row = replicas.groups.read(1, [b"k"]).rows[0]
     assert row is not None
     assert decode_row(row).value == b"v"
     assert decode_outcome(applied.outcome).results[0].version == 1
@@ -81,22 +82,22 @@ async def test_a_new_leader_rejects_reads_until_its_first_entry_is_applied() -> 
     gate = Gate()
     gate.close()
     replicas = open_groups(MemoryEngine(before_sync=gate.wait), [1])
-    running = asyncio.ensure_future(replicas.run_write_loop())
+    running = asyncio.ensure_future(replicas.write_loop.run())
     await run_ready_tasks()
-    assert replicas.leader_hint(1) == (None, 1)
+    assert replicas.groups.leader_hint(1) == (None, 1)
     with pytest.raises(NotLeader):
         propose(replicas, 1, set_of(b"k"), request_id=b"1")
     gate.release_waiting()  # the vote is durable
-    await eventually(lambda: replicas.is_leader(1))
-    assert replicas.leader_hint(1) == ("n1", 1)
-    assert not replicas.has_read_lease(1)
+    await eventually(lambda: replicas.groups.is_leader(1))
+    assert replicas.groups.leader_hint(1) == ("n1", 1)
+    assert not replicas.groups.has_read_lease(1)
     with pytest.raises(NotLeader) as caught:
-        replicas.read(1, [b"k"])
+        replicas.groups.read(1, [b"k"])
     assert (caught.value.leader_hint, caught.value.term) == (None, 1)
     written = propose(replicas, 1, set_of(b"k"), request_id=b"1")
     gate.open()
     await written
-    assert len(replicas.read(1, [b"k"]).rows) == 1
+    assert len(replicas.groups.read(1, [b"k"]).rows) == 1
     running.cancel()
 
 
@@ -105,26 +106,26 @@ async def test_requests_to_a_group_without_a_local_replica_are_refused() -> None
     """Each method raises NotLeader without a leader hint."""
     async with leading_groups(MemoryEngine(), [1]) as replicas:
         for refused in (
-            lambda: replicas.read(9, [b"k"]),
-            lambda: replicas.read_stale(9, [b"k"]),
-            lambda: replicas.behind_ms(9),
-            lambda: replicas.propose(9, b"", 1),
+            lambda: replicas.groups.read(9, [b"k"]),
+            lambda: replicas.groups.read_stale(9, [b"k"]),
+            lambda: replicas.groups.behind_ms(9),
+            lambda: replicas.proposals.propose(9, b"", 1),
         ):
             with pytest.raises(NotLeader) as caught:
                 refused()
             assert (caught.value.group, caught.value.leader_hint) == (9, None)
         with pytest.raises(NotLeader):
-            await replicas.confirm_leadership(9)
-        assert not replicas.has_read_lease(9)
-        assert not replicas.has_replica(9)
-        assert replicas.leader_hint(9) == (None, 0)
+            await replicas.groups.confirm_leadership(9)
+        assert not replicas.groups.has_read_lease(9)
+        assert not replicas.groups.has_replica(9)
+        assert replicas.groups.leader_hint(9) == (None, 0)
 
 
 async def propose_with_anchor(offset_ms: int, *, accepted: bool) -> None:
     engine = MemoryEngine()
     async with leading_groups(engine, [1]) as replicas:
         await pass_time(1_000)
-        log_time_ms = replicas.log_time_ms(1)
+        log_time_ms = replicas.groups.log_time_ms(1)
         if accepted:
             await propose(replicas, 1, set_of(b"k"), request_id=b"1", anchor_ms=log_time_ms + offset_ms)
         else:
@@ -132,7 +133,7 @@ async def propose_with_anchor(offset_ms: int, *, accepted: bool) -> None:
                 propose(replicas, 1, set_of(b"k"), request_id=b"1", anchor_ms=log_time_ms + offset_ms)
             assert caught.value.log_time_ms == log_time_ms
         assert bool(rows_of(engine, 1)) is accepted
-        assert replicas.pending_commands == 0
+        assert replicas.admission.pending_commands == 0
 
 
 def test_an_anchor_outside_the_dedupe_window_is_refused() -> None:
@@ -153,7 +154,7 @@ async def exceed_limit(config: GroupsConfig) -> None:
             propose(replicas, 1, set_of(b"k"), request_id=b"x")
         assert int(caught.value.details["retry_after_ms"]) > 0
         await asyncio.gather(*futures)
-        assert (replicas.pending_commands, replicas.pending_bytes) == (0, 0)
+        assert (replicas.admission.pending_commands, replicas.admission.pending_bytes) == (0, 0)
         await propose(replicas, 1, set_of(b"k"), request_id=b"y")
 
 
@@ -174,7 +175,7 @@ async def test_commands_are_refused_while_the_engine_has_many_files_to_compact()
         with pytest.raises(Overloaded, match="compact") as caught:
             propose(replicas, 1, set_of(b"k"), request_id=b"2")
         assert int(caught.value.details["retry_after_ms"]) > 0
-        assert replicas.read(1, [b"k"]).rows != [None]
+        assert replicas.groups.read(1, [b"k"]).rows != [None]
         engine.backlog = 0.4
         await pass_time(0.1)
         await propose(replicas, 1, set_of(b"k"), request_id=b"2")
@@ -192,13 +193,13 @@ async def test_a_pending_command_is_not_appended_again() -> None:
             propose(replicas, 2, set_of(b"k"), request_id=b"1", anchor_ms=1),
             propose(replicas, 1, set_of(b"k", b"other"), request_id=b"1", anchor_ms=1),
         ]
-        assert replicas.pending_commands == 3
+        assert replicas.admission.pending_commands == 3
         first.cancel()
         gate.open()
         outcomes = [decode_outcome((await future).outcome) for future in (*repeated, *others)]
         assert [outcome.verdict for outcome in outcomes] == [Verdict.APPLIED] * 3 + [Verdict.REUSED]
         assert outcomes[0] == outcomes[1]
-        assert replicas.pending_commands == 0
+        assert replicas.admission.pending_commands == 0
         later = await propose(replicas, 1, set_of(b"k"), request_id=b"1", anchor_ms=1)
         assert decode_outcome(later.outcome) == outcomes[0]
 
@@ -212,7 +213,7 @@ async def test_a_drain_answers_pending_commands_and_refuses_new_ones() -> None:
     ) as replicas:
         gate.close()
         futures = [propose(replicas, 1, set_of(b"%d" % number), request_id=b"%d" % number) for number in range(7)]
-        draining = asyncio.ensure_future(replicas.drain())
+        draining = asyncio.ensure_future(replicas.admission.drain())
         await run_ready_tasks()
         assert not draining.done()
         with pytest.raises(Unavailable) as caught:
@@ -227,8 +228,8 @@ async def test_a_drain_answers_pending_commands_and_refuses_new_ones() -> None:
 async def fail_engine(fault: str) -> None:
     engine = MemoryEngine()
     replicas = open_groups(engine, [1])
-    running = asyncio.ensure_future(replicas.run_write_loop())
-    await eventually(lambda: replicas.has_read_lease(1))
+    running = asyncio.ensure_future(replicas.write_loop.run())
+    await eventually(lambda: replicas.groups.has_read_lease(1))
     setattr(engine, fault, EngineFailed("EIO"))
     future = propose(replicas, 1, set_of(b"k"), request_id=b"1")
     with pytest.raises(EngineFailed, match="EIO"):
@@ -236,7 +237,7 @@ async def fail_engine(fault: str) -> None:
     assert not future.done()
     with pytest.raises(Unavailable):
         propose(replicas, 1, set_of(b"k"), request_id=b"2")
-    await replicas.drain()
+    await replicas.admission.drain()
 
 
 def test_an_engine_failure_ends_the_write_loop() -> None:
@@ -250,7 +251,7 @@ async def test_a_repeated_command_returns_the_stored_outcome() -> None:
     """P3: a command with the same request id and anchor takes effect once, even if the node restarts in between."""
     engine = MemoryEngine()
     async with leading_groups(engine, [1]) as replicas:
-        anchor = replicas.log_time_ms(1)
+        anchor = replicas.groups.log_time_ms(1)
         first = await propose(replicas, 1, set_of(b"k", b"v"), request_id=b"1", anchor_ms=anchor)
         await propose(replicas, 1, set_of(b"k", b"w"), request_id=b"2")
         again = await propose(replicas, 1, set_of(b"k", b"v"), request_id=b"1", anchor_ms=anchor)
@@ -271,5 +272,5 @@ async def test_a_damaged_row_without_another_copy_is_data_loss() -> None:
         batch.put(keyspace.row_key(3, b"k"), b"\x01garbage-garbage")
         engine.write(batch)
         with pytest.raises(DataLoss) as caught:
-            replicas.read(3, [b"k"])
+            replicas.groups.read(3, [b"k"])
         assert caught.value.details["partition"] == "2"

@@ -9,7 +9,7 @@ from support.single_node_groups import entries_of, leading_groups, open_groups, 
 from support.virtual_time import run_ready_tasks
 
 from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.groups import Groups, GroupsConfig
+from ringhold.node.replication.replication import GroupsConfig, Replication
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.storage.memory import MemoryEngine
 
@@ -17,7 +17,7 @@ from ringhold.node.storage.memory import MemoryEngine
 class Writer:
     """Proposes numbered commands to one group, and counts those that were acknowledged."""
 
-    def __init__(self, replicas: Groups, group: int, rng: Random) -> None:
+    def __init__(self, replicas: Replication, group: int, rng: Random) -> None:
         self.group = group
         self.futures: list[asyncio.Future[object]] = []
         self._replicas = replicas
@@ -56,7 +56,7 @@ async def crash_and_recover(seed: int) -> None:
         engine = engine.crash(rng)
     for _ in range(rng.randint(0, 2)):  # a crash while it recovers
         replicas = open_groups(engine, [1, 2], config)
-        running = asyncio.ensure_future(replicas.run_write_loop())
+        running = asyncio.ensure_future(replicas.write_loop.run())
         await run_ready_tasks(rng.randint(0, 6))
         engine = engine.crash(rng)
         running.cancel()

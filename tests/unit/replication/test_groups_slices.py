@@ -12,7 +12,7 @@ from support.virtual_time import run_ready_tasks, virtual_time
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ringhold.node.replication import write_loop
 from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.groups import GroupsConfig
+from ringhold.node.replication.replication import GroupsConfig
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage import keyspace

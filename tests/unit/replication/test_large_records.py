@@ -9,7 +9,7 @@ from support.virtual_time import end_tasks, eventually, virtual_time
 
 from ringhold.api.limits import KIB
 from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.groups import GroupsConfig
+from ringhold.node.replication.replication import GroupsConfig
 from ringhold.node.statemachine import staged
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.encoding import decode_outcome
@@ -80,9 +80,9 @@ def assert_sliced(engine):
 async def test_a_command_is_sliced_by_the_records_that_it_touches(kind):
     """No engine write, and no reading before it, covers more than a few records."""
     engine = MeteredEngine()
-    async with leading_groups(engine, config=CONFIG) as groups:
-        await fill(groups, engine)
-        applied = await propose(groups, 1, *map(MUTATIONS[kind], KEYS), request_id=b"all")
+    async with leading_groups(engine, config=CONFIG) as replication:
+        await fill(replication, engine)
+        applied = await propose(replication, 1, *map(MUTATIONS[kind], KEYS), request_id=b"all")
     assert len(decode_outcome(applied.outcome).results) == len(KEYS)
     assert_sliced(engine)
 
@@ -91,9 +91,9 @@ async def test_a_command_is_sliced_by_the_records_that_it_touches(kind):
 async def test_expiry_is_sliced():
     """The commands that remove expired records are sliced like those of clients."""
     engine = MeteredEngine()
-    async with leading_groups(engine, config=CONFIG) as groups:
-        await fill(groups, engine, ttl_ms=1_000)
-        await eventually(lambda: not groups.state_machine(1).state.keys)
+    async with leading_groups(engine, config=CONFIG) as replication:
+        await fill(replication, engine, ttl_ms=1_000)
+        await eventually(lambda: not replication.groups.state_machine(1).state.keys)
     assert_sliced(engine)
 
 
@@ -101,12 +101,12 @@ async def test_expiry_is_sliced():
 async def test_other_groups_go_on_and_the_own_one_keeps_its_order():
     """Later commands of the same group wait for the backlog."""
     engine = MeteredEngine()
-    async with leading_groups(engine, config=CONFIG) as groups:
-        await fill(groups, engine)
-        slow = propose(groups, 1, *map(encode_delete, KEYS), request_id=b"all")
-        later = propose(groups, 1, *[set_of(KEYS[-1], b"new")] * 10, request_id=b"later")
+    async with leading_groups(engine, config=CONFIG) as replication:
+        await fill(replication, engine)
+        slow = propose(replication, 1, *map(encode_delete, KEYS), request_id=b"all")
+        later = propose(replication, 1, *[set_of(KEYS[-1], b"new")] * 10, request_id=b"later")
         for number in range(3):
-            await propose(groups, 2, set_of(b"k"), request_id=b"%d" % number)
+            await propose(replication, 2, set_of(b"k"), request_id=b"%d" % number)
         assert not slow.done()
         await later
         assert slow.done()
@@ -117,16 +117,16 @@ async def test_other_groups_go_on_and_the_own_one_keeps_its_order():
 async def test_a_restart_continues_within_the_entry():
     """Each operation is applied once, and a retry gets the outcome of all of them."""
     engine = MeteredEngine()
-    async with leading_groups(engine, config=CONFIG) as groups:
-        await fill(groups, engine)
-        deleting = propose(groups, 1, *map(encode_delete, KEYS), request_id=b"all")
-        anchor_ms = groups.log_time_ms(1)
+    async with leading_groups(engine, config=CONFIG) as replication:
+        await fill(replication, engine)
+        deleting = propose(replication, 1, *map(encode_delete, KEYS), request_id=b"all")
+        anchor_ms = replication.groups.log_time_ms(1)
         while not load_state(engine, 1).HasField("unfinished"):  # noqa: ASYNC110 - it lasts only for turns of the loop
             await asyncio.sleep(0)
         await end_tasks([deleting])
     assert 0 < len(rows_of(engine, 1)) < len(KEYS)
-    async with leading_groups(engine, config=CONFIG) as groups:
-        again = await propose(groups, 1, *map(encode_delete, KEYS), request_id=b"all", anchor_ms=anchor_ms)
+    async with leading_groups(engine, config=CONFIG) as replication:
+        again = await propose(replication, 1, *map(encode_delete, KEYS), request_id=b"all", anchor_ms=anchor_ms)
     versions = [result.version for result in decode_outcome(again.outcome).results]
     assert versions == list(range(len(KEYS) + 1, 2 * len(KEYS) + 1))
 
@@ -135,7 +135,7 @@ async def test_a_restart_continues_within_the_entry():
 async def test_no_entry_is_divided_at_feature_level_1():
     """The previous release would apply its first operations again."""
     engine = MeteredEngine()
-    async with leading_groups(engine, config=CONFIG) as groups:
-        await fill(groups, engine, level=1)
-        await propose(groups, 1, *map(MUTATIONS["touch"], KEYS), request_id=b"all")
+    async with leading_groups(engine, config=CONFIG) as replication:
+        await fill(replication, engine, level=1)
+        await propose(replication, 1, *map(MUTATIONS["touch"], KEYS), request_id=b"all")
     assert max(written for _, written in engine.costs) == len(KEYS)

@@ -16,8 +16,8 @@ MANY = range(1, 13)
 
 
 def leads_any(nodes: GroupsCluster, name: str) -> bool:
-    groups = nodes[name].groups
-    return any(map(groups.is_leader, groups.group_ids))
+    replication = nodes[name].replication
+    return any(map(replication.groups.is_leader, replication.groups.group_ids))
 
 
 @virtual_time
@@ -39,14 +39,14 @@ async def test_leaderships_return_to_the_preferred_leader() -> None:
 async def test_commands_during_a_transfer_have_a_known_outcome() -> None:
     """Each command is either applied or fails with NotLeader. The old leader commits what it has appended first."""
     async with groups_cluster(*MANY) as nodes:
-        groups = nodes["n1"].groups
-        groups.set_leadership_blocker("test", True)
+        replication = nodes["n1"].replication
+        replication.transfers.set_leadership_blocker("test", True)
         outcomes: list[asyncio.Future[object]] = []
         number = 0
         while leads_any(nodes, "n1"):
-            for group in filter(groups.is_leader, MANY):
+            for group in filter(replication.groups.is_leader, MANY):
                 number += 1
-                future = propose(groups, group, set_of(b"%d" % number), request_id=b"%d" % number)
+                future = propose(replication, group, set_of(b"%d" % number), request_id=b"%d" % number)
                 outcomes.append(asyncio.ensure_future(future))
             await pass_time(0.003)
         results = await asyncio.gather(*outcomes, return_exceptions=True)
@@ -61,16 +61,16 @@ async def test_commands_during_a_transfer_have_a_known_outcome() -> None:
 async def test_a_node_refuses_leadership_while_any_blocker_is_set() -> None:
     """It transfers all leaderships away, and gets them back when the last blocker is cleared."""
     async with groups_cluster(*MANY) as nodes:
-        groups = nodes["n1"].groups
-        groups.set_leadership_blocker("disk full", True)
-        groups.set_leadership_blocker("other", True)
+        replication = nodes["n1"].replication
+        replication.transfers.set_leadership_blocker("disk full", True)
+        replication.transfers.set_leadership_blocker("other", True)
         await eventually(lambda: not leads_any(nodes, "n1"))
         await eventually(nodes.is_settled)
-        groups.set_leadership_blocker("other", False)
+        replication.transfers.set_leadership_blocker("other", False)
         await pass_time(5)
-        assert groups.led_groups == []
-        groups.set_leadership_blocker("disk full", False)
-        await eventually(lambda: len(groups.led_groups) == len(MANY))
+        assert replication.groups.led_groups == []
+        replication.transfers.set_leadership_blocker("disk full", False)
+        await eventually(lambda: len(replication.groups.led_groups) == len(MANY))
 
 
 @virtual_time
@@ -78,7 +78,7 @@ async def test_a_stopping_node_transfers_its_leaderships() -> None:
     """`transfer_leaderships` returns when other nodes lead the groups."""
     async with groups_cluster(*MANY) as nodes:
         began = nodes.clock.now()
-        await nodes["n1"].groups.transfer_leaderships()
+        await nodes["n1"].replication.transfer_leaderships()
         assert not leads_any(nodes, "n1")
         await eventually(lambda: all(nodes.leader_of(group) in ("n2", "n3") for group in MANY))
         assert nodes.clock.now() - began < 1.5
@@ -90,7 +90,7 @@ async def test_a_single_node_stops_without_a_transfer() -> None:
     async with leading_groups(MemoryEngine(), [1]) as replicas:
         async with asyncio.timeout(0.1):
             await replicas.transfer_leaderships()
-        assert replicas.has_read_lease(1)
+        assert replicas.groups.has_read_lease(1)
 
 
 @pytest.mark.parametrize("target", ["dead", "refusing", "lagging"])
@@ -98,23 +98,23 @@ async def test_a_single_node_stops_without_a_transfer() -> None:
 async def test_a_leadership_is_not_transferred_to_an_unsuitable_node(target: str) -> None:
     """A dead node, one that refuses leadership, or one that has not caught up is no target. The leader goes on."""
     async with groups_cluster(1) as nodes:
-        nodes["n2"].groups.set_leadership_blocker("test", True)
+        nodes["n2"].replication.transfers.set_leadership_blocker("test", True)
         match target:
             case "dead":
                 nodes.crash("n3")
             case "refusing":
-                nodes["n3"].groups.set_leadership_blocker("test", True)
+                nodes["n3"].replication.transfers.set_leadership_blocker("test", True)
             case "lagging":
                 nodes.network.hold("n1", "n3")
-                await propose(nodes["n1"].groups, 1, set_of(b"k"), request_id=b"1")
+                await propose(nodes["n1"].replication, 1, set_of(b"k"), request_id=b"1")
         await pass_time(1.2)
         nodes.network.sent.clear()
         async with asyncio.timeout(0.1):
-            await nodes["n1"].groups.transfer_leaderships()
+            await nodes["n1"].replication.transfer_leaderships()
         await pass_time(2)
         assert all(message.kind != TIMEOUT_NOW for _, _, message in nodes.network.sent)
         assert nodes["n1"].groups.has_read_lease(1)
-        await propose(nodes["n1"].groups, 1, set_of(b"more"), request_id=b"2")
+        await propose(nodes["n1"].replication, 1, set_of(b"more"), request_id=b"2")
 
 
 @virtual_time
@@ -122,12 +122,12 @@ async def test_a_leader_with_a_stuck_sync_transfers_its_leadership() -> None:
     """Another node leads within two seconds. The leadership returns some time after the disk has recovered."""
     async with groups_cluster(1) as nodes:
         nodes["n1"].gate.close()
-        await propose(nodes["n1"].groups, 1, set_of(b"k"), request_id=b"1")
+        await propose(nodes["n1"].replication, 1, set_of(b"k"), request_id=b"1")
         began = nodes.clock.now()
         await eventually(lambda: not leads_any(nodes, "n1"))
         assert nodes.clock.now() - began < 2
         await eventually(lambda: nodes.leader_of(1) in ("n2", "n3"))
-        await propose(nodes[nodes.leader_of(1) or ""].groups, 1, set_of(b"more"), request_id=b"2")
+        await propose(nodes[nodes.leader_of(1) or ""].replication, 1, set_of(b"more"), request_id=b"2")
         await pass_time(5)
         assert not leads_any(nodes, "n1")
         nodes["n1"].gate.open()
@@ -140,17 +140,17 @@ async def test_a_leader_with_a_stuck_sync_transfers_its_leadership() -> None:
 async def test_a_leader_has_no_lease_after_it_sent_timeout_now() -> None:
     """Ongaro 3.10: from that moment the target can be elected, so the old leader must not answer reads."""
     async with groups_cluster(1) as nodes:
-        groups = nodes["n1"].groups
+        replication = nodes["n1"].replication
         for source in ("n2", "n3"):
             nodes.network.hold(source, "n1")
-        groups.set_leadership_blocker("test", True)
+        replication.transfers.set_leadership_blocker("test", True)
         await eventually(lambda: any(message.kind == TIMEOUT_NOW for _, _, message in nodes.network.sent))
-        assert groups.is_leader(1)
-        assert not groups.has_read_lease(1)
+        assert replication.groups.is_leader(1)
+        assert not replication.groups.has_read_lease(1)
         with pytest.raises(NotLeader):
-            groups.read(1, [b"k"])
+            replication.groups.read(1, [b"k"])
         await eventually(lambda: nodes.leader_of(1) in ("n2", "n3"))
-        future = asyncio.ensure_future(groups.confirm_leadership(1))
+        future = asyncio.ensure_future(replication.groups.confirm_leadership(1))
         for source in ("n2", "n3"):
             nodes.network.release(source, "n1")
         with pytest.raises(NotLeader):

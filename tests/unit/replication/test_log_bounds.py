@@ -14,7 +14,7 @@ from support.virtual_time import eventually, pass_time, virtual_time
 from ringhold.node.raft.log import BYTES_IN_MEMORY_MAX
 from ringhold.node.raft.states import LogBounds, ReplicaConfig
 from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.groups import GroupsConfig
+from ringhold.node.replication.replication import GroupsConfig
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.engine import Engine, WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
@@ -43,7 +43,7 @@ async def load(nodes: GroupsCluster, prefix: bytes, count: int, size: int = MIB)
     """Write `count` large values into each group, one after the other."""
     for number in range(count):
         for group in GROUPS:
-            leader = nodes[nodes.leader_of(group) or ""].groups
+            leader = nodes[nodes.leader_of(group) or ""].replication
             await propose(
                 leader, group, set_of(b"k%d" % (number % 3), bytes(size)), request_id=b"%b%d" % (prefix, number)
             )
@@ -121,9 +121,9 @@ async def delete_long_log(count: int, size: int) -> None:
     engine, never = DeletionCountingEngine(), ApplierConfig(compact_entries_min=1 << 30, compact_bytes_min=1 << 40)
     async with leading_groups(
         engine, [1], GroupsConfig(applier=never, replica=ReplicaConfig(log_bounds=LogBounds(1 << 30, 1 << 40)))
-    ) as groups:
+    ) as replication:
         for number in range(count):
-            await propose(groups, 1, set_of(b"k", bytes(size)), request_id=b"%d" % number)
+            await propose(replication, 1, set_of(b"k", bytes(size)), request_id=b"%d" % number)
     engine.deleted.clear()
     async with leading_groups(engine, [1]):
         await eventually(
@@ -156,10 +156,10 @@ async def compact(folder: Path) -> None:
 async def test_the_disk_does_not_grow_with_overwritten_values(kind: str, tmp_path: Path) -> None:
     """Large values are written to the same key of each group many times."""
     engine, rng, size, count = open_engine(kind, tmp_path), Random(kind), MIB // 2, 12
-    async with leading_groups(engine, GROUPS) as groups:
+    async with leading_groups(engine, GROUPS) as replication:
         for number in range(count):
             for group in GROUPS:
-                await propose(groups, group, set_of(b"k", rng.randbytes(size)), request_id=b"%d" % number)
+                await propose(replication, group, set_of(b"k", rng.randbytes(size)), request_id=b"%d" % number)
         await eventually(lambda: all(log_bytes(engine, group) <= IDLE_LOG_BYTES_MAX for group in GROUPS))
     engine.close()
     if kind == "rocksdb":

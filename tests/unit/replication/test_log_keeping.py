@@ -7,7 +7,7 @@ from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.node.raft.states import LogBounds, ReplicaConfig
 from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.groups import GroupsConfig
+from ringhold.node.replication.replication import GroupsConfig
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.engine import Engine
 from ringhold.node.storage.memory import MemoryEngine
@@ -23,10 +23,10 @@ def log_indexes(engine: Engine) -> list[int]:
 
 async def write(nodes: GroupsCluster, count: int, prefix: bytes) -> None:
     """Write `count` entries one after the other, with time for the followers to learn the commit index."""
-    groups = nodes[nodes.leader_of(1) or ""].groups
+    replication = nodes[nodes.leader_of(1) or ""].replication
     for number in range(count):
         name = b"%b:%d" % (prefix, number)
-        await propose(groups, 1, set_of(name), request_id=name)
+        await propose(replication, 1, set_of(name), request_id=name)
         await pass_time(0.1)
 
 

@@ -10,7 +10,7 @@ from ringhold.node.replication.membership_change import MembershipChangeRefused
 
 
 def leading(nodes: GroupsCluster) -> Groups:
-    return nodes[nodes.leader_of(1) or ""].groups
+    return nodes[nodes.leader_of(1) or ""].replication
 
 
 def configuration(nodes: GroupsCluster) -> tuple[int, Configuration]:
@@ -48,7 +48,7 @@ async def test_a_leader_transfers_its_leadership_before_it_is_removed() -> None:
         first = nodes.leader_of(1) or ""
         index, _ = configuration(nodes)
         with pytest.raises(MembershipChangeRefused, match="transfers its leadership"):
-            nodes[first].groups.membership_changes.remove_member(1, first, index)
+            nodes[first].replication.membership_changes.remove_member(1, first, index)
         await eventually(lambda: nodes.leader_of(1) not in {first, None})
 
 
@@ -60,12 +60,12 @@ async def test_a_change_for_another_configuration_is_refused() -> None:
         leader = nodes.leader_of(1) or ""
         one, other = (name for name in ("n1", "n2", "n3") if name != leader)
         index, _ = configuration(nodes)
-        changes = nodes[leader].groups.membership_changes
+        changes = nodes[leader].replication.membership_changes
         changes.remove_member(1, one, index)
         with pytest.raises(MembershipChangeRefused, match="has changed"):
             changes.remove_member(1, other, index)
         with pytest.raises(MembershipChangeRefused, match="does not lead"):
-            nodes[other].groups.membership_changes.remove_member(1, one, index)
+            nodes[other].replication.membership_changes.remove_member(1, one, index)
         with pytest.raises(MembershipChangeRefused, match="does not lead"):
             changes.add_learner(99, one, index)
 
@@ -81,7 +81,7 @@ async def test_a_voter_is_removed_only_if_a_majority_of_the_others_is_alive() ->
         await pass_time(2)
         leader = nodes.leader_of(1) or ""
         index, _ = configuration(nodes)
-        changes = nodes[leader].groups.membership_changes
+        changes = nodes[leader].replication.membership_changes
         (led,) = (led for led in changes.led_groups() if led.group == 1)
         assert dead in led.removable_voters
         assert other not in led.removable_voters

@@ -10,8 +10,8 @@ from support.virtual_time import eventually, pass_time, run_ready_tasks, virtual
 
 from ringhold.node.raft.messages import CONFIRM_LEADER
 from ringhold.node.raft.states import ReplicaConfig
-from ringhold.node.replication.groups import GroupsConfig
 from ringhold.node.replication.pending import NotLeader, ReadAnswer
+from ringhold.node.replication.replication import GroupsConfig
 from ringhold.node.statemachine.encoding import decode_row
 
 NO_LEASES = GroupsConfig(replica=ReplicaConfig(uses_leases=False))
@@ -23,7 +23,7 @@ def value_of(answer: ReadAnswer) -> bytes | None:
 
 
 async def write(nodes: GroupsCluster, value: bytes) -> None:
-    leader = nodes[nodes.leader_of(1) or ""].groups
+    leader = nodes[nodes.leader_of(1) or ""].replication
     await propose(leader, 1, set_of(b"k", value), request_id=value)
 
 
@@ -34,13 +34,13 @@ async def test_a_leader_with_a_lease_reads_without_a_message() -> None:
         await write(nodes, b"v")
         await eventually(nodes.is_settled)
         nodes.network.sent.clear()
-        groups = nodes["n1"].groups
-        assert value_of(groups.read(1, [b"k"])) == b"v"
-        await groups.confirm_leadership(1)
+        replication = nodes["n1"].replication
+        assert value_of(replication.groups.read(1, [b"k"])) == b"v"
+        await replication.groups.confirm_leadership(1)
         assert nodes.network.sent == []
         with pytest.raises(NotLeader) as caught:
             nodes["n2"].groups.read(1, [b"k"])
-        assert (caught.value.leader_hint, caught.value.term) == ("n1", groups.term(1))
+        assert (caught.value.leader_hint, caught.value.term) == ("n1", replication.groups.term(1))
         with pytest.raises(NotLeader):
             await nodes["n2"].groups.confirm_leadership(1)
 
@@ -49,19 +49,19 @@ async def test_a_leader_with_a_lease_reads_without_a_message() -> None:
 async def test_without_leases_a_read_asks_a_majority() -> None:
     """One answer of two followers is enough. A leader that gets none does not read."""
     async with groups_cluster(1, config=NO_LEASES) as nodes:
-        groups = nodes["n1"].groups
-        await propose(groups, 1, set_of(b"k", b"v"), request_id=b"1")
-        assert not groups.has_read_lease(1)
-        assert groups.led_groups == []
+        replication = nodes["n1"].replication
+        await propose(replication, 1, set_of(b"k", b"v"), request_id=b"1")
+        assert not replication.groups.has_read_lease(1)
+        assert replication.groups.led_groups == []
         with pytest.raises(NotLeader):
-            groups.read(1, [b"k"])
+            replication.groups.read(1, [b"k"])
         nodes.network.sent.clear()
         nodes.network.hold("n2", "n1")
-        await groups.confirm_leadership(1)
-        assert value_of(groups.read_confirmed(1, [b"k"])) == b"v"
+        await replication.groups.confirm_leadership(1)
+        assert value_of(replication.groups.read_confirmed(1, [b"k"])) == b"v"
         assert nodes.network.kinds("n1", "n3").count(CONFIRM_LEADER) == 1
         nodes.network.hold("n3", "n1")
-        waiting = asyncio.ensure_future(groups.confirm_leadership(1))
+        waiting = asyncio.ensure_future(replication.groups.confirm_leadership(1))
         await pass_time(0.3)
         assert not waiting.done()
         nodes.network.release("n2", "n1")
@@ -72,11 +72,11 @@ async def test_without_leases_a_read_asks_a_majority() -> None:
 async def test_reads_share_a_confirmation_round() -> None:
     """Reads that arrive during a round wait for the next one, which they share (Ongaro 6.4)."""
     async with groups_cluster(1, config=NO_LEASES) as nodes:
-        groups = nodes["n1"].groups
+        replication = nodes["n1"].replication
         nodes.network.sent.clear()
-        first = asyncio.ensure_future(groups.confirm_leadership(1))
+        first = asyncio.ensure_future(replication.groups.confirm_leadership(1))
         await run_ready_tasks()
-        later = [asyncio.ensure_future(groups.confirm_leadership(1)) for _ in range(10)]
+        later = [asyncio.ensure_future(replication.groups.confirm_leadership(1)) for _ in range(10)]
         await run_ready_tasks()
         await first
         assert not any(each.done() for each in later)

@@ -15,7 +15,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
 from ringhold.node.raft.messages import APPEND, CONFIRM_LEADER, GONE, SNAPSHOT_OFFER, VOTE
 from ringhold.node.raft.validation import InvalidMessage
-from ringhold.node.replication.groups import Groups, NodeProcess
+from ringhold.node.replication.replication import NodeProcess, Replication
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import replica_key
@@ -50,13 +50,13 @@ class RecordingTransport:
 @asynccontextmanager
 async def running_groups(
     engine: MemoryEngine, *, rebuilt_since: int = 0
-) -> AsyncIterator[tuple[Groups, RecordingTransport]]:
+) -> AsyncIterator[tuple[Replication, RecordingTransport]]:
     """The groups of node n1 in generation `GENERATION`."""
     if rebuilt_since:
         rebuilt = RebuiltEngine("c1", rebuilt_since, "it was lost", None)
         engine.write(WriteBatch({REBUILT_ENGINE_KEY: rebuilt.encode()}))
     transport = RecordingTransport()
-    groups = Groups(
+    replication = Replication(
         process=NodeProcess("n1", GENERATION),
         engine=engine,
         clock=LoopClock(),
@@ -64,55 +64,57 @@ async def running_groups(
         transport=transport,
         publish=ignore,
     )
-    loops = [asyncio.ensure_future(loop) for loop in (groups.run_write_loop(), groups.replica_set.run_deletion())]
+    loops = [
+        asyncio.ensure_future(loop) for loop in (replication.write_loop.run(), replication.replica_set.run_deletion())
+    ]
     try:
-        yield groups, transport
+        yield replication, transport
     finally:
         await end_tasks(loops)
 
 
-def send(groups: Groups, replica_id: int, kind: RaftKind = SNAPSHOT_OFFER, loss_generation: int = 0) -> None:
+def send(replication: Replication, replica_id: int, kind: RaftKind = SNAPSHOT_OFFER, loss_generation: int = 0) -> None:
     """A message from the leader of the group."""
     message = RaftMessage(
         kind=kind, group=GROUP, term=2, target_replica=replica_id, source_replica=1, loss_generation=loss_generation
     )
     message.commit = replica_id
-    groups.receive("leader", [message], 0)
+    replication.inbox.receive("leader", [message], 0)
 
 
 @virtual_time
 async def test_a_rebuilt_node_creates_only_replicas_that_were_added_after_the_loss() -> None:
     """Any other id may have been here before, even if no message has named it yet."""
     engine = MemoryEngine()
-    async with running_groups(engine, rebuilt_since=REBUILT_IN_GENERATION) as (groups, transport):
+    async with running_groups(engine, rebuilt_since=REBUILT_IN_GENERATION) as (replication, transport):
         for replica_id, kind, loss_generation in (
             (40, APPEND, 0),
             (100, SNAPSHOT_OFFER, 0),
             (100, CONFIRM_LEADER, 0),
             (100, SNAPSHOT_OFFER, REBUILT_IN_GENERATION - 1),
         ):
-            send(groups, replica_id, kind, loss_generation)
+            send(replication, replica_id, kind, loss_generation)
             await eventually(lambda: transport.messages)
             assert transport.take_gone() == [(replica_id, GENERATION)]
-            assert not groups.has_replica(GROUP)
-        send(groups, 200, SNAPSHOT_OFFER, REBUILT_IN_GENERATION)
-        assert groups.replica_set.replica_id(GROUP) == 200
-        send(groups, 100, SNAPSHOT_OFFER, 0)
+            assert not replication.groups.has_replica(GROUP)
+        send(replication, 200, SNAPSHOT_OFFER, REBUILT_IN_GENERATION)
+        assert replication.replica_set.replica_id(GROUP) == 200
+        send(replication, 100, SNAPSHOT_OFFER, 0)
         await eventually(lambda: transport.take_gone() == [(100, GENERATION)])
-        assert groups.replica_set.replica_id(GROUP) == 200
+        assert replication.replica_set.replica_id(GROUP) == 200
 
 
 @virtual_time
 async def test_only_a_snapshot_offer_creates_a_replica() -> None:
     """Other messages to an unknown replica are ignored, and so are offers to the first replica of a group."""
     engine = MemoryEngine()
-    async with running_groups(engine) as (groups, transport):
+    async with running_groups(engine) as (replication, transport):
         for replica_id, kind in ((5, APPEND), (5, CONFIRM_LEADER), (5, VOTE), (0, SNAPSHOT_OFFER)):
-            send(groups, replica_id, kind)
+            send(replication, replica_id, kind)
             await pass_time(0.1)
-            assert not groups.has_replica(GROUP)
+            assert not replication.groups.has_replica(GROUP)
             assert transport.take_gone() == []
-        send(groups, 5, SNAPSHOT_OFFER)
+        send(replication, 5, SNAPSHOT_OFFER)
         record = load_replica_record(engine, GROUP)
         assert record is not None
         assert (record.status, record.replica_id) == (INSTALLING, 5)
@@ -125,17 +127,17 @@ async def test_a_damaged_replica_record_means_that_every_earlier_replica_is_lost
     put_new_replica(batch, GROUP, ReplicaRecord(status=INSTALLING, replica_id=9))
     batch.put(replica_key(GROUP), b"\x01not what was written")
     engine.write(batch)
-    async with running_groups(engine) as (groups, transport):
-        groups.open(GROUP)
-        send(groups, 9)
+    async with running_groups(engine) as (replication, transport):
+        replication.replica_set.open(GROUP)
+        send(replication, 9)
         await eventually(lambda: transport.take_gone() == [(9, GENERATION)])
-    async with running_groups(engine) as (groups, transport):
-        groups.open(GROUP)
-        send(groups, 12, loss_generation=GENERATION - 1)
+    async with running_groups(engine) as (replication, transport):
+        replication.replica_set.open(GROUP)
+        send(replication, 12, loss_generation=GENERATION - 1)
         await eventually(lambda: transport.take_gone() == [(12, GENERATION)])
         await pass_time(0.1)  # until the data of the lost replica is deleted
-        send(groups, 15, loss_generation=GENERATION)
-        assert groups.replica_set.replica_id(GROUP) == 15
+        send(replication, 15, loss_generation=GENERATION)
+        assert replication.replica_set.replica_id(GROUP) == 15
 
 
 @virtual_time
@@ -143,15 +145,15 @@ async def test_an_earlier_replica_is_reported_as_gone() -> None:
     """A later one takes the place of the present replica, once that is deleted."""
     for kind in [APPEND, SNAPSHOT_OFFER]:
         engine = MemoryEngine()
-        async with running_groups(engine) as (groups, transport):
-            send(groups, 5)
-            send(groups, 4, kind)
+        async with running_groups(engine) as (replication, transport):
+            send(replication, 5)
+            send(replication, 4, kind)
             await eventually(lambda: transport.take_gone() == [(4, GENERATION)])
-            send(groups, 6)
-            assert not groups.has_replica(GROUP)
+            send(replication, 6)
+            assert not replication.groups.has_replica(GROUP)
             await pass_time(0.1)
-            send(groups, 6)
-            assert groups.replica_set.replica_id(GROUP) == 6
+            send(replication, 6)
+            assert replication.replica_set.replica_id(GROUP) == 6
 
 
 @virtual_time
@@ -162,5 +164,5 @@ async def test_a_replica_is_replaced_only_by_an_entry_that_can_have_added_anothe
             term = nodes["n1"].groups.term(GROUP)
             offer = RaftMessage(kind=SNAPSHOT_OFFER, group=GROUP, term=term, commit=1, target_replica=replica_id)
             with pytest.raises(InvalidMessage, match=reason):
-                nodes["n2"].groups.receive("n1", [offer], 0)
-            assert nodes["n2"].groups.replica_set.is_healthy(GROUP)
+                nodes["n2"].replication.inbox.receive("n1", [offer], 0)
+            assert nodes["n2"].replication.replica_set.is_healthy(GROUP)

@@ -8,8 +8,8 @@ from support.rows import set_of
 from support.single_node_groups import leading_groups, propose, rows_of
 from support.virtual_time import eventually, virtual_time
 
-from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.pending import Applied, LeadershipLost
+from ringhold.node.replication.replication import Replication
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.storage.memory import MemoryEngine
@@ -18,16 +18,16 @@ from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
 OF_A_NEWER_VERSION = b"\x63 and what follows"
 
 
-def propose_unreadable(groups: Groups, group: int) -> "asyncio.Future[Applied]":
+def propose_unreadable(replication: Replication, group: int) -> "asyncio.Future[Applied]":
     """As a newer version would do. The gateway and `PeerService` let no such command pass."""
-    return groups.propose(group, OF_A_NEWER_VERSION, groups.log_time_ms(group))
+    return replication.proposals.propose(group, OF_A_NEWER_VERSION, replication.groups.log_time_ms(group))
 
 
 @virtual_time
 async def test_followers_do_not_acknowledge_what_they_cannot_read() -> None:
     """So it is not committed by nodes that can't apply it. Other groups of the same nodes are not affected."""
     async with groups_cluster(1, 2) as nodes:
-        leader = nodes["n1"].groups
+        leader = nodes["n1"].replication
         unreadable = propose_unreadable(leader, 1)
         await eventually(
             lambda: {node for node, event, _ in nodes.events if event == "entries_unreadable"} == {"n2", "n3"}
@@ -41,12 +41,12 @@ async def test_followers_do_not_acknowledge_what_they_cannot_read() -> None:
 async def test_entries_that_arrive_again_are_not_parsed_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """The state machine would keep the commands of entries that it has applied forever."""
     async with groups_cluster(1) as nodes:
-        await propose(nodes["n1"].groups, 1, set_of(b"k"), request_id=b"1")
+        await propose(nodes["n1"].replication, 1, set_of(b"k"), request_id=b"1")
         await eventually(nodes.is_settled)
         appended = [each for _, target, each in nodes.network.sent if target == "n2" and each.entries]
         parsed: list[int] = []
         monkeypatch.setattr(RecordStateMachine, "parse", lambda _, index, entry: parsed.append(index))
-        nodes["n2"].groups.receive("n1", appended, 0)
+        nodes["n2"].replication.inbox.receive("n1", appended, 0)
         assert parsed == []
 
 
@@ -54,14 +54,14 @@ async def test_entries_that_arrive_again_are_not_parsed_again(monkeypatch: pytes
 async def test_a_committed_command_of_a_newer_version_stops_its_replica() -> None:
     """The rows stay as they are, so that the newer version can continue from there."""
     engine = MemoryEngine()
-    async with leading_groups(engine) as groups:
-        await propose(groups, 1, set_of(b"k"), request_id=b"1")
+    async with leading_groups(engine) as replication:
+        await propose(replication, 1, set_of(b"k"), request_id=b"1")
         applied = load_state(engine, 1).applied_index
         with pytest.raises(LeadershipLost):
-            await propose_unreadable(groups, 1)
-        assert not groups.has_read_lease(1)
-        assert "this version can't read entry" in groups.replica_set.records[1].reason
-        await propose(groups, 2, set_of(b"k"), request_id=b"2")
+            await propose_unreadable(replication, 1)
+        assert not replication.groups.has_read_lease(1)
+        assert "this version can't read entry" in replication.replica_set.records[1].reason
+        await propose(replication, 2, set_of(b"k"), request_id=b"2")
     record = load_replica_record(engine, 1)
     assert record is not None
     assert record.status == HEALTHY

@@ -35,7 +35,7 @@ async def test_many_groups_share_one_write_one_sync_and_one_frame_per_peer() -> 
     async with groups_cluster(*MANY) as nodes:
         before = costs(nodes)
         nodes.network.frames.clear()
-        leader = nodes["n1"].groups
+        leader = nodes["n1"].replication
         await asyncio.gather(*(propose(leader, group, set_of(b"k"), request_id=b"1") for group in MANY))
         await eventually(nodes.is_settled)
         for name, (writes, syncs) in costs(nodes).items():
@@ -54,7 +54,7 @@ async def test_entries_are_sent_before_the_sync_and_acknowledgements_after() -> 
         nodes.network.sent.clear()
         nodes["n1"].gate.close()
         nodes["n2"].gate.close()
-        future = propose(nodes["n1"].groups, 1, set_of(b"k"), request_id=b"1")
+        future = propose(nodes["n1"].replication, 1, set_of(b"k"), request_id=b"1")
         await pass_time(0.02)
         assert nodes.network.kinds("n1", "n2") == [APPEND]
         assert nodes.network.kinds("n2", "n1") == []
@@ -70,7 +70,7 @@ async def test_committed_entries_are_applied_during_a_sync() -> None:
     """Other nodes have the entry durably, so it is applied and answered. A lost local copy is sent again."""
     async with groups_cluster(1) as nodes:
         nodes["n1"].gate.close()
-        await propose(nodes["n1"].groups, 1, set_of(b"k"), request_id=b"1")
+        await propose(nodes["n1"].replication, 1, set_of(b"k"), request_id=b"1")
         assert nodes["n1"].gate.waiting
         assert list(rows_of(nodes["n1"].engine, 1)) == [b"k"]
         nodes.crash("n1")
@@ -89,10 +89,10 @@ async def test_a_follower_stores_nothing_while_its_engine_would_delay_writes() -
         await pass_time(0.1)
         written = follower.engine.stats().batches_written
         for number in range(20):
-            await propose(nodes["n1"].groups, 1, set_of(b"%d" % number), request_id=b"%d" % number)
+            await propose(nodes["n1"].replication, 1, set_of(b"%d" % number), request_id=b"%d" % number)
         await pass_time(2)
         assert follower.engine.stats().batches_written == written
-        assert nodes["n1"].groups.is_peer_alive("n2")
+        assert nodes["n1"].replication.liveness.is_peer_alive("n2")
         follower.engine.backlog = 0.0
         await eventually(nodes.is_settled)
         assert len(rows_of(follower.engine, 1)) == 20
@@ -105,7 +105,7 @@ async def test_rows_are_never_ahead_of_the_stored_log() -> None:
         follower = nodes["n2"]
         follower.gate.close()
         for number in range(5):
-            await propose(nodes["n1"].groups, 1, set_of(b"%d" % number), request_id=b"%d" % number)
+            await propose(nodes["n1"].replication, 1, set_of(b"%d" % number), request_id=b"%d" % number)
         await pass_time(0.2)
         applied = load_state(follower.engine, 1).applied_index
         assert applied <= last_stored(follower.engine, 1) < nodes["n1"].groups.state_machine(1).state.applied_index
@@ -138,7 +138,7 @@ async def fail_engine(fault: str, victim: str) -> None:
     async with groups_cluster(1) as nodes:
         nodes.network.sent.clear()
         setattr(nodes[victim].engine, fault, EngineFailed("EIO"))
-        future = propose(nodes["n1"].groups, 1, set_of(b"k"), request_id=b"1")
+        future = propose(nodes["n1"].replication, 1, set_of(b"k"), request_id=b"1")
         with pytest.raises(EngineFailed, match="EIO"):
             await nodes[victim].running
         assert APPEND_RESPONSE not in nodes.network.kinds(victim, "n1")
@@ -146,7 +146,7 @@ async def fail_engine(fault: str, victim: str) -> None:
         assert not (in_doubt and future.done())
         nodes.crash(victim)
         await eventually(nodes.is_settled)
-        leader = nodes[nodes.leader_of(1) or ""].groups
+        leader = nodes[nodes.leader_of(1) or ""].replication
         await propose(leader, 1, set_of(b"more"), request_id=b"2")
         await eventually(nodes.is_settled)
         for node in nodes.nodes.values():
@@ -164,7 +164,7 @@ def test_an_engine_failure_stops_only_its_own_node() -> None:
 async def test_acknowledged_writes_survive_a_crash_of_all_nodes() -> None:
     """P1: a majority has the entries durably, and only a replica with these entries can be elected."""
     async with groups_cluster(*MANY) as nodes:
-        leader = nodes["n1"].groups
+        leader = nodes["n1"].replication
         await asyncio.gather(*(propose(leader, group, set_of(b"k"), request_id=b"1") for group in MANY))
         for name in ("n1", "n2", "n3"):
             nodes.crash(name)
@@ -173,7 +173,7 @@ async def test_acknowledged_writes_survive_a_crash_of_all_nodes() -> None:
         await eventually(nodes.is_settled)
         for node in nodes.nodes.values():
             assert all(list(rows_of(node.engine, group)) == [b"k"] for group in MANY)
-            assert node.groups.pending_commands == 0
+            assert node.replication.admission.pending_commands == 0
 
 
 @virtual_time

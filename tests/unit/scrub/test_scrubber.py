@@ -21,7 +21,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ScrubProgress, ScrubRequest
 from ringhold.node.admin.scrub_reports import ScrubReports
 from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY, TopologyStore
-from ringhold.node.replication.groups import Groups
+from ringhold.node.replication.replication import Replication
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.scrub import checks
 from ringhold.node.scrub.checks import is_damaged
@@ -39,12 +39,15 @@ from ringhold.ring.placement import initial_topology
 GROUP = 3
 
 
-def scrubber(engine: Engine, groups: Groups, *, bytes_per_s: int = 0, store: TopologyStore | None = None) -> Scrubber:
+def scrubber(
+    engine: Engine, replication: Replication, *, bytes_per_s: int = 0, store: TopologyStore | None = None
+) -> Scrubber:
     logged: list[str] = []
     store = store or TopologyStore(node_id="n1", engine=MemoryEngine(), publish=ignore)
     scrubs = Scrubber(
         engine=engine,
-        groups=groups,
+        replica_set=replication.replica_set,
+        latency=replication.command_latency,
         store=store,
         clock=LoopClock(),
         log=lambda event, /, **_: logged.append(event),
@@ -55,11 +58,11 @@ def scrubber(engine: Engine, groups: Groups, *, bytes_per_s: int = 0, store: Top
 
 
 async def scrubbed(
-    engine: Engine, groups: Groups, *, bytes_per_s: int = 0, store: TopologyStore | None = None
+    engine: Engine, replication: Replication, *, bytes_per_s: int = 0, store: TopologyStore | None = None
 ) -> ScrubPass:
     """Run one scrub and return its result with all damage."""
     last: ScrubPass | None = None
-    async with aclosing(scrubber(engine, groups, store=store).scrub(bytes_per_s)) as reports:
+    async with aclosing(scrubber(engine, replication, store=store).scrub(bytes_per_s)) as reports:
         async for scrub_pass in reports:
             last = scrub_pass
     assert last is not None
@@ -68,11 +71,11 @@ async def scrubbed(
     return last
 
 
-async def fill(groups: Groups, count: int = 100, group: int = GROUP, value: bytes = b"v") -> None:
+async def fill(replication: Replication, count: int = 100, group: int = GROUP, value: bytes = b"v") -> None:
     for number in range(count):
         entries = [("i", b"%d" % (number % 10)), ("j", b"\x00%d" % number)]
         change = set_of(b"key:%03d" % number, value, entries)
-        await propose(groups, group, change, request_id=b"r%d" % number)
+        await propose(replication, group, change, request_id=b"r%d" % number)
 
 
 def row(key: bytes) -> bytes:
@@ -91,11 +94,11 @@ def entry(value: bytes, key: bytes) -> bytes:
 async def test_a_scrub_of_undamaged_data_finds_nothing() -> None:
     """It reads records, index entries, outcomes, logs and votes, and counts the records of every group."""
     engine = MemoryEngine()
-    async with leading_groups(engine, [GROUP, 5]) as groups:
-        await fill(groups)
-        await propose(groups, GROUP, delete_of(b"key:007"), request_id=b"delete")
-        await propose(groups, GROUP, set_of(b"key:008", b"w"), request_id=b"replace")
-        scrub_pass = await scrubbed(engine, groups)
+    async with leading_groups(engine, [GROUP, 5]) as replication:
+        await fill(replication)
+        await propose(replication, GROUP, delete_of(b"key:007"), request_id=b"delete")
+        await propose(replication, GROUP, set_of(b"key:008", b"w"), request_id=b"replace")
+        scrub_pass = await scrubbed(engine, replication)
         assert (scrub_pass.damage_found, scrub_pass.groups_uncounted) == (0, 0)
         assert (scrub_pass.groups_done, scrub_pass.groups_total) == (2, 2)
         assert scrub_pass.records > 100 * 4
@@ -119,17 +122,17 @@ ROW_DAMAGES: dict[str, Callable[[MemoryEngine], None]] = {
 
 async def scrub_sole_voter(damage: str) -> None:
     engine = MemoryEngine()
-    async with leading_groups(engine, [GROUP, 5]) as groups:
-        await fill(groups)
+    async with leading_groups(engine, [GROUP, 5]) as replication:
+        await fill(replication)
         ROW_DAMAGES[damage](engine)
         for _ in range(2):
-            scrub_pass = await scrubbed(engine, groups)
+            scrub_pass = await scrubbed(engine, replication)
             assert scrub_pass.unreported_damage
             assert all(
                 (each.group, each.action) == (GROUP, "kept: there is no other copy")
                 for each in scrub_pass.unreported_damage
             )
-        assert not groups.is_replica_lost(GROUP)
+        assert not replication.replica_set.is_replica_lost(GROUP)
 
 
 def test_damaged_rows_of_a_sole_voter_are_reported_and_kept() -> None:
@@ -140,17 +143,17 @@ def test_damaged_rows_of_a_sole_voter_are_reported_and_kept() -> None:
 
 async def scrub_replica(damage: str, node: str) -> None:
     async with groups_cluster(GROUP, 5) as nodes:
-        await fill(nodes["n1"].groups, 50)
+        await fill(nodes["n1"].replication, 50)
         await eventually(nodes.is_settled)
-        engine, groups = nodes[node].engine, nodes[node].groups
+        engine, replication = nodes[node].engine, nodes[node].replication
         ROW_DAMAGES[damage](engine)
-        (found,) = (await scrubbed(engine, groups)).unreported_damage
+        (found,) = (await scrubbed(engine, replication)).unreported_damage
         assert (found.group, found.action) == (GROUP, "rebuilding from another replica")
         record = load_replica_record(engine, GROUP)
         assert record is not None
-        assert (record.status, groups.is_replica_lost(5)) == (DAMAGED, False)
+        assert (record.status, replication.replica_set.is_replica_lost(5)) == (DAMAGED, False)
         assert found.description in record.reason
-        assert (await scrubbed(engine, groups)).unreported_damage == []
+        assert (await scrubbed(engine, replication)).unreported_damage == []
 
 
 def test_damaged_rows_are_rebuilt_from_another_replica() -> None:
@@ -168,26 +171,28 @@ def was_repaired(found: list[Damage], what: str, done: str) -> bool:
 async def test_a_damaged_vote_is_rewritten() -> None:
     """It is still in memory. The engine's cache does not hide the damage."""
     engine = MemoryEngine()
-    async with leading_groups(engine, [GROUP]) as groups:
+    async with leading_groups(engine, [GROUP]) as replication:
         vote = keyspace.vote_key(GROUP)
         before = HardState.FromString(verify_checksum(engine.get(vote) or b""))
         for damaged in (b"\x01garbage-garbage", None):
             cached = CachedEngine(engine)
             cached.get(vote)
             replace(engine, vote, damaged)
-            assert was_repaired((await scrubbed(cached, groups)).unreported_damage, "the vote", "rewritten from memory")
+            assert was_repaired(
+                (await scrubbed(cached, replication)).unreported_damage, "the vote", "rewritten from memory"
+            )
             assert HardState.FromString(verify_checksum(engine.get(vote) or b"")) == before
-        assert (await scrubbed(engine, groups)).unreported_damage == []
+        assert (await scrubbed(engine, replication)).unreported_damage == []
 
 
 @virtual_time
 async def test_a_damaged_replica_record_is_rewritten() -> None:
     """Otherwise the next start would destroy the replica."""
     engine = MemoryEngine()
-    async with leading_groups(engine, [GROUP]) as groups:
+    async with leading_groups(engine, [GROUP]) as replication:
         flip_bit(engine, keyspace.replica_key(GROUP))
         assert was_repaired(
-            (await scrubbed(engine, groups)).unreported_damage, "record of the replica", "rewritten from memory"
+            (await scrubbed(engine, replication)).unreported_damage, "record of the replica", "rewritten from memory"
         )
         record = load_replica_record(engine, GROUP)
         assert record is not None
@@ -198,17 +203,17 @@ async def test_a_damaged_replica_record_is_rewritten() -> None:
 async def test_a_damaged_log_entry_in_memory_is_rewritten() -> None:
     """Entries that are not applied are always in memory."""
     async with groups_cluster(GROUP) as nodes:
-        await fill(nodes["n1"].groups, 10)
+        await fill(nodes["n1"].replication, 10)
         for other in nodes.other_ids("n1"):
             nodes.crash(other)
-        groups, engine = nodes["n1"].groups, nodes["n1"].engine
-        waiting = propose(groups, GROUP, set_of(b"k", b"v"), request_id=b"new")
-        last = groups._replicas[GROUP].log.last_index + 1
+        replication, engine = nodes["n1"].replication, nodes["n1"].engine
+        waiting = propose(replication, GROUP, set_of(b"k", b"v"), request_id=b"new")
+        last = replication._replicas[GROUP].log.last_index + 1
         await eventually(lambda: engine.get(keyspace.log_key(GROUP, last)))
         before = engine.get(keyspace.log_key(GROUP, last))
         flip_bit(engine, keyspace.log_key(GROUP, last))
         assert was_repaired(
-            (await scrubbed(engine, groups)).unreported_damage, f"entry {last} of the log", "rewritten from memory"
+            (await scrubbed(engine, replication)).unreported_damage, f"entry {last} of the log", "rewritten from memory"
         )
         assert engine.get(keyspace.log_key(GROUP, last)) == before
         for other in nodes.other_ids("n1"):
@@ -221,23 +226,23 @@ async def test_a_damaged_log_entry_in_memory_is_rewritten() -> None:
 async def test_a_damaged_log_entry_that_is_applied_is_deleted() -> None:
     """The log is compacted up to this entry, and the later ones stay."""
     engine = MemoryEngine()
-    async with leading_groups(engine, [GROUP]) as groups:
-        await fill(groups, 150)
-        log = groups._replicas[GROUP].log
+    async with leading_groups(engine, [GROUP]) as replication:
+        await fill(replication, 150)
+        log = replication._replicas[GROUP].log
         index = log.first_index + 5
         assert log.cached(index) is None
         flip_bit(engine, keyspace.log_key(GROUP, index))
         assert was_repaired(
-            (await scrubbed(engine, groups)).unreported_damage,
+            (await scrubbed(engine, replication)).unreported_damage,
             f"entry {index} of the log",
             "deleted: the entry is applied",
         )
-        assert (await scrubbed(engine, groups)).unreported_damage == []
-        await propose(groups, GROUP, set_of(b"more", b"v"), request_id=b"more")
+        assert (await scrubbed(engine, replication)).unreported_damage == []
+        await propose(replication, GROUP, set_of(b"more", b"v"), request_id=b"more")
         assert log.first_index >= index
         crashed = engine.crash(Random(1))
-    async with leading_groups(crashed, [GROUP]) as groups:
-        assert groups.read(GROUP, [b"key:149"]).rows[0]
+    async with leading_groups(crashed, [GROUP]) as replication:
+        assert replication.groups.read(GROUP, [b"key:149"]).rows[0]
         assert load_state(crashed, GROUP).keys == 150 or load_state(crashed, GROUP).keys == 151
 
 
@@ -252,8 +257,8 @@ async def test_damaged_node_records_are_reported_and_the_topology_is_rewritten()
     replace(engine, member, b"\x01garbage-garbage")
     for key in (TOPOLOGY_KEY, FIRST_TOPOLOGY_KEY):
         flip_bit(engine, key)
-    async with leading_groups(engine, [GROUP]) as groups:
-        found_damage = (await scrubbed(engine, groups, store=store)).unreported_damage
+    async with leading_groups(engine, [GROUP]) as replication:
+        found_damage = (await scrubbed(engine, replication, store=store)).unreported_damage
     assert {(each.description.split(":")[0], each.action) for each in found_damage} == {
         ("the node's record founding", "rewritten from memory"),
         ("the node's record member/x", "not repaired"),
@@ -265,19 +270,19 @@ async def test_damaged_node_records_are_reported_and_the_topology_is_rewritten()
 
 async def scrub_during_writes(seed: int) -> None:
     engine, rng = MemoryEngine(), Random(seed)
-    async with leading_groups(engine, [GROUP]) as groups:
-        await fill(groups, 60)
-        scrubbing = asyncio.ensure_future(scrubbed(engine, groups, bytes_per_s=50_000))
+    async with leading_groups(engine, [GROUP]) as replication:
+        await fill(replication, 60)
+        scrubbing = asyncio.ensure_future(scrubbed(engine, replication, bytes_per_s=50_000))
         number = 0
         while not scrubbing.done():
             number += 1
             key = b"key:%03d" % rng.randrange(90)
             change = delete_of(key) if rng.random() < 0.3 else set_of(key, b"w", [("i", b"%d" % rng.randrange(10))])
-            await propose(groups, GROUP, change, request_id=b"%d" % number)
+            await propose(replication, GROUP, change, request_id=b"%d" % number)
             await pass_time(rng.random() / 50)
         assert (await scrubbing).unreported_damage == []
         assert number > 20
-        assert (await scrubbed(engine, groups)).damage_found == 0
+        assert (await scrubbed(engine, replication)).damage_found == 0
 
 
 def test_concurrent_writes_are_not_reported_as_damage() -> None:
@@ -307,12 +312,12 @@ class ClosingEngine(MemoryEngine):
 async def test_a_group_whose_view_was_closed_is_verified_but_not_counted() -> None:
     """Damage is still found, and the result says that the group was not counted."""
     engine = ClosingEngine()
-    async with leading_groups(engine, [GROUP]) as groups:
-        await fill(groups, 300)
-        scrub_pass = await scrubbed(engine, groups)
+    async with leading_groups(engine, [GROUP]) as replication:
+        await fill(replication, 300)
+        scrub_pass = await scrubbed(engine, replication)
         assert (scrub_pass.damage_found, scrub_pass.groups_uncounted) == (0, 1)
         flip_bit(engine, row(b"key:299"))
-        assert "b'key:299'" in (await scrubbed(engine, groups)).unreported_damage[0].description
+        assert "b'key:299'" in (await scrubbed(engine, replication)).unreported_damage[0].description
 
 
 @virtual_time
@@ -332,13 +337,13 @@ async def test_a_slow_scrub_keeps_no_view_for_long(monkeypatch: pytest.MonkeyPat
         view.close = closing  # type: ignore[method-assign]
         return view
 
-    async with leading_groups(engine, [GROUP]) as groups:
-        await fill(groups, 300)
+    async with leading_groups(engine, [GROUP]) as replication:
+        await fill(replication, 300)
         monkeypatch.setattr(engine, "snapshot", snapshot)
-        scrub_pass = await scrubbed(engine, groups, bytes_per_s=0)
+        scrub_pass = await scrubbed(engine, replication, bytes_per_s=0)
         assert scrub_pass.groups_uncounted == 0
         opened.clear()
-        assert (await scrubbed(engine, groups, bytes_per_s=50_000)).groups_uncounted == 1
+        assert (await scrubbed(engine, replication, bytes_per_s=50_000)).groups_uncounted == 1
         assert max(opened.values()) <= checks.COUNT_S_MAX + 2
 
 
@@ -346,9 +351,9 @@ async def test_a_slow_scrub_keeps_no_view_for_long(monkeypatch: pytest.MonkeyPat
 async def test_a_slice_is_small_for_records_of_any_size() -> None:
     """P8: large records are read one by one, and the number of small ones is limited."""
     engine = MemoryEngine()
-    async with leading_groups(engine, [GROUP]) as groups:
-        await fill(groups, 100)
-        await fill(groups, 20, value=bytes(300_000))
+    async with leading_groups(engine, [GROUP]) as replication:
+        await fill(replication, 100)
+        await fill(replication, 20, value=bytes(300_000))
         steps = list(checks.check_group(engine.snapshot, LoopClock().now, GROUP, checks.RecordCount()))
     assert max(step.records for step in steps) <= checks.ROWS_PER_SLICE_MAX
     assert sorted(step.bytes for step in steps)[-10] < 1_000_000
@@ -358,10 +363,10 @@ async def test_a_slice_is_small_for_records_of_any_size() -> None:
 async def test_the_read_rate_is_limited() -> None:
     """Each record counts as 1 KiB in addition to its size."""
     engine = MemoryEngine()
-    async with leading_groups(engine, [GROUP]) as groups:
-        await fill(groups, 50)
+    async with leading_groups(engine, [GROUP]) as replication:
+        await fill(replication, 50)
         began = LoopClock().now()
-        scrub_pass = await scrubbed(engine, groups, bytes_per_s=100_000)
+        scrub_pass = await scrubbed(engine, replication, bytes_per_s=100_000)
         expected = (scrub_pass.bytes + 1_024 * scrub_pass.records) / 100_000
         assert LoopClock().now() - began == pytest.approx(expected, rel=0.01)
 
@@ -370,10 +375,10 @@ async def test_the_read_rate_is_limited() -> None:
 async def test_the_background_scrub_repeats(monkeypatch: pytest.MonkeyPatch) -> None:
     """It starts some time after the node and pauses between two scrubs."""
     engine = MemoryEngine()
-    async with leading_groups(engine, [GROUP]) as groups:
-        await fill(groups, 10)
+    async with leading_groups(engine, [GROUP]) as replication:
+        await fill(replication, 10)
         monkeypatch.setattr("ringhold.node.scrub.scrubber.PASS_INTERVAL_S", 30.0)
-        scrubs = scrubber(engine, groups, bytes_per_s=1_000_000)
+        scrubs = scrubber(engine, replication, bytes_per_s=1_000_000)
         running = asyncio.ensure_future(scrubs.run())
         await pass_time(FIRST_PASS_DELAY_S - 1)
         assert (scrubs.last_pass_age_s, scrubs.bytes_read) == (None, 0)
@@ -392,17 +397,17 @@ async def test_the_background_scrub_repeats(monkeypatch: pytest.MonkeyPatch) -> 
 async def test_the_background_scrub_waits_for_snapshots() -> None:
     """It reads nothing during snapshot transfers, and then continues."""
     engine = MemoryEngine()
-    async with leading_groups(engine, [GROUP]) as groups:
-        await fill(groups, 1_000)
-        scrubs = scrubber(engine, groups, bytes_per_s=100_000)
+    async with leading_groups(engine, [GROUP]) as replication:
+        await fill(replication, 1_000)
+        scrubs = scrubber(engine, replication, bytes_per_s=100_000)
         running = asyncio.ensure_future(scrubs.run())
         await pass_time(FIRST_PASS_DELAY_S + 2)
-        groups.command_latency.observe_snapshot_chunk(LoopClock().now())
+        replication.command_latency.observe_snapshot_chunk(LoopClock().now())
         await pass_time(1)
         before = scrubs.bytes_read
         assert before > 0
         for _ in range(10):
-            groups.command_latency.observe_snapshot_chunk(LoopClock().now())
+            replication.command_latency.observe_snapshot_chunk(LoopClock().now())
             await pass_time(3)
         assert (scrubs.bytes_read, scrubs.last_pass_age_s) == (before, None)
         await eventually(lambda: scrubs.last_pass_age_s is not None, 60)
@@ -413,9 +418,9 @@ async def test_the_background_scrub_waits_for_snapshots() -> None:
 async def test_a_requested_scrub_interrupts_the_background_scrub() -> None:
     """A second request is refused. The background scrub starts again when the request has ended or was cancelled."""
     engine = MemoryEngine()
-    async with leading_groups(engine, [GROUP]) as groups:
-        await fill(groups, 100)
-        scrubs = scrubber(engine, groups, bytes_per_s=20_000)
+    async with leading_groups(engine, [GROUP]) as replication:
+        await fill(replication, 100)
+        scrubs = scrubber(engine, replication, bytes_per_s=20_000)
         running = asyncio.ensure_future(scrubs.run())
         await eventually(lambda: scrubs.bytes_read, FIRST_PASS_DELAY_S + 5)
         request = scrubs.scrub(20_000)
@@ -436,9 +441,9 @@ async def test_a_requested_scrub_interrupts_the_background_scrub() -> None:
 async def test_a_cancelled_scrub_reads_no_more() -> None:
     """All views are closed, and another scrub can be requested."""
     engine = MemoryEngine()
-    async with leading_groups(engine, [GROUP]) as groups:
-        await fill(groups, 100)
-        scrubs = scrubber(engine, groups)
+    async with leading_groups(engine, [GROUP]) as replication:
+        await fill(replication, 100)
+        scrubs = scrubber(engine, replication)
 
         async def consume() -> None:
             async with aclosing(scrubs.scrub(1_000)) as reports:
@@ -458,9 +463,9 @@ async def test_a_cancelled_scrub_reads_no_more() -> None:
 async def test_a_stopping_node_ends_a_requested_scrub() -> None:
     """The caller gets an error."""
     engine = MemoryEngine()
-    async with leading_groups(engine, [GROUP]) as groups:
-        await fill(groups, 100)
-        scrubs = scrubber(engine, groups)
+    async with leading_groups(engine, [GROUP]) as replication:
+        await fill(replication, 100)
+        scrubs = scrubber(engine, replication)
         request = scrubs.scrub(20_000)
         await anext(request)
         scrubs.close()
@@ -472,12 +477,12 @@ async def test_a_stopping_node_ends_a_requested_scrub() -> None:
 async def test_rows_that_a_snapshot_replaces_are_not_reported() -> None:
     """While a snapshot is being installed, rows are missing."""
     async with groups_cluster(GROUP) as nodes:
-        await fill(nodes["n1"].groups, 60)
+        await fill(nodes["n1"].replication, 60)
         await eventually(nodes.is_settled)
-        engine, groups = nodes["n2"].engine, nodes["n2"].groups
-        request = scrubber(engine, groups).scrub(20_000)
+        engine, replication = nodes["n2"].engine, nodes["n2"].replication
+        request = scrubber(engine, replication).scrub(20_000)
         await anext(request)
-        groups.replica_set.begin_install(GROUP)
+        replication.replica_set.begin_install(GROUP)
         for key in keys_of(engine, keyspace.Kind.ROW)[::2]:
             replace(engine, key, None)
         async for scrub_pass in request:
@@ -493,11 +498,11 @@ async def reports_of(scrubs: AsyncGenerator[ScrubProgress, None]) -> list[ScrubP
 async def test_a_requested_scrub_reports_its_progress() -> None:
     """Each damaged record is reported once. The last report lists the replicas that are being rebuilt."""
     async with groups_cluster(GROUP) as nodes:
-        await fill(nodes["n1"].groups, 100)
+        await fill(nodes["n1"].replication, 100)
         await eventually(nodes.is_settled)
-        engine, groups = nodes["n2"].engine, nodes["n2"].groups
+        engine, replication = nodes["n2"].engine, nodes["n2"].replication
         flip_bit(engine, row(b"key:042"))
-        scrubs = ScrubReports(node_name="node-2", scrubber=scrubber(engine, groups), unhealthy=list)
+        scrubs = ScrubReports(node_name="node-2", scrubber=scrubber(engine, replication), unhealthy=list)
         reports = await reports_of(scrubs.scrub(ScrubRequest(node="node-2", bytes_per_s=50_000)))
         assert len(reports) > 2
         assert [each.partition for report in reports for each in report.damage] == [GROUP - 1]
@@ -514,9 +519,9 @@ async def test_a_requested_scrub_reports_its_progress() -> None:
 async def test_expiry_entries_must_match_their_records(is_missing: bool) -> None:
     """Otherwise a record would never be removed, or its key would always be due."""
     engine = MemoryEngine()
-    async with leading_groups(engine, [GROUP]) as groups:
-        await propose(groups, GROUP, encode_set(b"k", b"v", ttl_ms=10**9), request_id=b"r")
-        assert (await scrubbed(engine, groups)).damage_found == 0
+    async with leading_groups(engine, [GROUP]) as replication:
+        await propose(replication, GROUP, encode_set(b"k", b"v", ttl_ms=10**9), request_id=b"r")
+        assert (await scrubbed(engine, replication)).damage_found == 0
         ((entry, _),) = engine.scan(*keyspace.kind_range(keyspace.Kind.EXPIRY, GROUP), limit=9)
         engine.write(WriteBatch({entry: None} if is_missing else {entry + b"2": b""}))
-        assert (await scrubbed(engine, groups)).damage_found == 1
+        assert (await scrubbed(engine, replication)).damage_found == 1

@@ -182,7 +182,8 @@ async def test_readiness_returns_status_and_reason(
 ) -> None:
     """The status is for orchestrators, the reason for operators."""
     bootstrap = SimpleNamespace(waiting_for=waiting_for)
-    node = cast("RunningNode", SimpleNamespace(is_ready=ready, is_draining=draining, bootstrap=bootstrap))
+    membership = SimpleNamespace(bootstrap=bootstrap)
+    node = cast("RunningNode", SimpleNamespace(is_ready=ready, is_draining=draining, membership=membership))
     request = cast("web.Request", None)
     answer = await readiness(node)(request)
     assert isinstance(answer, web.Response)

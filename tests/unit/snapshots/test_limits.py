@@ -14,7 +14,7 @@ from ringhold.node.peers.transport import Chunks, SnapshotRefusal, SnapshotRefus
 from ringhold.node.raft.states import LogBounds, ReplicaConfig
 from ringhold.node.replication.applier import ApplierConfig
 from ringhold.node.replication.command_latency import CommandLatency
-from ringhold.node.replication.groups import GroupsConfig
+from ringhold.node.replication.replication import GroupsConfig
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.snapshots import chunks, source
 from ringhold.node.snapshots.pace import SnapshotPacer
@@ -30,7 +30,7 @@ async def fill(nodes: GroupsCluster, *groups: int, count: int = 40) -> None:
     """Write `count` entries into each group."""
     for number in range(count):
         for group in groups:
-            await propose(nodes["n1"].groups, group, set_of(b"%d" % number, bytes(50)), request_id=b"%d" % number)
+            await propose(nodes["n1"].replication, group, set_of(b"%d" % number, bytes(50)), request_id=b"%d" % number)
         await pass_time(0.05)
 
 
@@ -164,7 +164,7 @@ async def test_only_a_healthy_replica_is_sent() -> None:
     async with groups_cluster(1) as nodes:
         sender = nodes["n1"].source
         assert await refusal_of(request_snapshot(sender, group=5)) is SnapshotRefusal.NO_HEALTHY_REPLICA
-        nodes["n2"].groups.replica_set.mark_damaged(1, "for the test")
+        nodes["n2"].replication.replica_set.mark_damaged(1, "for the test")
         assert await refusal_of(request_snapshot(nodes["n2"].source)) is SnapshotRefusal.NO_HEALTHY_REPLICA
         sender.close()
         assert await refusal_of(request_snapshot(sender)) is SnapshotRefusal.NO_HEALTHY_REPLICA
@@ -198,7 +198,7 @@ async def test_a_larger_snapshot_is_not_installed_on_a_full_disk() -> None:
         nodes.restart("n3")
         nodes["n3"].installer._disk_reserve.is_short = True
         await eventually(lambda: nodes["n3"].installer.counts.aborted >= 2)
-        assert nodes["n3"].groups.replica_set.is_healthy(1)
+        assert nodes["n3"].replication.replica_set.is_healthy(1)
         nodes["n3"].installer._disk_reserve.is_short = False
         await eventually(nodes.is_settled)
 
@@ -211,7 +211,7 @@ async def test_an_installation_is_aborted_if_the_disk_becomes_full(monkeypatch: 
         await fill(nodes, 1)
 
         nodes.restart("n3")
-        replica_set, reserve = nodes["n3"].groups.replica_set, nodes["n3"].installer._disk_reserve
+        replica_set, reserve = nodes["n3"].replication.replica_set, nodes["n3"].installer._disk_reserve
         begin_install = replica_set.begin_install
 
         def fill_disk(group: int) -> None:
@@ -235,7 +235,7 @@ async def test_an_installation_ends_if_its_replica_is_destroyed() -> None:
         await fill(nodes, 1)
 
         def destroy(chunk: SnapshotChunk) -> SnapshotChunk:
-            replica_set = nodes["n3"].groups.replica_set
+            replica_set = nodes["n3"].replication.replica_set
             if replica_set.replica_id(1) == 0:
                 replica_set.destroy_replica(1, "for the test")
             return chunk
@@ -243,5 +243,5 @@ async def test_an_installation_ends_if_its_replica_is_destroyed() -> None:
         nodes.network.on_chunk = destroy
         nodes.restart("n3")
         await eventually(nodes.is_settled)
-        assert nodes["n3"].groups.replica_set.replica_id(1)
+        assert nodes["n3"].replication.replica_set.replica_id(1)
         assert (nodes["n3"].installer.counts.aborted, nodes["n3"].installer.counts.completed) == (1, 1)

@@ -196,10 +196,10 @@ async def test_a_leader_measures_the_latency_of_its_commands() -> None:
     """From the proposal to the outcome. Followers measure nothing."""
     async with groups_cluster(1) as nodes:
         for number in range(SAMPLES_MIN):
-            await propose(nodes["n1"].groups, 1, set_of(b"key", b"value"), request_id=b"%d" % number)
+            await propose(nodes["n1"].replication, 1, set_of(b"key", b"value"), request_id=b"%d" % number)
         now = LoopClock().now()
-        assert (nodes["n1"].groups.command_latency.p99_s(now) or 0) > 0
-        assert nodes["n2"].groups.command_latency.p99_s(now) is None
+        assert (nodes["n1"].replication.command_latency.p99_s(now) or 0) > 0
+        assert nodes["n2"].replication.command_latency.p99_s(now) is None
         await pass_time(2.0)
-        assert (nodes["n1"].groups.command_latency.p99_s(LoopClock().now()) or 0) > 0
-        assert (nodes["n1"].groups.command_latency.baseline_p99_s or 0) > 0
+        assert (nodes["n1"].replication.command_latency.p99_s(LoopClock().now()) or 0) > 0
+        assert (nodes["n1"].replication.command_latency.baseline_p99_s or 0) > 0

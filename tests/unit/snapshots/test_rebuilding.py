@@ -18,8 +18,8 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ringhold.node.peers.transport import SessionEnded
 from ringhold.node.raft.states import LogBounds, ReplicaConfig
 from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.groups import Groups, GroupsConfig
 from ringhold.node.replication.pending import NotLeader
+from ringhold.node.replication.replication import GroupsConfig, Replication
 from ringhold.node.snapshots import chunks
 from ringhold.node.snapshots.chunks import SNAPSHOT_KINDS
 from ringhold.node.snapshots.source import VIEW_KEEP_S
@@ -46,9 +46,9 @@ def content_of(engine: Engine, group: int = 1) -> list[Row]:
 async def write(nodes: GroupsCluster, count: int, prefix: bytes, value: bytes = b"v") -> None:
     """Write `count` entries one after the other."""
     for number in range(count):
-        groups = nodes[nodes.leader_of(1) or ""].groups
+        replication = nodes[nodes.leader_of(1) or ""].replication
         name = b"%b:%d" % (prefix, number)
-        await propose(groups, 1, set_of(name, value, [("i", name)]), request_id=name)
+        await propose(replication, 1, set_of(name, value, [("i", name)]), request_id=name)
         await pass_time(0.05)
 
 
@@ -198,7 +198,7 @@ async def test_a_snapshot_that_contradicts_committed_entries_is_not_installed() 
         replica = nodes["n3"].groups._replicas[1]
         while replica.commit_index == replica.applied_index:  # a follower applies what is committed a little later
             name = b"%d" % replica.log.last_index
-            await propose(nodes["n1"].groups, 1, set_of(name, b"v"), request_id=name)
+            await propose(nodes["n1"].replication, 1, set_of(name, b"v"), request_id=name)
 
         def change_term(chunk: SnapshotChunk) -> SnapshotChunk:
             if len(nodes.network.chunks) == 1:
@@ -209,7 +209,7 @@ async def test_a_snapshot_that_contradicts_committed_entries_is_not_installed() 
             return chunk
 
         nodes.network.on_chunk = change_term
-        nodes["n3"].groups.replica_set.mark_damaged(1, "a row is damaged")
+        nodes["n3"].replication.replica_set.mark_damaged(1, "a row is damaged")
         await eventually(lambda: nodes["n3"].installer.counts.completed)
         await write(nodes, 3, b"after")
         await eventually(nodes.is_settled)
@@ -253,9 +253,9 @@ def test_a_crash_leaves_no_partial_snapshot() -> None:
             nodes.crash("n3", CrashLoss(share))
             is_whole = load_replica_record(nodes.engine_of_crashed("n3"), 1) == ReplicaRecord(status=HEALTHY)
             nodes.restart("n3")
-            assert nodes["n3"].groups.replica_set.is_healthy(1) is is_whole
+            assert nodes["n3"].replication.replica_set.is_healthy(1) is is_whole
             if not is_whole:
-                assert_serves_nothing(nodes["n3"].groups)
+                assert_serves_nothing(nodes["n3"].replication)
             await eventually(nodes.is_settled)
             assert_equal(nodes)
             return True
@@ -280,9 +280,9 @@ def fail_after(engine: MemoryEngine, count: int) -> None:
     engine.write = counted  # type: ignore[method-assign]
 
 
-def assert_serves_nothing(groups: Groups) -> None:
+def assert_serves_nothing(replication: Replication) -> None:
     with pytest.raises(NotLeader) as caught:
-        groups.read_stale(1, [b"before:0"])
+        replication.groups.read_stale(1, [b"before:0"])
     assert caught.value.is_replica_lost
 
 
@@ -318,7 +318,7 @@ def test_a_damaged_row_that_a_command_needs_is_rebuilt() -> None:
             await write(nodes, 5, b"k")
             await eventually(nodes.is_settled)
             damage(nodes[where].engine, keyspace.row_key(1, b"k:3"))
-            future = propose(nodes["n1"].groups, 1, set_of(b"k:3", b"new"), request_id=b"again")
+            future = propose(nodes["n1"].replication, 1, set_of(b"k:3", b"new"), request_id=b"again")
             await asyncio.wait([future])
             assert (future.exception() is None) is (where == "n3")
             await eventually(lambda: nodes[where].installer.counts.completed and nodes.is_settled())
@@ -337,7 +337,7 @@ def test_a_replica_without_vote_or_log_is_replaced() -> None:
             await write(nodes, 5, b"k")
             await eventually(nodes.is_settled)
             if lost == "log":
-                await propose(nodes["n1"].groups, 1, set_of(b"last"), request_id=b"last")
+                await propose(nodes["n1"].replication, 1, set_of(b"last"), request_id=b"last")
             nodes.crash("n3", CrashLoss(0))
             disk = nodes.engine_of_crashed("n3")
             if lost == "vote missing":
@@ -367,13 +367,15 @@ async def test_the_system_group_installs_a_snapshot() -> None:
     """Its state machine keeps the topology in memory, and is created again from the installed row."""
     async with groups_cluster(SYSTEM_GROUP, config=CONFIG) as nodes:
         nodes.crash("n3")
-        groups = nodes["n1"].groups
+        replication = nodes["n1"].replication
         for number in range(40):
-            state_machine = groups.state_machine(SYSTEM_GROUP)
+            state_machine = replication.groups.state_machine(SYSTEM_GROUP)
             assert isinstance(state_machine, TopologyStateMachine)
             present = state_machine.topology
             change = TopologyChange.between(present, with_node(present, node_record(f"more-{number}")))
-            await groups.propose(SYSTEM_GROUP, encode_change(change), groups.log_time_ms(SYSTEM_GROUP))
+            await replication.proposals.propose(
+                SYSTEM_GROUP, encode_change(change), replication.groups.log_time_ms(SYSTEM_GROUP)
+            )
             await pass_time(0.05)
         nodes.restart("n3")
         await eventually(nodes.is_settled)

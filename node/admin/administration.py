@@ -1,0 +1,44 @@
+"""Builds the parts that answer operators: users and rights, the status of the cluster, and where a key lives."""
+
+from collections.abc import Callable, Sequence
+
+from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
+from ...gossip.core.member import Member
+from ..context import NodeContext
+from ..gateway.routing.router import Router
+from ..rebalance.rebalancing import Rebalancing
+from .access_commands import AccessCommands
+from .explanation import KeyExplainer
+from .status import ClusterStatusCollector, DescriptionCollector
+
+
+class Administration:
+    """The parts of this package. `describe` returns the description of this node."""
+
+    def __init__(
+        self,
+        *,
+        context: NodeContext,
+        members: Callable[[], Sequence[Member]],
+        router: Router,
+        rebalancing: Rebalancing,
+        describe: Callable[[], DescribeReply],
+    ) -> None:
+        settings, store, clock, cache = context.settings, context.topology_store, context.clock, router.leader_cache
+        changes = rebalancing.topology_changes
+        self.access_commands = AccessCommands(
+            topology_changes=changes, topology=lambda: store.topology, router=router, members=members, clock=clock
+        )
+        descriptions = DescriptionCollector(describe=describe, router=router, timeout_factor=settings.timeout_factor)
+        self.status = ClusterStatusCollector(
+            node_id=settings.node.id,
+            topology_store=store,
+            leader_cache=cache,
+            members=members,
+            description_collector=descriptions,
+            placement_collector=rebalancing.placement_collector,
+            clock=clock,
+        )
+        self.key_explainer = KeyExplainer(
+            topology_store=store, router=router, leader_cache=cache, limits=settings.limits
+        )

@@ -1,0 +1,53 @@
+"""What every package of a node builds its parts from: the settings, and the few things that all of them share."""
+
+import random
+from dataclasses import dataclass, field
+
+from ..api.limits import Limits
+from ..gossip.config import GossipConfig
+from ..ring.node import NodeDescriptor
+from ..ring.topology import FEATURE_LEVEL
+from .memory_budget import MemoryBudget
+from .own_records.topology_store import TopologyStore
+from .runtime.clock import Clock
+from .runtime.events import EventLog
+from .runtime.supervisor import Supervisor
+from .storage.engine import Engine
+
+
+@dataclass(frozen=True, slots=True)
+class NodeSettings:
+    """The identity and the configuration of a node. `NodeConfig` explains the fields."""
+
+    node: NodeDescriptor
+    generation: int
+    cluster: str
+    seeds: tuple[str, ...]
+    bootstrap_expect: int
+    partitions: int
+    replication_factor: int
+    engine: str
+    disk_reserve_bytes: int | None
+    snapshot_bytes_per_s_max: int
+    reads: str
+    limits: Limits
+    gossip: GossipConfig
+    scrub_bytes_per_s: int = 0
+    timeout_factor: float = 1.0
+    memory: MemoryBudget = field(default_factory=MemoryBudget)
+    feature_level_max: int = FEATURE_LEVEL
+    """Lower only in the simulator, where it stands for an earlier release."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeContext:
+    """Only the builder of a package gets this. It gives each part what that needs, and no more."""
+
+    settings: NodeSettings
+    engine: Engine
+    topology_store: TopologyStore
+    supervisor: Supervisor
+    clock: Clock
+    rng: random.Random
+    log: EventLog
+    warn: EventLog

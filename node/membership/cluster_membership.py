@@ -1,0 +1,157 @@
+"""Builds the parts that know which nodes there are, and stops the node if others know it better than its disk does."""
+
+from collections.abc import Callable
+
+from ...gossip.agent import GossipAgent, GossipEvent, GossipFailed, GossipMessageFailed
+from ...gossip.core.events import ForgetPeer, PersistPeer, ReportChange, ReportConflict, ReportOldDisk, ReportRefusal
+from ...gossip.core.membership import Membership
+from ...gossip.core.wire import encode
+from ...gossip.ports import GossipTransport as GossipExchange
+from ...ring.topology import NodeState, Topology
+from ..context import NodeContext
+from ..own_records.known_members import KnownMembers, load_known_members
+from ..own_records.reported_positions import ReportedPosition, ReportedPositions
+from ..own_records.starts import ProcessIncarnation, load_starts, save_start
+from ..peers.incarnations import NONCE_BITS, Incarnations, OldDiskReported, nonce_with_checksum
+from ..peers.transport import PeerAddress
+from ..storage.replica_records import hosted_groups
+from ..storage.sequenced import EngineProgress
+from .bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE, Bootstrap
+from .disk_reports import GossipedPositions, decode_report
+from .feature_levels import PIN_ROUTE, FeatureLevels, PinLevel
+from .gossip_refusal_log import RefusalLog
+from .identity import own_member
+from .identity_conflict import conflict_with_member, conflict_with_reported_position
+from .topology_follower import TopologyFollower
+
+
+class ClusterMembership:
+    """Gossip, creating or joining a cluster, and following its topology. `publish` gets changes of other members."""
+
+    def __init__(
+        self,
+        *,
+        context: NodeContext,
+        progress: EngineProgress,
+        exchange: GossipExchange,
+        pin_level: PinLevel,
+        publish: Callable[[ReportChange], None],
+    ) -> None:
+        settings, engine, store, clock = context.settings, context.engine, context.topology_store, context.clock
+        self._context = context
+        self._publish = publish
+        self._node_id = node_id = settings.node.id
+        nonce = nonce_with_checksum(node_id, settings.generation, context.rng.getrandbits(NONCE_BITS))
+        self._own = own = ProcessIncarnation(settings.generation, nonce, progress.opened)
+        self._starts = starts = load_starts(engine)
+        self.reported_positions = reported = ReportedPositions(engine)
+        self.refusal_log = RefusalLog(warn=context.warn, clock=clock)
+        self._known_members = KnownMembers(engine, context.supervisor)
+        membership = Membership(
+            local=own_member(settings, own, store),
+            seeds=settings.seeds,
+            remembered=load_known_members(engine),
+            config=settings.gossip,
+            rng=context.rng,
+            now=clock.now(),
+            disks=GossipedPositions(node_id=node_id, own=own, starts=starts, progress=progress, reported=reported),
+        )
+        self.gossip = GossipAgent(
+            membership=membership, config=settings.gossip, transport=exchange, clock=clock, publish=self._handle_event
+        )
+        members = self.gossip.members
+        self.bootstrap = Bootstrap(
+            settings=settings,
+            topology_store=store,
+            members=members,
+            transport=exchange,
+            clock=clock,
+            rng=context.rng,
+            log=context.log,
+        )
+        self.topology_follower = TopologyFollower(store=store, bootstrap=self.bootstrap, members=members, clock=clock)
+        self.feature_levels = FeatureLevels(
+            node_id=node_id, level_max=settings.feature_level_max, pin_level=pin_level, transport=exchange
+        )
+        self.incarnations = Incarnations(
+            node_id=node_id,
+            own=own,
+            progress=progress,
+            known_by_gossip=self.gossip.process_incarnation,
+            reported=reported,
+            publish=self._handle_event,
+            starts=starts,
+        )
+
+    def save_start(self) -> None:
+        """Store this start of the node, before any other node can learn of it."""
+        save_start(self._context.engine, self._starts, self._own)
+
+    async def handle_exchange(self, route: str, body: bytes) -> bytes:
+        """Answer another node's HTTP request about gossip or cluster formation. Raises WireError if it is malformed."""
+        if route == FORMATION_ROUTE:
+            return encode(self.bootstrap.own_state())
+        if route == TOPOLOGY_ROUTE:
+            return self.bootstrap.handle_topology_request(body)
+        if route == PIN_ROUTE:
+            return await self.feature_levels.handle_pin_request(body)
+        return await self.gossip.handle_request(route, body)
+
+    def adopt(self, topology: Topology) -> None:
+        """Tell gossip which nodes belong to the cluster, and forget those that are REMOVED."""
+        removed = [node.id for node in topology.nodes if node.state is NodeState.REMOVED]
+        self.gossip.adopt_topology(topology.epoch, {node.id for node in topology.nodes}.difference(removed))
+        for node_id in removed:
+            self.gossip.remove(node_id)
+        self.reported_positions.forget(removed)
+
+    def peer_addresses(self, topology: Topology) -> dict[str, PeerAddress]:
+        """Where the other nodes of the topology are that are not REMOVED, by id."""
+        addresses = {}
+        for node in topology.nodes:
+            if node.id != self._node_id and node.state is not NodeState.REMOVED:
+                # After a restart elsewhere, gossip knows newer addresses than the topology.
+                member = self.gossip.member(node.id)
+                known = member.node if member and not member.is_unseen else node
+                addresses[node.id] = PeerAddress(grpc=known.grpc_address, http=known.http_address, name=node.name)
+        return addresses
+
+    def _handle_event(self, event: GossipEvent | OldDiskReported) -> None:  # noqa: C901 - one case for each event
+        supervisor = self._context.supervisor
+        match event:
+            case ReportChange(before, after) if after is not None and after.node.id != self._node_id:
+                if before is None or before.state is not after.state:
+                    self._context.log("member_state_changed", name=after.node.name, state=after.state.name)
+                self._publish(event)
+                self.topology_follower.wake()
+            case ReportConflict(other):
+                # Gossip knows a later start of this node. Only a start of this node can have made a valid nonce.
+                if other.nonce == nonce_with_checksum(other.node.id, other.generation, other.nonce):
+                    conflict = conflict_with_member(self.gossip.local, other, is_blank=self._has_no_replicas)
+                    supervisor.report_failure("identity", conflict)
+                else:
+                    reason = "a member reports a process of this node that was never started"
+                    self.refusal_log.update_refused(other.node.name, other.node.http_address, reason)
+            case ReportRefusal(member, reason):
+                self.refusal_log.update_refused(member.node.name, member.node.http_address, reason)
+            case PersistPeer(member):
+                self._known_members.save(member)
+            case ForgetPeer(node_id):
+                self._known_members.delete(node_id)
+            case GossipMessageFailed(error):
+                self.refusal_log.message_failed(error)
+            case GossipFailed(error):
+                supervisor.report_failure("gossip", error)
+            case OldDiskReported(reported):
+                self._handle_old_disk(reported)
+            case ReportOldDisk(report):
+                self._handle_old_disk(decode_report(report))
+
+    def _handle_old_disk(self, reported: ReportedPosition) -> None:
+        conflict = conflict_with_reported_position(self._own, reported, is_blank=self._has_no_replicas)
+        self._context.supervisor.report_failure("identity", conflict)
+
+    @property
+    def _has_no_replicas(self) -> bool:
+        """Whether the engine was rebuilt and has no replicas yet, so that this node has forgotten no vote or entry."""
+        return self._context.topology_store.rebuilt_engine is not None and not hosted_groups(self._context.engine)

@@ -1,0 +1,83 @@
+"""Builds the parts that change the cluster: its nodes, and where replicas are."""
+
+from ..context import NodeContext
+from ..gateway.routing.router import Router
+from ..membership.cluster_membership import ClusterMembership
+from ..replication.replication import Replication
+from ..snapshots.installer import InstallCounts
+from .admin_commands import AdminCommands
+from .cluster_upgrade import ClusterUpgrade
+from .decommission import Decommission
+from .node_admission import NodeAdmission
+from .placements import PlacementService
+from .rebalancer import PlacementCollector, Rebalancer
+from .replica_gc import ReplicaGarbageCollector
+from .topology_changes import RunInThread, TopologyChanges
+
+
+class Rebalancing:
+    """The parts of this package. `node_admission`, `rebalancer` and `replica_gc` have loops that the node runs."""
+
+    def __init__(
+        self,
+        *,
+        context: NodeContext,
+        membership: ClusterMembership,
+        replication: Replication,
+        router: Router,
+        installs: InstallCounts,
+        run_in_thread: RunInThread,
+    ) -> None:
+        settings, store, clock, log = context.settings, context.topology_store, context.clock, context.log
+        node_id, gossip, levels = settings.node.id, membership.gossip, membership.feature_levels
+        replica_set = replication.replica_set
+        self.topology_changes = changes = TopologyChanges(
+            groups=replication.groups, proposals=replication.proposals, store=store, run_in_thread=run_in_thread
+        )
+        self.placements = PlacementService(
+            replica_set=replica_set, changes=replication.membership_changes, topology_store=store, installs=installs
+        )
+        self.placement_collector = collector = PlacementCollector(
+            node_id=node_id, router=router, placement_service=self.placements
+        )
+        upgrade = ClusterUpgrade(
+            topology_store=store, topology_changes=changes, feature_levels=levels, members=gossip.members, clock=clock
+        )
+        self.admin_commands = AdminCommands(
+            topology_changes=changes,
+            placement_collector=collector,
+            cluster_upgrade=upgrade,
+            router=router,
+            member=gossip.member,
+            run_in_thread=run_in_thread,
+            snapshot_bytes_per_s=settings.snapshot_bytes_per_s_max,
+        )
+        self.node_admission = NodeAdmission(
+            topology_changes=changes,
+            feature_levels=levels,
+            placement_collector=collector,
+            members=gossip.members,
+            clock=clock,
+            log=log,
+            replace_after_s=settings.gossip.replace_after_s,
+        )
+        self.rebalancer = Rebalancer(
+            topology_changes=changes, placement_collector=collector, is_alive=gossip.is_reachable, clock=clock, log=log
+        )
+        self.replica_gc = ReplicaGarbageCollector(
+            node_id=node_id, replica_set=replica_set, topology_store=store, router=router, clock=clock
+        )
+        self.decommission = Decommission(
+            node_id=node_id,
+            admin_commands=self.admin_commands,
+            topology_store=store,
+            bootstrap=membership.bootstrap,
+            members=gossip.members,
+            clock=clock,
+            log=log,
+        )
+
+    def wake(self) -> None:
+        """Check again which nodes to admit and which replicas to move."""
+        self.node_admission.wake()
+        self.rebalancer.wake()

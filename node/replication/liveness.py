@@ -1,0 +1,81 @@
+"""Sends this node's heartbeats, and concludes from those of the others which nodes can be reached."""
+
+from collections.abc import Iterable, Sequence
+
+from ..raft.support import HEARTBEAT_INTERVAL_S, LinkState, Support
+from ..runtime.clock import Clock
+from .heartbeats import Heartbeats
+from .leader_transfer import LeaderTransfers
+from .write_loop import RaftTransport
+
+ISOLATED_ROUNDS = 3
+"""Rounds of heartbeats without any living peer after which this node is isolated. Lower: a pause of the process can
+look like it. Higher: more requests wait in vain."""
+
+
+class Liveness:
+    """Which peers are alive. `run` is its loop."""
+
+    def __init__(
+        self,
+        *,
+        clock: Clock,
+        support: Support,
+        heartbeats: Heartbeats,
+        transfers: LeaderTransfers,
+        transport: RaftTransport,
+    ) -> None:
+        self._clock = clock
+        self._support = support
+        self._heartbeats = heartbeats
+        self._transfers = transfers
+        self._transport = transport
+        self._peers: Sequence[str] = ()
+        self._link_states: dict[str, LinkState] = {}
+        self._rounds_without_peers = 0
+
+    def set_peers(self, peers: Iterable[str]) -> None:
+        """Set the nodes to exchange heartbeats with."""
+        self._peers = tuple(peers)
+
+    def set_link_state(self, peer_id: str, state: LinkState) -> None:
+        self._link_states[peer_id] = state
+        self._support.set_link_state(peer_id, state)
+
+    def is_peer_alive(self, peer_id: str) -> bool:
+        """Whether heartbeats and requests pass between the peer and this node, in both directions."""
+        if peer_id in self._support.broken_links:
+            return self._link_states[peer_id] is LinkState.WITHOUT_RAFT
+        return self._support.is_connected(peer_id, self._clock.now())
+
+    def _hears(self, peer_id: str, now: float) -> bool:
+        """As `is_peer_alive`, but a late acknowledgement of this node's heartbeats does not count against the peer."""
+        if peer_id in self._support.broken_links:
+            return self.is_peer_alive(peer_id)
+        return self._support.is_alive(peer_id, now)
+
+    @property
+    def is_isolated(self) -> bool:
+        """Whether this node has no connection to any other node, so that no request that needs one can succeed.
+
+        Every node sends a heartbeat to every other one each `HEARTBEAT_INTERVAL_S`, on the connection that also carries
+        the replies to requests. If none arrives for `SUPPORT_S`, or if all links are DOWN, no reply does either.
+        Without others there is no majority, so a leader on this node can't commit a command or confirm a read. Only
+        reads under a lease that is still valid, stale reads, and groups whose sole voter is this node need no other.
+
+        After a pause of this process, heartbeats wait in its sockets. So several rounds must find none, and the event
+        loop receives what has arrived between two rounds.
+        """
+        return self._rounds_without_peers >= ISOLATED_ROUNDS * self._support.timeout_factor
+
+    async def run(self) -> None:
+        """Send a heartbeat to each peer in regular intervals, until cancelled."""
+        while True:
+            now = self._clock.now()
+            has_peers = not self._peers or any(self._hears(peer, now) for peer in self._peers)
+            self._rounds_without_peers = 0 if has_peers else self._rounds_without_peers + 1
+            refuses = self._transfers.refuses_leadership
+            for peer in self._peers:
+                heartbeat = self._heartbeats.make_heartbeat(peer, now, refuses_leadership=refuses)
+                self._transport.send_heartbeat(peer, heartbeat)
+            await self._clock.sleep(HEARTBEAT_INTERVAL_S)

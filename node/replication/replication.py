@@ -1,0 +1,255 @@
+"""Builds the parts that replicate all groups of a node, and drives their timers.
+
+All groups share one write loop (write_loop.py), one heartbeat for each other node (heartbeats.py), and one frame of
+messages for each node. See docs/protocols/consensus.md.
+"""
+
+import asyncio
+import random
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from math import inf
+
+from ...api.limits import MIB
+from ..context import NodeSettings
+from ..raft.log import BYTES_IN_MEMORY_MAX
+from ..raft.replica import Replica
+from ..raft.states import RecoveredReplica, ReplicaConfig
+from ..raft.support import Support
+from ..runtime.clock import Clock
+from ..storage.engine import Engine
+from .applier import Applier, ApplierConfig
+from .command_latency import CommandLatency
+from .events import (
+    ApplyingFailed,
+    ConfigurationApplied,
+    GroupsEvent,
+    LeaderChanged,
+    WriteLoopEvent,
+)
+from .expiry import RecordExpiry
+from .groups import Groups
+from .heartbeats import Heartbeats
+from .inbox import RaftInbox
+from .leader_transfer import DISK_FULL, DRAINING, SYNC_STUCK, LeaderTransfers
+from .liveness import Liveness
+from .membership_change import MembershipChanges
+from .pending import (
+    CommandAdmission,
+    PendingCommand,
+)
+from .proposals import Proposals
+from .replicas import ReplicaSet
+from .write_loop import RaftTransport, WriteLoop
+
+TICK_INTERVAL_S = 0.05
+
+REPLICAS_PER_SLICE = 256
+"""Replicas that are ticked before other tasks get a turn (P8)."""
+
+SYNC_STUCK_S = 1.0
+"""If a sync takes longer, the node transfers its leaderships."""
+
+SYNC_STUCK_HOLD_S = 5.0
+"""How long a node refuses leadership after a stuck sync, because the disk may hang again soon."""
+
+
+@dataclass(frozen=True, slots=True)
+class GroupsConfig:
+    """The limits of a node's groups.
+
+    * `pending_commands_max`, `pending_bytes_max`: commands without an outcome. More are refused as overload.
+    * `answer_bytes_max`: rows that one batch may read from one group. Larger answers are refused.
+    * `log_cache_bytes`: applied entries in memory, of all logs together.
+    * `replica`: the settings of each replica.
+    * `timeout_factor`: by how much the timeouts are longer, because the peers are far away.
+    """
+
+    pending_commands_max: int = 16_384
+    pending_bytes_max: int = 64 * MIB
+    answer_bytes_max: int = 3 * MIB
+    log_cache_bytes: int = 64 * MIB
+    replica: ReplicaConfig = field(default_factory=ReplicaConfig)
+    applier: ApplierConfig = field(default_factory=ApplierConfig)
+    timeout_factor: float = 1.0
+
+    @classmethod
+    def of(cls, settings: NodeSettings) -> "GroupsConfig":
+        return cls(
+            pending_bytes_max=settings.limits.request_bytes_in_flight_max,
+            log_cache_bytes=settings.memory.log_cache_bytes,
+            replica=ReplicaConfig(uses_leases=settings.reads == "lease"),
+            timeout_factor=settings.timeout_factor,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class NodeProcess:
+    """The process that the replicas run in. Its generation is higher than that of each earlier process of the node."""
+
+    node_id: str
+    generation: int
+
+
+class Replication:
+    """The parts of this package. The rest of the node gets only those that it needs.
+
+    `groups` reads, `proposals` writes, `inbox` receives from peers, `liveness` knows which of them are alive,
+    `replica_set` creates and destroys replicas, and `membership_changes` and `transfers` move them and their leaders.
+    """
+
+    def __init__(
+        self,
+        *,
+        process: NodeProcess,
+        engine: Engine,
+        clock: Clock,
+        rng: random.Random,
+        transport: RaftTransport,
+        publish: Callable[[GroupsEvent], None],
+        config: GroupsConfig | None = None,
+    ) -> None:
+        self._publish = publish
+        self._node_id = process.node_id
+        self._clock = clock
+        self._rng = rng
+        self._config = config = config or GroupsConfig()
+        self._sync_stuck_until = -inf
+        self._support = support = Support(process.generation, config.timeout_factor)
+        self._replicas: dict[int, Replica[PendingCommand]] = {}
+        self._applier = Applier(engine, config.applier)
+        self.command_latency = CommandLatency(clock.now())
+        self.admission = CommandAdmission(
+            commands_max=config.pending_commands_max, bytes_max=config.pending_bytes_max, latency=self.command_latency
+        )
+        self.transfers = transfers = LeaderTransfers(self._node_id, support)
+        self.write_loop = write_loop = WriteLoop(
+            engine=engine,
+            clock=clock,
+            replicas=self._replicas,
+            applier=self._applier,
+            admission=self.admission,
+            transport=transport,
+            publish=self._handle_event,
+        )
+        self.replica_set = replica_set = ReplicaSet(
+            engine=engine,
+            clock=clock,
+            replicas=self._replicas,
+            applier=self._applier,
+            write_loop=write_loop,
+            make_replica=self._make_replica,
+            generation=process.generation,
+        )
+        self.groups = Groups(
+            node_id=self._node_id,
+            engine=engine,
+            clock=clock,
+            replica_set=replica_set,
+            write_loop=write_loop,
+            answer_bytes_max=config.answer_bytes_max,
+        )
+        self.proposals = Proposals(
+            clock=clock,
+            support=support,
+            replica_set=replica_set,
+            admission=self.admission,
+            transfers=transfers,
+            write_loop=write_loop,
+        )
+        heartbeats = Heartbeats(support, self._replicas.values)
+        self.inbox = RaftInbox(
+            clock=clock, support=support, replica_set=replica_set, heartbeats=heartbeats, write_loop=write_loop
+        )
+        self.liveness = Liveness(
+            clock=clock, support=support, heartbeats=heartbeats, transfers=transfers, transport=transport
+        )
+        self.membership_changes = MembershipChanges(
+            replicas=self._replicas, transfers=transfers, write_loop=write_loop, clock=clock
+        )
+        self._expiry = RecordExpiry(engine=engine, replica_set=replica_set, proposals=self.proposals)
+
+    def _make_replica(self, group: int, found: RecoveredReplica, may_vote_from: float) -> Replica[PendingCommand]:
+        return Replica(
+            group=group,
+            node_id=self._node_id,
+            recovered=found,
+            support=self._support,
+            rng=self._rng,
+            may_vote_from=may_vote_from,
+            config=self._config.replica,
+        )
+
+    def set_feature_level(self, level: int) -> None:
+        """Set the level that all nodes support, and that this node's folder is pinned to."""
+        self._applier.may_divide_entries = level > 1
+
+    def set_disk_full(self, is_full: bool) -> None:
+        """While the disk is full, refuse commands that need space, and refuse leadership."""
+        self._support.is_disk_full = is_full
+        self.transfers.set_leadership_blocker(DISK_FULL, is_full)
+
+    @property
+    def leaderless_replicas(self) -> int:
+        """The number of local replicas that know no leader."""
+        return sum(replica.leader is None for replica in self._replicas.values())
+
+    @property
+    def longest_log_entries(self) -> int:
+        """The number of entries in the longest log. It grows while a member is unreachable, up to its `LogBounds`."""
+        return max((replica.log.last_index - replica.log.first_index for replica in self._replicas.values()), default=0)
+
+    @property
+    def log_bytes(self) -> int:
+        return sum(replica.log.size_bytes for replica in self._replicas.values())
+
+    async def run_ticks(self) -> None:
+        """Tick the timers of all replicas, check for a stuck sync, and start leadership transfers, until cancelled."""
+        while True:
+            due_at = self._clock.now() + TICK_INTERVAL_S
+            await self._clock.sleep(TICK_INTERVAL_S)
+            now = self._clock.now()
+            self._support.patience.record_delay(now - due_at, now)
+            cache_bytes = self._config.log_cache_bytes // max(1, len(self._replicas))
+            for count, replica in enumerate(list(self._replicas.values()), 1):
+                if cache_bytes < BYTES_IN_MEMORY_MAX:
+                    replica.log.evict(replica.applied_index, cache_bytes)
+                if (ready := replica.tick(now)) is not None:
+                    self.write_loop.carry_out(replica, ready)
+                if self._applier.has_log_to_compact(replica):
+                    self.write_loop.schedule(replica.group)  # an idle group has no other reason for a write cycle
+                if count % REPLICAS_PER_SLICE == 0:
+                    await asyncio.sleep(0)
+                    now = self._clock.now()
+            if self._support.patience.has_expired(now - self.write_loop.sync_running_s + SYNC_STUCK_S, now):
+                self._sync_stuck_until = now + SYNC_STUCK_HOLD_S
+            self.transfers.set_leadership_blocker(SYNC_STUCK, now < self._sync_stuck_until)
+            self.write_loop.measure_backlog()
+            self.write_loop.schedule_deferred()
+            self._expiry.tick(now, self.admission.pending_commands)
+            for replica, ready in self.transfers.start_due_transfers(self._replicas.values(), now):
+                self.write_loop.carry_out(replica, ready)
+
+    async def transfer_leaderships(self) -> None:
+        """Refuse leadership from now on, and return when no group is led here that another node could lead."""
+        self.transfers.set_leadership_blocker(DRAINING, True)
+        while any(
+            replica.is_leader and self.transfers.has_transfer_target(replica, self._clock.now())
+            for replica in self._replicas.values()
+        ):
+            await self._clock.sleep(TICK_INTERVAL_S / 2)
+
+    def _handle_event(self, event: WriteLoopEvent) -> None:
+        match event:
+            case ApplyingFailed(group, reason, is_damage=True):
+                self.replica_set.mark_damaged(group, reason)
+                return
+            case ApplyingFailed(group, reason):
+                self.replica_set.stop_serving(group, reason)
+                return
+            case ConfigurationApplied(group, index, configuration):
+                self.replica_set.remove_if_not_member(group, index, configuration)
+                return
+            case LeaderChanged(group, self._node_id, _):
+                self.transfers.leadership_gained(group, self._clock.now())
+        self._publish(event)
