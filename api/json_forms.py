@@ -7,10 +7,10 @@ from enum import StrEnum
 from typing import TYPE_CHECKING
 from uuid import UUID
 
-from .errors import InvalidRequest
+from .errors import InvalidRequest, Reason
 
 if TYPE_CHECKING:
-    from .client.operations import IndexValue
+    from .index_values import IndexValue
 
 SHOWN_MAX = 100
 """Characters of an invalid text in an error message."""
@@ -80,7 +80,7 @@ def parse_index_value(kind: TypeName, text: str) -> "IndexValue":
                 return UUID(text)
     except (KeyError, ValueError, ArithmeticError):
         pass
-    raise InvalidRequest("ARGUMENT_INVALID", f"{text[:SHOWN_MAX]!r} is not a {kind}: write {EXAMPLES[kind]}")
+    raise InvalidRequest(Reason.ARGUMENT_INVALID, f"{text[:SHOWN_MAX]!r} is not a {kind}: write {EXAMPLES[kind]}")
 
 
 def index_value_json(value: bytes) -> bytes | dict[str, str]:
@@ -95,7 +95,7 @@ def index_value_json(value: bytes) -> bytes | dict[str, str]:
 
 def typed_text(value: bytes) -> tuple[str, str] | None:
     """The type and the text of an index value, as `parse_index_value` takes them. None for texts and binary data."""
-    from .client.index_values import IndexValueType, decode_index_value
+    from .index_values import IndexValueType, decode_index_value
 
     decoded = decode_index_value(value)
     if isinstance(decoded, bytes | str):
