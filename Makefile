@@ -47,6 +47,7 @@ EXTRAS_mutants := rocksdb,parquet,xlsx
 GROUPS_mutants := --group mutants
 EXTRAS_fuzz := rocksdb,parquet,xlsx
 GROUPS_fuzz := --group fuzz
+GROUPS_docs := --group docs
 
 # Which versions of the dependencies an environment gets: those of constraints.txt, or the oldest that setup.cfg allows,
 # or the newest that there are.
@@ -104,7 +105,7 @@ test-busy: ## make test, RUNS times in a row, next to one busy loop for each cor
 	for _ in $$(seq $(RUNS)); do $(MAKE) test; done
 
 .PHONY: test-long
-test-long: installed ## The tests marked `long`, properties with more examples, and 150 seeds of the simulator.
+test-long: installed docs ## The site, the tests marked `long`, properties with more examples, and 150 seeds of the simulator.
 	$(PYTEST) --numprocesses=$(WORKERS) --dist=worksteal -m long --durations=25 tests
 	$(PYTEST) --numprocesses=$(WORKERS) --hypothesis-profile=long --timeout=900 tests/property
 	$(PYTEST) --seeds=150 tests/simulation/test_seeds.py
@@ -125,7 +126,7 @@ constraints: .venv/checks/ready ## Renew constraints.txt with the newest version
 	$(CHECKS)/uv pip compile --quiet --upgrade --universal --python-version 3.11 --no-header --no-annotate \
 		--all-extras --group pyproject.toml:test --group pyproject.toml:lint --group pyproject.toml:bench \
 		--group pyproject.toml:mutants --group pyproject.toml:fuzz --group pyproject.toml:openapi \
-		--output-file build/constraints.txt setup.cfg
+		--group pyproject.toml:docs --output-file build/constraints.txt setup.cfg
 	{ head -n 1 constraints.txt; cat build/constraints.txt; } >build/constraints.new
 	mv build/constraints.new constraints.txt
 
@@ -236,8 +237,11 @@ openapi-check: installed ## Test a node against api/openapi.json with all checks
 	$(PYTEST) -m long --capture=no --timeout=1200 --schemathesis-seconds=600 tests/cluster/test_openapi.py
 
 .PHONY: docs
-docs: installed ## Check the links of the documentation and run the examples of the docstrings.
-	$(PYTEST) tests/test_tidy.py -k "link or named or examples"
+docs: .venv/docs/ready ## Build the manual as a site in build/site, with search and the Python API; a warning is an error.
+	$(call reinstall,docs)
+	rm -rf build/site build/doctrees
+	.venv/docs/bin/sphinx-build -q -W --doctree-dir build/doctrees docs build/site
+	@echo "Open build/site/index.html"
 
 .PHONY: image
 image: ## Build the container image ringhold:VERSION (make image BASE_IMAGE=... to build on another Python).

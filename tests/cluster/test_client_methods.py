@@ -28,18 +28,21 @@ from ringhold import (
     Touch,
 )
 
-GUIDE = Path(__file__).parents[2] / "docs" / "guide"
-PAGES = ("namespaces-and-codecs", "queries-and-ranges", "recipes", "ttl-and-transactions", "watches")
+ROOT = Path(__file__).parents[2]
+GUIDES = ("start", "records", "queries", "watches", "recipes", "retries")
+PAGES = (ROOT / "README.md", *(ROOT / "docs" / "guide" / f"{name}.md" for name in GUIDES))
 
 
-@pytest.mark.parametrize("page", PAGES)
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
 def test_the_guide_prints_what_it_says(
-    page: str, shared_three: Sequence[NodeProcess], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    page: Path, shared_three: Sequence[NodeProcess], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each of its programs runs, and each `print` is followed by its output as a comment."""
     monkeypatch.setenv("RINGHOLD_ENDPOINTS", shared_three[0].grpc)
-    for program in re.findall(r"^```python\n(.*?)^```", (GUIDE / f"{page}.md").read_text(), re.DOTALL | re.MULTILINE):
-        exec(program, {})
+    programs = re.findall(r"^```python\n(.*?)^```", page.read_text(), re.DOTALL | re.MULTILINE)
+    assert programs
+    for program in programs:
+        exec(program.replace("127.0.0.1:50051", shared_three[0].grpc), {})
         assert capsys.readouterr().out.splitlines() == re.findall(r"print\(.*  # (.*)", program)
 
 

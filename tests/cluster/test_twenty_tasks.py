@@ -8,7 +8,7 @@ import pytest
 from support.nodes import node_processes, running_nodes
 from support.transcripts import check_transcript
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs" / "guide" / "coming-from-etcd-and-redis.md"
+GUIDE = Path(__file__).resolve().parents[2] / "docs" / "guide" / "from-etcd-and-redis.md"
 
 
 @pytest.mark.long

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 from support.documented_commands import command_lines, problem_of
-from support.fake_server import fake_cluster
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
@@ -73,13 +72,11 @@ def test_commands_in_blocks_are_whole(command: str) -> None:
     assert problems(f"```sh\nringhold {command}\n```")
 
 
-def test_example_of_index_values(capsys: pytest.CaptureFixture[str]) -> None:
-    """The program that stores and finds typed index values prints what the page says."""
-    page = ROOT / "docs" / "client.md"
-    (program,) = [block for block in blocks(page, "python") if "decoded_index_value" in block]
-    with fake_cluster() as cluster:
-        exec(program.replace('["10.0.0.1:50051", "10.0.0.2:50051"]', repr(cluster.endpoints)), {})
-    assert blocks(page, "text") == [capsys.readouterr().out]
+@pytest.mark.parametrize("contents", [ROOT / "README.md", ROOT / "docs" / "index.md"], ids=lambda page: page.name)
+def test_every_page_is_listed(contents: Path) -> None:
+    """The README and the start page, from which the site takes its navigation, link to each page of the manual."""
+    linked = {contents.parent / link for link in re.findall(r"\]\(([\w/-]+\.md)\)", contents.read_text())}
+    assert sorted(set((ROOT / "docs").rglob("*.md")) - linked - {contents}) == []
 
 
 def test_python_parses() -> None:

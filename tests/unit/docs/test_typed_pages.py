@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-GUIDES = ("namespaces-and-codecs", "queries-and-ranges", "recipes", "ttl-and-transactions", "watches")
-PAGES = (ROOT / "README.md", ROOT / "docs" / "client.md", *(ROOT / "docs" / "guide" / f"{name}.md" for name in GUIDES))
+GUIDES = ("start", "records", "queries", "watches", "recipes", "retries")
+PAGES = (ROOT / "README.md", *(ROOT / "docs" / "guide" / f"{name}.md" for name in GUIDES))
 
 WITHOUT_RECORDS = """
 from ringhold import AsyncClient, AsyncMatches, AsyncResults, Client, Match, Matches, Record
