@@ -4,8 +4,11 @@ The pages are plain Markdown, so that they read well in the repository. What onl
 while they are read: the navigation, and the reference from the docstrings.
 """
 
+import builtins
 import re
 from pathlib import Path
+
+from sphinx.addnodes import pending_xref
 
 import ringhold
 
@@ -89,6 +92,14 @@ def link_pages(_app, _kind, _name, _object, _options, lines):
     lines[:] = [re.sub(r"\bdocs/([\w/-]+)\.md(#[\w-]+)?", link, line) for line in lines]
 
 
+def keep_builtins(_app, doctree):
+    """Sphinx would take the type `bytes` in a signature for one of the attributes that have this name."""
+    for reference in list(doctree.findall(pending_xref)):
+        if reference.get("refdomain") == "py" and hasattr(builtins, reference["reftarget"]):
+            reference.replace_self(reference.children)
+
+
 def setup(app):
     app.connect("source-read", extend_page)
     app.connect("autodoc-process-docstring", link_pages)
+    app.connect("doctree-read", keep_builtins)
