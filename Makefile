@@ -220,9 +220,9 @@ client: .venv/checks/ready ## Write the blocking client, which is generated from
 client-check: .venv/checks/ready ## Fail if the blocking client is stale.
 	$(CHECKS)/python scripts/client.py --check
 
-.PHONY: settings
-settings: installed ## Write the tables of docs/configuration.md from the settings in node/config.py.
-	$(CHECKS)/python scripts/settings.py
+.PHONY: reference
+reference: installed ## Write the tables of settings, errors, metrics and log events in docs/reference from the code.
+	$(CHECKS)/python scripts/reference.py
 
 .PHONY: openapi
 openapi: installed ## Write api/openapi.json from the routes and models in node/server/rest.

@@ -4,7 +4,7 @@ The flags of `ringhold serve`, the environment variables, the keys of the file, 
 the JSON schema are made from these fields. cli/settings.py reads the values.
 
 The text below a field is its description. The help of the flag has only the first paragraph. The unit of a number is
-the end of its name.
+the end of its name. Links are relative to the page with the tables.
 """
 
 import re
@@ -143,8 +143,8 @@ class NodeConfig(BaseModel):
     grpc_server: Annotated[GrpcImplementation, Help(ADDRESSES, "completion-queue|aio")] = "completion-queue"
     """Implementation of the gRPC server.
 
-    `completion-queue` needs [a third of the CPU time](performance.md#the-grpc-server) per call. `aio` is grpcio's own
-    server for asyncio. It is also used if the node is not tested with the installed version of grpcio."""
+    `completion-queue` needs less CPU time per call. `aio` is grpcio's own server for asyncio. It is also used if the
+    other fails its self-test with the installed grpcio."""
     advertise_grpc: Annotated[AddressText | None, Help(ADDRESSES, "HOST:PORT")] = None
     """Address at which others reach `grpc`, if different."""
     advertise_http: Annotated[AddressText | None, Help(ADDRESSES, "HOST:PORT")] = None
@@ -152,19 +152,20 @@ class NodeConfig(BaseModel):
     seeds: Annotated[tuple[AddressText, ...], BeforeValidator(split_list), Help(ADDRESSES, "HOST:PORT,…")] = ()
     """HTTP addresses of some nodes of the cluster. If omitted, starts a single-node cluster.
 
-    They may include the node's own address. With them, the node [forms or joins a cluster](#form-or-join-a-cluster)."""
+    They may include the node's own address. With them, the node [forms or joins a
+    cluster](../operate/deploy.md#start-a-cluster)."""
     round_trip_ms_max: Annotated[int, Field(ge=ROUND_TRIP_MS_DEFAULT, le=ROUND_TRIP_MS_MAX), Help(ADDRESSES, "MS")] = (
         ROUND_TRIP_MS_DEFAULT
     )
     """Longest round trip between two nodes.
 
     The timeouts between nodes grow in proportion, and so does the time of a
-    [failover](operations.md#distant-nodes)."""
+    [failover](../operate/deploy.md#distant-nodes)."""
 
     name: Annotated[NodeName, Help(PLACEMENT, "NAME", "a random name that is kept")] = ""
     """Name of the node, unique in the cluster.
 
-    A new node with the name of a dead one [replaces it](operations.md#a-node-does-not-come-back)."""
+    A new node with the name of a dead one [replaces it](../operate/troubleshoot.md#a-node-does-not-come-back)."""
     cluster: Annotated[Name, Help(PLACEMENT, "NAME")] = "ringhold"
     """Name of the cluster.
 
@@ -179,12 +180,13 @@ class NodeConfig(BaseModel):
     cluster_secret_file: Annotated[Folder | None, Help(SECURITY, "FILE", "cluster-secret in the data directory")] = None
     """File with the secret that all nodes of the cluster share.
 
-    A node without seeds [creates it](operations.md#the-cluster-secret). Only the node's user may be able to read it."""
+    A node without seeds [creates it](../operate/security.md#the-cluster-secret). Only the node's user may be able to
+    read it."""
 
     tls_cert_file: Annotated[Folder | None, Help(SECURITY, "FILE", "no TLS")] = None
     """Certificate of this node, in PEM format. Turns on TLS for all connections.
 
-    `ringhold certs` [creates it](guide/tls.md). A changed file is used without a restart."""
+    `ringhold certs` [creates it](../operate/security.md#tls). A changed file is used without a restart."""
     tls_key_file: Annotated[Folder | None, Help(SECURITY, "FILE")] = None
     """Key of the certificate."""
     tls_ca_file: Annotated[Folder | None, Help(SECURITY, "FILE")] = None
@@ -198,24 +200,24 @@ class NodeConfig(BaseModel):
 
     Without TLS, data and tokens cross the network unencrypted. Without users, every client may do everything."""
     cors_origins: Annotated[tuple[Origin, ...], BeforeValidator(split_list), Help(SECURITY)] = ()
-    """Web pages that may use the [REST API](reference/rest.md#browsers), such as `https://app.example.com`.
+    """Web pages that may use the [REST API](rest.md#browsers), such as `https://app.example.com`.
 
     Requests of all other pages are refused."""
     http_host_names: Annotated[tuple[Name, ...], BeforeValidator(split_list), Help(SECURITY)] = ()
     """Public DNS names under which a node without users and TLS serves the REST API.
 
-    Other names are refused, as a defence against [DNS rebinding](reference/rest.md#browsers)."""
+    Other names are refused, as a defence against [DNS rebinding](rest.md#browsers)."""
 
     bootstrap_expect: Annotated[int | None, Field(ge=1, le=1_000), Help(NEW_CLUSTER, "N")] = None
     """Form a new cluster as soon as N nodes with the same seeds are up.
 
-    Otherwise the node [joins the cluster](#form-or-join-a-cluster) of its seeds."""
+    Otherwise the node [joins the cluster](../operate/deploy.md#start-a-cluster) of its seeds."""
     partitions: Annotated[
         int, Field(ge=1, le=PARTITIONS_MAX), AfterValidator(check_partitions), Help(NEW_CLUSTER, "P")
     ] = PARTITIONS_DEFAULT
     """Number of partitions, a power of two. Can't be changed later.
 
-    The default is for up to 10 nodes. [Larger clusters need more](scaling.md#how-many-partitions)."""
+    The default is for up to 10 nodes. [Larger clusters need more](../operate/deploy.md#how-many-partitions)."""
     replication_factor: Annotated[int, Field(ge=1, le=REPLICATION_FACTOR_MAX), Help(NEW_CLUSTER, "N")] = (
         REPLICATION_FACTOR_DEFAULT
     )
@@ -232,8 +234,8 @@ class NodeConfig(BaseModel):
     ] = None
     """Reject Sets if less disk space is free.
 
-    The node then also [transfers its leaderships](operations.md#a-disk-is-full). 0 disables the check. With a small
-    reserve, a burst of writes can fill the disk, and then the node stops."""
+    The node then also [transfers its leaderships](../operate/troubleshoot.md#a-disk-is-full). 0 disables the check.
+    With a small reserve, a burst of writes can fill the disk, and then the node stops."""
     reads: Annotated[Literal["lease", "quorum"], Help(STORAGE, "lease|quorum")] = "lease"
     """How a leader confirms reads: by its lease or by a quorum.
 
@@ -246,16 +248,16 @@ class NodeConfig(BaseModel):
     ] = None
     """Memory that the node may use.
 
-    It [sizes caches, buffers and admission](operations.md#memory). Below 2 GiB it lowers the defaults of some other
-    settings."""
+    It [sizes caches, buffers and admission](../operate/deploy.md#memory). Below 2 GiB it lowers the defaults of some
+    other settings."""
     row_cache_bytes: Annotated[int, Field(ge=0, le=64 * GIB), Help(STORAGE)] = CACHE_BYTES_MAX
     """Memory for records that are read often. 0 disables the cache."""
     snapshot_bytes_per_s_max: Annotated[int, Field(ge=0, le=TIB), Help(STORAGE)] = 64 * MIB
-    """Limit for sending and for receiving [snapshots](operations.md#snapshots). 0 means unlimited.
+    """Limit for sending and for receiving [snapshots](../operate/scale.md#snapshots). 0 means unlimited.
 
     A lower limit leaves more disk and network throughput for requests, but replicas take longer to copy."""
     scrub_bytes_per_s: Annotated[int, Field(ge=0, le=TIB), Help(STORAGE)] = 1 * MIB
-    """Rate of the [background scrub](operations.md#damaged-data). 0 disables it.
+    """Rate of the [background scrub](../operate/troubleshoot.md#damaged-data). 0 disables it.
 
     At 1 MiB/s it reads 590 GiB in a week; each record counts as 1 KiB more than its size. A higher rate finds damage
     earlier and slows down requests."""
@@ -263,7 +265,7 @@ class NodeConfig(BaseModel):
     on_sigterm: Annotated[Literal["restart", "leave", "kubernetes"], Help(PROCESS, "ACTION")] = "restart"
     """On SIGTERM, `restart`: stop; `leave`: leave the cluster first; `kubernetes`: decide by the StatefulSet.
 
-    A node that leaves moves its data to other nodes before it [stops](operations.md#stop-and-restart-nodes)."""
+    A node that leaves moves its data to other nodes before it [stops](../operate/scale.md#stop-and-restart-nodes)."""
     drain_timeout_s: Annotated[float, Field(ge=0, le=3_600), Help(PROCESS)] = 4.0
     """Seconds that running requests have to finish when the node stops.
 

@@ -83,7 +83,7 @@ def file_schema() -> Schema:
 def without_links(markdown: str) -> str:
     """Text without the targets of links, which are relative to the documentation.
 
-    >>> without_links("See [disk full](operations.md#a-disk-is-full).")
+    >>> without_links("See [disk full](../operate/troubleshoot.md#a-disk-is-full).")
     'See disk full.'
     """
     return re.sub(r"\[([^\]]+)\]\([^)]+\)", r"\1", one_line(markdown))

@@ -149,7 +149,7 @@ def test_pods_with_tls(tmp_path: Path) -> None:
     for name, program in (("kubectl", KUBECTL), ("ringhold", f'#!/bin/sh\nexec {sys.executable} -m ringhold "$@"\n')):
         (tmp_path / name).write_text(program)
         (tmp_path / name).chmod(0o755)
-    guide = (MANIFESTS.parent / "docs" / "guide" / "kubernetes.md").read_text()
+    guide = (MANIFESTS.parent / "docs" / "operate" / "kubernetes.md").read_text()
     (commands,) = re.findall(r"^```sh\n(ringhold certs .*?)^```", guide, re.DOTALL | re.MULTILINE)
     variables = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "SECRET": str(tmp_path / "secret")}
     subprocess.run(

@@ -28,7 +28,7 @@ from ringhold import AsyncClient, Client, InvalidRequest, Set, Tls, Unavailable
 from ringhold.node.tls.creation import CertificateAuthority
 
 ROOT = Path(__file__).resolve().parents[2]
-GUIDE = ROOT / "docs" / "guide" / "tls.md"
+GUIDE = ROOT / "docs" / "operate" / "security.md"
 
 
 @pytest.fixture(scope="module")
@@ -138,9 +138,17 @@ async def test_a_client_uses_changed_files(
             await write()
 
 
+def test_the_reference_has_the_metrics(three_with_tls: Sequence[NodeProcess]) -> None:
+    """The page, which is written from the source, has each metric that a node serves under its present name."""
+    served = re.findall(r"^# HELP (\w+) (?!Deprecated)(.+)", metrics_of(three_with_tls[0]), re.MULTILINE)
+    listed = re.findall(r"^\| `(\w+)`.* \| (.+) \|$", (ROOT / "docs/reference/metrics.md").read_text(), re.MULTILINE)
+    assert "ringhold_certificate_expires_in_seconds" in dict(served)
+    assert set(served) <= set(listed)
+
+
 def test_the_guide(tmp_path: Path) -> None:
-    """The commands and the program of docs/guide/tls.md start a cluster and use it, as they are written."""
-    text = GUIDE.read_text()
+    """The commands and the program of the section "TLS" start a cluster and use it, as they are written."""
+    text = GUIDE.read_text().partition("\n## TLS\n")[2].partition("\n## ")[0]
     for port, free in zip(range(50_051, 50_057), free_ports(6), strict=True):
         text = text.replace(str(port), str(free))
         if port == 50_051:

@@ -27,7 +27,7 @@ from ringhold.node.cli.settings import given_settings, make_config
 from ringhold.node.server import deprecated as server_aliases
 
 OLD_PROGRAM = Path(__file__).with_name("deprecated_program.py")
-PAGE = Path(__file__).parents[2] / "docs" / "deprecated.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "deprecated.md"
 
 
 @pytest.fixture(scope="module")

@@ -28,7 +28,7 @@ from ringhold.api.errors import (
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, OperationError, SetRequest, SetResponse
 from ringhold.api.status import from_operation_error, from_rpc_error, from_status, to_operation_error, to_status
 
-ERRORS_PAGE = Path(__file__).parents[3] / "docs/protocols/errors.md"
+ERRORS_PAGE = Path(__file__).parents[3] / "docs/reference/errors.md"
 DETAILS = {"limit": "4096", "name": "Köln"}
 
 
@@ -114,7 +114,7 @@ def test_a_status_has_exactly_one_detail() -> None:
 
 
 def test_every_reason_is_documented() -> None:
-    """Its row in docs/protocols/errors.md has the gRPC code and the exception."""
+    """Its row in docs/reference/errors.md has the gRPC code and the exception."""
     rows = [line for line in ERRORS_PAGE.read_text().splitlines() if line.startswith("|")]
     for reason, kind in CLASS_BY_REASON.items():
         code = code_of(error_for(reason, "")).name

@@ -65,7 +65,7 @@ def validator(request: pytest.FixtureRequest, capsys: pytest.CaptureFixture[str]
 
 def test_schema_accepts_files(validator: Any) -> None:
     """The file of the image and the example of the documentation are valid. No key is required."""
-    page = (ROOT / "docs" / "configuration.md").read_text()
+    page = (ROOT / "docs" / "reference" / "configuration.md").read_text()
     example = page.partition("```toml\n")[2].partition("```")[0]
     for text in ((ROOT / "manifests" / "image.toml").read_text(), example, ""):
         assert list(validator.iter_errors(tomllib.loads(text))) == []

@@ -1,4 +1,4 @@
-"""The commands in docs/guide/kubernetes.md match the manifests, and its overlays render."""
+"""The commands in docs/operate/kubernetes.md match the manifests, and its overlays render."""
 
 import re
 from pathlib import Path
@@ -10,7 +10,7 @@ from support.pods import Pod, of_kind, pods_of
 
 pytestmark = pytest.mark.timeout(BUILD_TIMEOUT_S)
 
-GUIDE = (ROOT / "docs" / "guide" / "kubernetes.md").read_text()
+GUIDE = (ROOT / "docs" / "operate" / "kubernetes.md").read_text()
 KINDS = {"statefulset": "StatefulSet", "service": "Service", "svc": "Service"}
 
 

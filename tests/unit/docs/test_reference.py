@@ -1,4 +1,4 @@
-"""docs/reference/data-api.md has the limits, errors and methods that the code has."""
+"""docs/reference/grpc.md has the limits, errors and methods that the code has."""
 
 import re
 from dataclasses import asdict
@@ -16,7 +16,7 @@ from ringhold.node.gateway.watch import streams as watches
 from ringhold.node.server.grpc import watch_call
 from ringhold.node.statemachine import dedupe, history, queries, records
 
-PAGE = (Path(__file__).parents[3] / "docs/reference/data-api.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs/reference/grpc.md").read_text()
 
 FIXED_LIMITS = [
     ("| transaction,", MUTATIONS_PER_COMMAND_MAX),
@@ -52,14 +52,12 @@ def test_a_limit_is_listed_with_its_value(what: str, value: float) -> None:
     assert value in [int(number.replace(",", "")) * units[unit] for row in found for number, unit in row]
 
 
-def test_the_errors_are_those_of_the_code() -> None:
-    """Each reason is listed with its exception, and the limits name no other reason."""
-    listed = {reason: row.split("`")[1] for row in rows_of("Errors") for reason in re.findall(r"`([A-Z_]+)`", row)}
-    assert listed == {reason: kind.__name__ for reason, kind in CLASS_BY_REASON.items()}
-    assert set(re.findall(r"`([A-Z_]{5,})`", PAGE)) <= listed.keys()
+def test_the_page_names_only_reasons_that_exist() -> None:
+    """In the limits, too. test_generated_pages.py checks the table of all reasons."""
+    assert set(re.findall(r"`([A-Z_]{5,})`", PAGE)) <= CLASS_BY_REASON.keys()
 
 
 def test_each_method_is_listed() -> None:
     """In the first table."""
-    listed = {name for row in rows_of("The data API") for name in re.findall(r"`(\w+)`", row.split("|")[1])}
+    listed = {name for row in rows_of("Methods") for name in re.findall(r"`(\w+)`", row.split("|")[1])}
     assert listed == {method.name for method in kv_pb2.DESCRIPTOR.services_by_name["KV"].methods}

@@ -20,7 +20,6 @@ from ringhold.node.cli.settings import settings_in_environment, settings_in_file
 from ringhold.node.config import NodeConfig
 from ringhold.node.logs import configure_logs, get_logger
 from ringhold.ring.node import NodeDescriptor
-from scripts.settings import PAGE, with_tables
 
 
 @pytest.fixture(autouse=True)
@@ -341,12 +340,6 @@ def test_library_log(logs: io.StringIO) -> None:
     logging.getLogger("aiohttp.server").info("suppressed")
     (line,) = logs.getvalue().splitlines()
     assert line.split(" ", 1)[1] == "warning aiohttp.server bad request body"
-
-
-def test_documented() -> None:
-    """The tables of docs/configuration.md are those that `make settings` writes."""
-    page = PAGE.read_text()
-    assert with_tables(page) == page
 
 
 @pytest.mark.parametrize("origin", ["*", "null", "example.com", "https://example.com/"])

@@ -1,0 +1,74 @@
+"""The tables of settings, errors, metrics and log events are those of the code, and describe all of it."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from scripts import reference
+
+LOGGING = """
+def work(self, is_full):
+    figures = {"rows": 1}
+    self._warn("disk_filled" if is_full else "disk_emptied", free=0, **figures)
+    event = "work_done"
+    self._limit.log(self._log, event, "some_key", 0.0, seconds=1)
+    write_file("no_event")
+"""
+MEANINGS = {"disk_filled": "Full.", "disk_emptied": "Empty.", "work_done": "Done."}
+
+
+def event_tables(source: str, meanings: dict[str, str]) -> str:
+    return reference.log_event_tables([source], {"attention": meanings, "normal": {}, "audit": {}, "levels": {}})
+
+
+@pytest.mark.parametrize("name", reference.TABLES)
+def test_the_page_is_fresh(name: str) -> None:
+    """It is what `make reference` writes."""
+    assert (reference.PAGES / name).read_text() == reference.fresh_page(name), "run `make reference`"
+
+
+def test_events_are_found_with_level_and_fields() -> None:
+    """Also behind a condition, a variable or a limit of their rate."""
+    assert event_tables(LOGGING, MEANINGS).splitlines()[5:8] == [
+        "| `disk_emptied` | warning | `free`, `rows` | Empty. |",
+        "| `disk_filled` | warning | `free`, `rows` | Full. |",
+        "| `work_done` | info | `seconds` | Done. |",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("source", "meanings", "problem"),
+    [
+        (LOGGING, MEANINGS | {"work_done": ""}, "needs the meaning of work_done"),
+        (LOGGING + "    log.error('new_event')", MEANINGS, "needs the meaning of new_event"),
+        (LOGGING, MEANINGS | {"old_event": "Gone."}, "has old_event"),
+        (LOGGING.replace("self._log,", "write,"), MEANINGS, "needs the level of work_done"),
+    ],
+)
+def test_events_and_meanings_must_match(source: str, meanings: dict[str, str], problem: str) -> None:
+    """In both directions."""
+    with pytest.raises(reference.Undescribed, match=problem):
+        event_tables(source, meanings)
+
+
+def test_a_metric_needs_a_help_text() -> None:
+    """An empty one is none."""
+    with pytest.raises(reference.Undescribed, match="ringhold_new"):
+        reference.metrics_table(["def collect(): yield gauge('ringhold_new', '', 1)"])
+
+
+@pytest.mark.parametrize("members", ["A = 'A'\n B = 'B'\n 'Text.'", "B = 'B'\n 'Text.'\n A = 'A'"])
+def test_a_reason_needs_a_docstring(members: str) -> None:
+    """The last one, too."""
+    with pytest.raises(reference.Undescribed, match="reason A"):
+        reference.member_docstrings(f"class Reason:\n {members}")
+
+
+def test_alerts_name_existing_metrics() -> None:
+    """The first column of the tables for operators has no name that the table of metrics lacks."""
+    alerts = Path(reference.PAGES.parent, "operate", "monitor.md").read_text().partition("## Alerts")[2]
+    conditions = " ".join(re.findall(r"^\| (.*?) \|", alerts, re.MULTILINE))
+    named = {f"ringhold_{name}" for name in re.findall(r"`([a-z_]+)`", conditions)}
+    assert named
+    assert named <= set(re.findall(r"`(\w+)`", (reference.PAGES / "metrics.md").read_text()))
