@@ -145,7 +145,7 @@ layers: installed ## The import rules between the layers.
 	$(CHECKS)/lint-imports
 
 .PHONY: coverage
-coverage: installed ## Which lines and branches the unit tests, properties and simulations reach; renews docs/testing.md.
+coverage: installed ## Which lines and branches the unit tests, properties and simulations reach.
 	RINGHOLD_TEST_INSTALLED=1 $(CHECKS)/python scripts/measure_coverage.py $(SIDE_BY_SIDE)
 
 .PHONY: mutants

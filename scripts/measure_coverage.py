@@ -1,4 +1,4 @@
-"""Runs the unit tests, properties and simulations under coverage, and writes the table of docs/testing.md.
+"""Runs the unit tests, properties and simulations under coverage, and prints a row for each package.
 
     python scripts/measure_coverage.py [pytest options]
 
@@ -13,7 +13,6 @@ from collections import defaultdict
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-PAGE = ROOT / "docs" / "testing.md"
 BUILD = ROOT / "build"
 TESTS = ("tests/unit", "tests/property", "tests/simulation")
 NOT_MEASURED = (
@@ -21,8 +20,6 @@ NOT_MEASURED = (
     "tests/simulation/test_linearizability.py::test_a_long_history_is_checked_quickly",
 )
 """The first checks what a new process imports, and coverage adds to it. The second limits the CPU time."""
-
-BEGIN, END = "<!-- coverage -->\n", "<!-- end of coverage -->"
 
 
 def room_of(path: str) -> str:
@@ -38,7 +35,7 @@ def table(report: dict[str, dict[str, dict[str, dict[str, int]]]]) -> str:
         for name, count in measured["summary"].items():
             if isinstance(count, int):
                 sums[room_of(path)][name] += count
-                sums["**all**"][name] += count
+                sums["(all)"][name] += count
     rows = ["| package | lines | branches | covered |", "|---|---|---|---|"]
     for room, summary in sorted(sums.items()):
         reached = summary["covered_lines"] + summary["covered_branches"]
@@ -61,11 +58,7 @@ def main() -> int:
     subprocess.run([python, "-m", "coverage", "json", "-q", "-o", str(as_json)], cwd=ROOT, check=True)
     with (BUILD / "coverage.txt").open("w") as file:
         subprocess.run([python, "-m", "coverage", "report", "--show-missing"], cwd=ROOT, stdout=file, check=True)
-    rows = table(json.loads(as_json.read_text()))
-    page = PAGE.read_text()
-    head, rest = page.split(BEGIN)
-    PAGE.write_text(head + BEGIN + rows + END + rest.split(END)[1])
-    print(rows)
+    print(table(json.loads(as_json.read_text())))
     return tests.returncode
 
 

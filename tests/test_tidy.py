@@ -161,7 +161,7 @@ OLD_WORDS = [
     Ban(r"\bpulse\b", "tick"),
     Ban(r"\bbur(y|ied|ies)\b", "destroy a replica; tombstone"),
     Ban(r"\b[Mm]over\b|\b[Ss]urveyor\b", "rebalancer; placement collector"),
-    Ban(r"\bDESIGN\b", "the number of a decision, or the page of the protocol"),
+    Ban(r"\bDESIGN\b", "the page in docs/internals"),
     Ban(r"a defect was met", "internal error"),
     Ban(r"\bnode keep\b", "node recommission"),
 ]
@@ -439,16 +439,6 @@ def test_pages_named_in_code_exist() -> None:
     """A page that a docstring sends the reader to exists."""
     named = {(name_of(path), page) for path in CODE for page in re.findall(r"\bdocs/[\w/-]+\.md\b", path.read_text())}
     assert sorted(place for place in named if not (ROOT / place[1]).exists()) == []
-
-
-def test_decisions_are_numbered_without_gaps() -> None:
-    """Decisions are numbered from 0001, have a status and a date, and say context, decision and consequences."""
-    records = sorted((ROOT / "docs" / "decisions").glob("*.md"))
-    assert [record.name[:4] for record in records] == [f"{number:04}" for number in range(1, len(records) + 1)]
-    parts = {"context", "decision", "consequences"}
-    assert [record.name for record in records if not parts <= heading_anchors(record.read_text())] == []
-    dated = re.compile(r"^# \d+\. .+\n\nStatus: (accepted|superseded by \[).* · Date: \d{4}-\d\d-\d\d", re.DOTALL)
-    assert [record.name for record in records if not dated.match(record.read_text())] == []
 
 
 def product_modules() -> list[str]:

@@ -10,7 +10,7 @@ from support.raft_scenarios import run_scenario
 
 FOLDER = Path(__file__).with_name("scenarios")
 SCENARIOS = sorted(FOLDER.glob("*.txt"))
-CONSENSUS = Path(__file__).parents[3] / "docs" / "protocols" / "consensus.md"
+CONSENSUS = Path(__file__).parents[3] / "docs" / "internals" / "consensus.md"
 
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
@@ -36,7 +36,7 @@ def test_a_scenario_detects_a_planted_bug(bug: str) -> None:
 
 
 def test_a_scenario_names_its_rule() -> None:
-    """The first line cites the dissertation, or a heading of docs/protocols/consensus.md."""
+    """The first line cites the dissertation, or a heading of docs/internals/consensus.md."""
     headings = "|".join(re.findall(r"^#+ (.+)$", CONSENSUS.read_text(), re.MULTILINE))
     source = re.compile(rf"# .+ \(((sections?|figure|chapter) \d.*|consensus\.md, ({headings}))\)\.")
     assert [path.name for path in SCENARIOS if not source.fullmatch(path.read_text().split("\n")[0])] == []
