@@ -94,9 +94,10 @@ def link_pages(_app, _kind, _name, _object, _options, lines):
 
 def keep_builtins(_app, doctree):
     """Sphinx would take the type `bytes` in a signature for one of the attributes that have this name."""
-    for reference in list(doctree.findall(pending_xref)):
+    for reference in doctree.findall(pending_xref):
         if reference.get("refdomain") == "py" and hasattr(builtins, reference["reftarget"]):
-            reference.replace_self(reference.children)
+            reference.attributes.pop("refspecific", None)
+            reference["py:class"] = None
 
 
 def setup(app):
