@@ -53,7 +53,7 @@ def test_compactions_have_the_lowest_priority(tmp_path: Path) -> None:
 
 
 def test_writes_are_not_throttled(tmp_path: Path) -> None:
-    """A throttled write would block the event loop (docs/internals/storage.md). Checks the options that RocksDB logs."""
+    """A throttled write would block the event loop. Checks the options that RocksDB logs."""
     RocksdbEngine(tmp_path, RocksdbConfig(unsorted_files_max=100)).close()
     (log,) = tmp_path.rglob("LOG")
     options = dict(re.findall(r"Options\.(\w+): *(\S+)", log.read_text()))
