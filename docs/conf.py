@@ -5,10 +5,12 @@ while they are read: the navigation, and the reference from the docstrings.
 """
 
 import builtins
+import dataclasses
 import re
 from pathlib import Path
 
 from sphinx.addnodes import pending_xref
+from sphinx.pycode import ModuleAnalyzer
 
 import ringhold
 
@@ -92,6 +94,20 @@ def link_pages(_app, _kind, _name, _object, _options, lines):
     lines[:] = [re.sub(r"\bdocs/([\w/-]+)\.md(#[\w-]+)?", link, line) for line in lines]
 
 
+def hide_constructor(_app, kind, name, documented, *_):
+    """Programs create clients and values. Other objects, such as locks, come from the methods of a client."""
+    is_created = dataclasses.is_dataclass(documented) or name.endswith("Client") or hasattr(documented, "_fields")
+    return ("", None) if kind in {"class", "exception"} and not is_created else None
+
+
+def drop_overloads(_app):
+    """The overloads of a method hide most parameters in `**options`; its implementation names them all."""
+    for client in (ringhold.Client, ringhold.View):
+        analyzer = ModuleAnalyzer.for_module(client.__module__)
+        analyzer.analyze()
+        analyzer.overloads.clear()
+
+
 def keep_builtins(_app, doctree):
     """Sphinx would take the type `bytes` in a signature for one of the attributes that have this name."""
     for reference in doctree.findall(pending_xref):
@@ -101,6 +117,8 @@ def keep_builtins(_app, doctree):
 
 
 def setup(app):
+    app.connect("builder-inited", drop_overloads)
     app.connect("source-read", extend_page)
     app.connect("autodoc-process-docstring", link_pages)
+    app.connect("autodoc-process-signature", hide_constructor)
     app.connect("doctree-read", keep_builtins)
