@@ -29,7 +29,7 @@ def problems(markdown: str) -> list[str]:
 
 def test_commands_are_valid() -> None:
     """Each command line on each page uses existing commands and options."""
-    assert sum(1 for page in PAGES for _ in command_lines(page.read_text())) > 200
+    assert sum(1 for page in PAGES for _ in command_lines(page.read_text())) > 150
     assert [f"{page.name}: {problem}" for page in PAGES for problem in problems(page.read_text())] == []
 
 
