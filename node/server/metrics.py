@@ -113,7 +113,7 @@ class NodeCollector(Collector):
         yield gauge("ringhold_keys", "Records in the partitions led.", described.keys)
         yield gauge("ringhold_record_bytes", "Keys, values and index entries in the partitions led.", described.bytes)
         yield gauge("ringhold_outcomes", "Outcomes of recent requests in the partitions led.", described.outcomes)
-        yield gauge("ringhold_outcome_bytes", "Their size, from feature level 2 on.", described.outcome_bytes)
+        yield gauge("ringhold_outcome_bytes", "Size of outcomes, from feature level 2 on.", described.outcome_bytes)
         fullest = "Use of the fullest table of outcomes. From 0.5 on, requests may fail with DEDUPE_FULL."
         yield gauge("ringhold_outcomes_fullest_ratio", fullest, described.fullest_outcomes_ratio)
         yield gauge("ringhold_commands_pending", "Commands without an outcome.", groups.pending_commands)
@@ -163,7 +163,7 @@ class NodeCollector(Collector):
         yield gauge("ringhold_snapshot_rate_ratio", "Share of the rate limit that snapshots may use now.", ratio)
         recent = "99th percentile of the latency of recent commands; 0 if there are too few."
         yield gauge("ringhold_command_latency_p99_seconds", recent, latency.p99_s(now) or 0)
-        baseline = "The same while no snapshots were copied; 0 if there are too few."
+        baseline = "99th percentile of the latency of commands while no snapshots were copied; 0 if there are too few."
         yield gauge("ringhold_command_latency_baseline_p99_seconds", baseline, latency.baseline_p99_s or 0)
 
     def _gossip(self) -> Iterable[Metric]:
