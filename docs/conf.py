@@ -6,6 +6,7 @@ while they are read: the navigation, and the reference from the docstrings.
 
 import builtins
 import dataclasses
+import inspect
 import re
 from pathlib import Path
 
@@ -13,8 +14,16 @@ from sphinx.addnodes import pending_xref
 from sphinx.pycode import ModuleAnalyzer
 
 import ringhold
+from ringhold.api import bulk, client
 
 DOCS = Path(__file__).parent
+PUBLIC_NAMES = [name for name in client.__all__ if name in vars(client)]
+"""Without the deprecated names, which `__getattr__` provides."""
+CALLED_BY_RINGHOLD = {
+    *("begin_with", "converted", "fill", "request_type", "started", "with_endpoint", "with_key", "within"),
+    *("checked", "handle_signal", "required_columns", "storing"),
+}
+"""Members without an underscore that only other modules of the client and of `bulk` use."""
 
 project = "Ringhold"
 release = ringhold.__version__
@@ -23,7 +32,6 @@ myst_heading_anchors = 4
 default_role = "code"
 smartquotes = False  # they would turn the two hyphens of a flag into a dash
 
-autodoc_member_order = "bysource"
 autodoc_preserve_defaults = True
 add_module_names = False
 python_use_unqualified_type_names = True
@@ -41,41 +49,66 @@ html_show_copyright = False
 def navigation(index):
     """One group of the sidebar for each section of index.md, with the pages that it lists."""
     groups = []
-    for section in index.split("\n## ")[1:]:
-        links = re.findall(r"^\* \[(.+?)\]\((.+?)\.md\)", section, re.MULTILINE)
+    for part in index.split("\n## ")[1:]:
+        links = re.findall(r"^\* \[(.+?)\]\((.+?)\.md\)", part, re.MULTILINE)
         entries = "".join(f"{title} <{page}>\n" for title, page in links)
-        groups.append(f"\n```{{toctree}}\n:hidden:\n:caption: {section.splitlines()[0]}\n\n{entries}```\n")
+        groups.append(f"\n```{{toctree}}\n:hidden:\n:caption: {part.splitlines()[0]}\n\n{entries}```\n")
     return "".join(groups)
 
 
-def section_of(name):
-    public = getattr(ringhold, name)
-    if isinstance(public, type) and issubclass(public, Exception):
-        return "Exceptions"
-    if name.startswith("Async"):
-        return "Classes for asyncio"
-    return "Client" if name == "Client" else "Classes and functions"
+def own_classes(kind):
+    """A class and those of its bases that Ringhold defines, bases first, without the deprecated ones."""
+    modules = {base: base.__module__.split(".") for base in reversed(kind.__mro__)}
+    return [base for base, module in modules.items() if module[0] == "ringhold" and module[-1] != "deprecated"]
 
 
-def directive(module, name):
-    public = getattr(module, name)
+def member_directives(kind):
+    """The members for programs, in the order of the source. Those of a public base stand with that base."""
+    shown = [base for base in own_classes(kind) if base is kind or base.__name__ not in PUBLIC_NAMES]
+    for name in dict.fromkeys(name for base in shown for name in (*inspect.get_annotations(base), *vars(base))):
+        member = getattr(kind, name, None)
+        if (
+            name.startswith("_")
+            or name in CALLED_BY_RINGHOLD
+            or (inspect.getdoc(member) or "").startswith("Deprecated")
+        ):
+            continue
+        is_method = inspect.isfunction(member) or inspect.ismethod(member)
+        form = "automethod" if is_method else "autoproperty" if isinstance(member, property) else "autoattribute"
+        yield f"\n   .. {form}:: {name}\n"
+
+
+def directive(name, public):
+    if inspect.isfunction(public):
+        return f".. autofunction:: {name}\n"
     if not isinstance(public, type):
-        kind = "autofunction" if callable(public) and public.__module__.startswith("ringhold") else "py:data"
-        return f".. {kind}:: {name}\n"
-    if name.startswith("Async"):  # the same members as its blocking twin
+        alias = re.sub(r"[\w.]+\.", "", str(public))
+        return f".. py:type:: {name}\n   :canonical: {alias}\n"
+    if name.startswith("Async"):
         return f".. autoclass:: {name}\n\n   The members are those of :py:class:`{name.removeprefix('Async')}`.\n"
-    if issubclass(public, Exception):
-        return f".. autoexception:: {name}\n   :members:\n   :show-inheritance:\n"
-    return f".. autoclass:: {name}\n   :members:\n   :undoc-members:\n"
+    is_error = issubclass(public, Exception)
+    bases = "   :show-inheritance:\n" if is_error or public.__base__.__name__ in PUBLIC_NAMES else ""
+    return f".. {'autoexception' if is_error else 'autoclass'}:: {name}\n{bases}{''.join(member_directives(public))}"
+
+
+def section(title, module, names):
+    directives = "\n".join(directive(name, getattr(module, name)) for name in names)
+    return f"\n## {title}\n\n```{{eval-rst}}\n.. currentmodule:: {module.__name__}\n\n{directives}```\n"
 
 
 def python_reference():
-    """All public names of `ringhold`."""
-    sections = []
-    for title in ("Client", "Classes and functions", "Classes for asyncio", "Exceptions"):
-        directives = "\n".join(directive(ringhold, name) for name in ringhold.__all__ if section_of(name) == title)
-        sections.append(f"\n## {title}\n\n```{{eval-rst}}\n.. currentmodule:: ringhold\n\n{directives}```\n")
-    return "".join(sections)
+    """All public names of `ringhold` and `ringhold.api.bulk`."""
+    clients = ["Client", "Admin"]
+    twins = [name for name in PUBLIC_NAMES if name.startswith("Async")]
+    errors = [name for name in PUBLIC_NAMES if getattr(ringhold, name).__module__ == "ringhold.api.errors"]
+    others = [name for name in PUBLIC_NAMES if name not in {*clients, *twins, *errors}]
+    return (
+        section("Client and Admin", ringhold, clients)
+        + section("Other classes and functions", ringhold, others)
+        + section("Classes for asyncio", ringhold, twins)
+        + section("Errors", ringhold, errors)
+        + section("ringhold.api.bulk", bulk, bulk.__all__)
+    )
 
 
 def extend_page(_app, page, source):
@@ -94,16 +127,20 @@ def link_pages(_app, _kind, _name, _object, _options, lines):
     lines[:] = [re.sub(r"\bdocs/([\w/-]+)\.md(#[\w-]+)?", link, line) for line in lines]
 
 
-def hide_constructor(_app, kind, name, documented, *_):
+def hide_constructor(_app, kind, name, documented, _options, signature, _result):
     """Programs create clients and values. Other objects, such as locks, come from the methods of a client."""
-    is_created = dataclasses.is_dataclass(documented) or name.endswith("Client") or hasattr(documented, "_fields")
-    return ("", None) if kind in {"class", "exception"} and not is_created else None
+    is_created = (
+        dataclasses.is_dataclass(documented)
+        or name.endswith(("Client", "ImportStop"))
+        or hasattr(documented, "_fields")
+    )
+    return ("", None) if signature and kind in {"class", "exception"} and not is_created else None
 
 
 def drop_overloads(_app):
     """The overloads of a method hide most parameters in `**options`; its implementation names them all."""
-    for client in (ringhold.Client, ringhold.View):
-        analyzer = ModuleAnalyzer.for_module(client.__module__)
+    for kind in (*own_classes(ringhold.Client), ringhold.View):
+        analyzer = ModuleAnalyzer.for_module(kind.__module__)
         analyzer.analyze()
         analyzer.overloads.clear()
 

@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 from support.documented_commands import command_lines, problem_of
 
+from ringhold import Admin, Client
+
 ROOT = Path(__file__).resolve().parents[3]
 PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
 NO_COMMANDS = re.compile(r"`ringhold (= \.|gossip (request|answer)|stream (opened|accepted))`")
@@ -77,6 +79,16 @@ def test_every_page_is_listed(contents: Path) -> None:
     """The README and the start page, from which the site takes its navigation, link to each page of the manual."""
     linked = {contents.parent / link for link in re.findall(r"\]\(([\w/-]+\.md)\)", contents.read_text())}
     assert sorted(set((ROOT / "docs").rglob("*.md")) - linked - {contents}) == []
+
+
+@pytest.mark.parametrize("kind", [Client, Admin])
+def test_every_method_is_listed(kind: type) -> None:
+    """Without the site, the page of the Python client still names each method that is not deprecated."""
+    page = (ROOT / "docs" / "reference" / "python.md").read_text()
+    present = [base for base in kind.__mro__ if not base.__module__.endswith(".deprecated")]
+    methods = {name for base in present for name, member in vars(base).items() if callable(member) and name[0] != "_"}
+    assert methods
+    assert sorted(name for name in methods if not re.search(rf"`{name}[`(]", page)) == []
 
 
 def test_python_parses() -> None:
