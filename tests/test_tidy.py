@@ -35,12 +35,8 @@ ONE_PARAMETER_PER_CONDITION = {
     "api/client/_blocking/base_client.py: scan",
     "api/client/_blocking/base_client.py: set",
     "api/cli/commands/bench.py: run_bench",
-    "api/cli/commands/bulk.py: import_file",
-    "api/cli/commands/queries.py: count_records",
     "api/cli/commands/queries.py: find_records",
-    "api/cli/commands/queries.py: scan_records",
     "api/cli/commands/records.py: delete_records",
-    "api/cli/commands/records.py: increment_record",
     "api/cli/commands/records.py: set_record",
     "api/cli/commands/watches.py: watch_records",
 }
@@ -169,7 +165,7 @@ IN_PRODUCT = [
         r"\bexcept (Exception|BaseException)\b|\bexcept:", "typed errors", (*SUPERVISORS, *REQUEST_BORDERS, *CALLBACKS)
     ),
     Ban(r"contextlib\.suppress\(Exception|\bsuppress\(Exception", "typed errors; nothing is swallowed"),
-    Ban(r"(?<![\w.])print\(", "a log event, or the console of api/cli", ("/cli/",)),
+    Ban(r"(?<![\w.])print\(", "a log event, or the console of api/cli", ("/cli/", "api/escaping.py")),
     Ban(
         r"\btime\.(time|monotonic|perf_counter)\(",
         "Clock.now (P7)",
@@ -386,7 +382,7 @@ def test_imported_distributions_are_required() -> None:
 
 
 INTERNALS = {
-    "node/cli/root.py": "typer",
+    "api/cli/program.py": "typer",
     "node/peers/raft_websocket.py": "aiohttp",
     "node/process/startup.py": "protobuf",
     "node/server/http_connections.py": "aiohttp",

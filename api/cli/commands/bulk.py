@@ -6,110 +6,80 @@ import signal
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from typing import Annotated
+from functools import partial
+from typing import Annotated, NamedTuple
 
 import typer
 
 from ... import bulk
 from ...bulk.formats import EXPORT_FORMATS, STANDARD_STREAM, Format, Quotes, format_of
-from ..errors import CommandFailed, ExitCode, error_message, exit_code_of, print_note
-from ..options import ClientOptions, as_bytes, examples, open_input, optional_bytes, with_client_options
-from ..output import OutputView, count_text, size_text
-from ..views.records import number_view
-from .records import KeyEnd, KeyPrefix, KeyStart, check_key_range
+from ..declarations import Commands, argument, option
+from ..errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of, print_note
+from ..options import ClientOptions, as_bytes, open_input
+from ..output import count_text, number_view, size_text
+from .records import PANEL, KeySelection
 
 PROBLEM_CHARACTERS_MAX = 300
 YOUNG_OBJECTS_MAX = 100_000
 """More than the records of an import or an export have at a time. They have no cycles, and need no collection."""
 
-TABLE = "Any table"
-
-KeyFields = Annotated[
-    list[str] | None,
-    typer.Option(
-        "--key",
-        metavar="FIELD",
-        rich_help_panel=TABLE,
-        help="Field or dotted path with the key, if FILE is not an export. Several are joined with `/`.",
-    ),
-]
-IndexFields = Annotated[
-    list[str] | None,
-    typer.Option(
-        "--index",
-        metavar="FIELD[:TYPE]",
-        rich_help_panel=TABLE,
-        help="Field to index, as text or as a number, bool, date, datetime or uuid. Repeatable.",
-    ),
-]
-AddedPrefix = Annotated[
-    str | None, typer.Option("--prefix", metavar="TEXT", rich_help_panel=TABLE, help="Put this before each key.")
-]
-Trim = Annotated[
-    bool, typer.Option("--trim", rich_help_panel=TABLE, help="Remove spaces around cells, keys and index values.")
-]
-QuoteStyle = Annotated[
-    Quotes | None,
-    typer.Option(
-        "--quotes",
-        metavar="STYLE",
-        rich_help_panel=TABLE,
-        help="Quotes in CSV: double (RFC 4180), backslash (Spark), or none if they are part of the text.",
-    ),
-]
-Sheet = Annotated[
-    str | None, typer.Option("--sheet", metavar="NAME", rich_help_panel=TABLE, help="The sheet of a workbook.")
-]
-DecimalComma = Annotated[
-    bool, typer.Option("--decimal-comma", rich_help_panel=TABLE, help="Numbers to index are written as 1.234,5.")
-]
-TimeZone = Annotated[
-    str | None,
-    typer.Option(
-        "--time-zone", metavar="NAME", rich_help_panel=TABLE, help="The zone of datetimes to index that have none."
-    ),
-]
-
-app = typer.Typer()
+table_option = partial(option, rich_help_panel="Any table")
 
 
-@app.command(
+class TableOptions(NamedTuple):
+    """The options that make records of the rows of a table. They are fields of `FileLayout`."""
+
+    keys: Annotated[
+        list[str] | None,
+        table_option(
+            "--key FIELD", "Field or dotted path with the key, if FILE is not an export. Several are joined with `/`."
+        ),
+    ] = None
+    indexes: Annotated[
+        list[str] | None,
+        table_option(
+            "--index FIELD[:TYPE]", "Field to index, as text or as a number, bool, date, datetime or uuid. Repeatable."
+        ),
+    ] = None
+    prefix: Annotated[str | None, table_option("--prefix TEXT", "Put this before each key.")] = None
+    trim: Annotated[bool, table_option("--trim", "Remove spaces around cells, keys and index values.")] = False
+    quotes: Annotated[
+        Quotes | None,
+        table_option(
+            "--quotes STYLE",
+            "Quotes in CSV: double (RFC 4180), backslash (Spark), or none if they are part of the text.",
+        ),
+    ] = None
+    sheet: Annotated[str | None, table_option("--sheet NAME", "The sheet of a workbook.")] = None
+    decimal_comma: Annotated[bool, table_option("--decimal-comma", "Numbers to index are written as 1.234,5.")] = False
+    time_zone: Annotated[
+        str | None, table_option("--time-zone NAME", "The zone of datetimes to index that have none.")
+    ] = None
+
+
+app = Commands(PANEL)
+
+
+@app.subcommand(
     "import",
-    rich_help_panel="Records",
-    epilog=examples(
-        "ringhold import all.jsonl",
-        "ringhold import all.jsonl --resume",
-        "ringhold import cities.csv --key country --key name --index people:number",
-        "zcat users.json.gz | ringhold import - --key id --prefix user/",
-    ),
+    "ringhold import all.jsonl",
+    "ringhold import all.jsonl --resume",
+    "ringhold import cities.csv --key country --key name --index people:number",
+    "zcat users.json.gz | ringhold import - --key id --prefix user/",
 )
-@with_client_options
 def import_file(
     options: ClientOptions,
-    file: Annotated[
-        str,
-        typer.Argument(metavar="FILE", help="A JSON, CSV, Parquet or xlsx file. `-` is stdin.", show_default=False),
-    ],
-    key: KeyFields = None,
-    index: IndexFields = None,
-    prefix: AddedPrefix = None,
-    trim: Trim = False,
-    quotes: QuoteStyle = None,
-    sheet: Sheet = None,
-    decimal_comma: DecimalComma = False,
-    time_zone: TimeZone = None,
+    file: Annotated[str, argument("FILE", "A JSON, CSV, Parquet or xlsx file. `-` is stdin.")],
+    *,
+    table: TableOptions,
     form: Annotated[
-        Format | None,
-        typer.Option("--format", metavar="FORMAT", help="jsonl, json, csv, parquet or xlsx, if FILE does not say."),
+        Format | None, option("--format FORMAT", "jsonl, json, csv, parquet or xlsx, if FILE does not say.")
     ] = None,
     encoding: Annotated[
-        str | None,
-        typer.Option(metavar="NAME", help="Text encoding, such as windows-1252. UTF-8 and UTF-16 are detected."),
+        str | None, option("--encoding NAME", "Text encoding, such as windows-1252. UTF-8 and UTF-16 are detected.")
     ] = None,
-    bad_lines_max: Annotated[
-        int, typer.Option("--bad-lines-max", metavar="N", min=1, help="Stop after N bad lines.")
-    ] = 20,
-    resume: Annotated[bool, typer.Option("--resume", help="Continue an import that was interrupted.")] = False,
+    bad_lines_max: Annotated[int, option("--bad-lines-max N", "Stop after N bad lines.", min=1)] = 20,
+    resume: Annotated[bool, option("--resume", "Continue an import that was interrupted.")] = False,
 ) -> None:
     """Import an export, or the rows of any table.
 
@@ -120,18 +90,8 @@ def import_file(
 
     if os.path.isdir(file):
         raise CommandFailed(f"{file} is a folder: import each file in it")
-    layout = bulk.FileLayout(
-        form,
-        keys=key or [],
-        indexes=index or [],
-        encoding=encoding,
-        prefix=as_bytes(prefix or ""),
-        trim=trim,
-        quotes=quotes,
-        sheet=sheet,
-        decimal_comma=decimal_comma,
-        time_zone=time_zone,
-    )
+    given = table._asdict() | {"keys": table.keys or [], "indexes": table.indexes or []}
+    layout = bulk.FileLayout(form, encoding=encoding, **given | {"prefix": as_bytes(table.prefix or "")})
     stop = bulk.ImportStop(lambda: print_note("storing the lines read so far; press Ctrl-C again to stop immediately"))
     with running_bulk() as stack:
         layout = layout.checked(file)
@@ -148,42 +108,28 @@ def import_file(
         stored, replaced, bad = bulk.import_file(
             client, source, layout, resume=resume, bad_lines_max=bad_lines_max, events=events, stop=stop
         )
-    options.show(import_view(stored, replaced, bad))
+    rows = f"{stored} rows as " if replaced else ""
+    records = count_text(stored - replaced, "record") if stored else "0 records"
+    sentence = f"imported {rows}{records}, {count_text(bad, 'bad line') if bad else '0 bad lines'}"
+    options.show(number_view(stored, sentence, {"imported": stored, "bad_lines": bad, "replaced": replaced}))
     if bad:
         raise typer.Exit(ExitCode.FAILURE)
 
 
-def import_view(stored: int, replaced: int, bad: int) -> OutputView:
-    rows = f"{stored} rows as " if replaced else ""
-    records = count_text(stored - replaced, "record") if stored else "0 records"
-    sentence = f"imported {rows}{records}, {count_text(bad, 'bad line') if bad else '0 bad lines'}"
-    return number_view(stored, sentence, {"imported": stored, "bad_lines": bad, "replaced": replaced})
-
-
-@app.command(
+@app.subcommand(
     "export",
-    rich_help_panel="Records",
-    epilog=examples(
-        "ringhold export all.jsonl",
-        "ringhold export users.parquet --prefix user:",
-        "ringhold export all.jsonl --resume",
-        "ringhold export - | gzip > all.jsonl.gz",
-    ),
+    "ringhold export all.jsonl",
+    "ringhold export users.parquet --prefix user:",
+    "ringhold export all.jsonl --resume",
+    "ringhold export - | gzip > all.jsonl.gz",
 )
-@with_client_options
 def export_file(
     options: ClientOptions,
-    file: Annotated[
-        str,
-        typer.Argument(metavar="FILE", help="A .jsonl, .csv or .parquet file. `-` is stdout.", show_default=False),
-    ],
-    prefix: KeyPrefix = None,
-    start: KeyStart = None,
-    end: KeyEnd = None,
-    form: Annotated[
-        Format | None, typer.Option("--format", metavar="FORMAT", help="jsonl, csv or parquet, if FILE does not say.")
-    ] = None,
-    resume: Annotated[bool, typer.Option("--resume", help="Continue an export that was interrupted.")] = False,
+    file: Annotated[str, argument("FILE", "A .jsonl, .csv or .parquet file. `-` is stdout.")],
+    *,
+    selection: KeySelection,
+    form: Annotated[Format | None, option("--format FORMAT", "jsonl, csv or parquet, if FILE does not say.")] = None,
+    resume: Annotated[bool, option("--resume", "Continue an export that was interrupted.")] = False,
 ) -> None:
     """Export records, with their index entries and TTLs.
 
@@ -193,18 +139,17 @@ def export_file(
     from ...bulk.exporting import is_stream
     from ..progress import export_progress
 
-    check_key_range(prefix, start, end)
-    keys = {"prefix": optional_bytes(prefix), "start": optional_bytes(start), "end": optional_bytes(end)}
+    keys = selection.arguments()
     try:
         with running_bulk() as stack:
             form, stream = format_of(file, form, EXPORT_FORMATS), None
             if file == STANDARD_STREAM or is_stream(file):
                 if resume:
-                    raise CommandFailed("--resume needs a regular file", ExitCode.USAGE)
+                    raise UsageError("--resume needs a regular file")
                 stream = sys.stdout.buffer if file == STANDARD_STREAM else stack.enter_context(open(file, "wb"))  # noqa: SIM115
             is_terminal = stream is not None and stream.isatty()
             if is_terminal and form is Format.PARQUET:
-                raise CommandFailed("Parquet is not for a terminal: name a file, or use a pipe", ExitCode.USAGE)
+                raise UsageError("Parquet is not for a terminal: name a file, or use a pipe")
             client = stack.enter_context(options.connect())
             progress = (lambda _: None) if is_terminal else stack.enter_context(export_progress())
             records = bulk.export_file(

@@ -1,39 +1,36 @@
 """`certs`: creates the certificates for TLS. See docs/guide/tls.md."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ....api.cli.errors import CommandFailed, ExitCode
-from ....api.cli.options import examples
+from ....api.cli.declarations import Commands, argument, option
+from ....api.cli.errors import CommandFailed, UsageError
 
 if TYPE_CHECKING:
     from ...tls.creation import CertificateAuthority, CreatedCertificate
 
-Folder = Annotated[Path, typer.Option("--dir", metavar="DIR", help="Directory of the CA and the certificates.")]
-Days = Annotated[int, typer.Option("--days", metavar="N", min=1, max=36_500, help="Days until it expires.")]
-Replace = Annotated[bool, typer.Option("--replace", help="Replace an existing certificate and its key.")]
+Folder = Annotated[Path, option("--dir DIR", "Directory of the CA and the certificates.")]
+Days = Annotated[int, option("--days N", "Days until it expires.", min=1, max=36_500)]
+Replace = Annotated[bool, option("--replace", "Replace an existing certificate and its key.")]
 
-certs = typer.Typer(
-    name="certs",
-    help="Create certificates for TLS.",
-    epilog=examples(
-        "ringhold certs create-ca",
-        "ringhold certs create-node node-1 10.0.0.1 db1.example.com",
-        "ringhold certs create-user alice",
-    ),
-    no_args_is_help=True,
+app = Commands("Nodes")
+certs = app.group(
+    "certs",
+    "Create certificates for TLS.",
+    "ringhold certs create-ca",
+    "ringhold certs create-node node-1 10.0.0.1 db1.example.com",
+    "ringhold certs create-user alice",
+    shared=[],
 )
-app = typer.Typer()
-app.add_typer(certs, rich_help_panel="Nodes")
 
 
-@certs.command("create-ca", epilog=examples("ringhold certs create-ca", "ringhold certs create-ca --cluster shop"))
+@certs.subcommand("create-ca", "ringhold certs create-ca", "ringhold certs create-ca --cluster shop")
 def create_ca(
-    cluster: Annotated[
-        str, typer.Option("--cluster", metavar="NAME", help="Name of the cluster, as in `serve --cluster`.")
-    ] = "ringhold",
+    cluster: Annotated[str, option("--cluster NAME", "Name of the cluster, as in `serve --cluster`.")] = "ringhold",
     folder: Folder = Path("certs"),
     days: Days = 3_650,
 ) -> None:
@@ -50,7 +47,7 @@ def create_ca(
     except CertificateError as error:
         raise CommandFailed(str(error)) from error
     except ValueError as error:
-        raise CommandFailed(f"--cluster: {error}", ExitCode.USAGE) from error
+        raise UsageError(f"--cluster: {error}") from error
     report(
         f"the CA of the cluster {cluster}",
         created,
@@ -59,22 +56,21 @@ def create_ca(
     )
 
 
-@certs.command(
+@certs.subcommand(
     "create-node",
-    epilog=examples(
-        "ringhold certs create-node node-1 10.0.0.1 db1.example.com", "ringhold certs create-node node-1 --replace"
-    ),
+    "ringhold certs create-node node-1 10.0.0.1 db1.example.com",
+    "ringhold certs create-node node-1 --replace",
 )
 def create_node(
-    name: Annotated[str, typer.Argument(metavar="NAME", help="Name of the node, as in `serve --name`.")],
+    name: Annotated[str, argument("NAME", "Name of the node, as in `serve --name`.")],
     hosts: Annotated[
         list[str] | None,
-        typer.Argument(
-            metavar="HOST",
-            help="DNS names and IP addresses by which clients reach the node. NAME and localhost are always included.",
-            show_default=False,
+        argument(
+            "HOST",
+            "DNS names and IP addresses by which clients reach the node. NAME and localhost are always included.",
         ),
     ] = None,
+    *,
     folder: Folder = Path("certs"),
     days: Days = 365,
     replace: Replace = False,
@@ -84,18 +80,14 @@ def create_node(
     With `--replace` and without HOST, the new certificate has the same hosts as the old one. The node uses it without a
     restart.
     """
-    from ...tls.errors import CertificateError
-
-    try:
-        created = authority(folder, name).create_node(name, hosts or [], days, replace=replace)
-    except CertificateError as error:
-        raise CommandFailed(str(error)) from error
+    with authority(folder, name) as signer:
+        created = signer.create_node(name, hosts or [], days, replace=replace)
     report(f"the certificate of the node {name}", created, certificate="", key="keep it secret")
 
 
-@certs.command("create-user", epilog=examples("ringhold certs create-user alice"))
+@certs.subcommand("create-user", "ringhold certs create-user alice")
 def create_user(
-    name: Annotated[str, typer.Argument(metavar="NAME", help="Name of the user.")],
+    name: Annotated[str, argument("NAME", "Name of the user.")],
     folder: Folder = Path("certs"),
     days: Days = 365,
     replace: Replace = False,
@@ -104,25 +96,26 @@ def create_user(
 
     Nodes that run with `--tls-client-auth` accept only clients with a certificate.
     """
-    from ...tls.errors import CertificateError
-
-    try:
-        created = authority(folder, name).create_user(name, days, replace=replace)
-    except CertificateError as error:
-        raise CommandFailed(str(error)) from error
+    with authority(folder, name) as signer:
+        created = signer.create_user(name, days, replace=replace)
     report(f"the certificate of the user {name}", created, certificate="", key="keep it secret")
 
 
-def authority(folder: Path, name: str) -> "CertificateAuthority":
-    """The CA in `folder`, to sign a certificate for `name`. Raises CommandFailed, CertificateError."""
+@contextmanager
+def authority(folder: Path, name: str) -> "Iterator[CertificateAuthority]":
+    """The CA in `folder`, to sign a certificate for `name`. Raises CommandFailed, also for the block."""
     from ...config import check_name
     from ...tls.creation import CertificateAuthority
+    from ...tls.errors import CertificateError
 
     try:
         check_name(name)
     except ValueError as error:
-        raise CommandFailed(str(error), ExitCode.USAGE) from error
-    return CertificateAuthority.load(folder)
+        raise UsageError(str(error)) from error
+    try:
+        yield CertificateAuthority.load(folder)
+    except CertificateError as error:
+        raise CommandFailed(str(error)) from error
 
 
 def report(what: str, created: "CreatedCertificate", *, certificate: str, key: str) -> None:
