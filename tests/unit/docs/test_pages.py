@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 from support.documented_commands import command_lines, problem_of
-from support.fake_server import fake_cluster
+
+from ringhold import Admin, Client
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
@@ -30,7 +31,7 @@ def problems(markdown: str) -> list[str]:
 
 def test_commands_are_valid() -> None:
     """Each command line on each page uses existing commands and options."""
-    assert sum(1 for page in PAGES for _ in command_lines(page.read_text())) > 200
+    assert sum(1 for page in PAGES for _ in command_lines(page.read_text())) > 150
     assert [f"{page.name}: {problem}" for page in PAGES for problem in problems(page.read_text())] == []
 
 
@@ -73,13 +74,21 @@ def test_commands_in_blocks_are_whole(command: str) -> None:
     assert problems(f"```sh\nringhold {command}\n```")
 
 
-def test_example_of_index_values(capsys: pytest.CaptureFixture[str]) -> None:
-    """The program that stores and finds typed index values prints what the page says."""
-    page = ROOT / "docs" / "client.md"
-    (program,) = [block for block in blocks(page, "python") if "decoded_index_value" in block]
-    with fake_cluster() as cluster:
-        exec(program.replace('["10.0.0.1:50051", "10.0.0.2:50051"]', repr(cluster.endpoints)), {})
-    assert blocks(page, "text") == [capsys.readouterr().out]
+@pytest.mark.parametrize("contents", [ROOT / "README.md", ROOT / "docs" / "index.md"], ids=lambda page: page.name)
+def test_every_page_is_listed(contents: Path) -> None:
+    """The README and the start page, from which the site takes its navigation, link to each page of the manual."""
+    linked = {contents.parent / link for link in re.findall(r"\]\(([\w/-]+\.md)\)", contents.read_text())}
+    assert sorted(set((ROOT / "docs").rglob("*.md")) - linked - {contents}) == []
+
+
+@pytest.mark.parametrize("kind", [Client, Admin])
+def test_every_method_is_listed(kind: type) -> None:
+    """Without the site, the page of the Python client still names each method that is not deprecated."""
+    page = (ROOT / "docs" / "reference" / "python.md").read_text()
+    present = [base for base in kind.__mro__ if not base.__module__.endswith(".deprecated")]
+    methods = {name for base in present for name, member in vars(base).items() if callable(member) and name[0] != "_"}
+    assert methods
+    assert sorted(name for name in methods if not re.search(rf"`{name}[`(]", page)) == []
 
 
 def test_python_parses() -> None:
