@@ -1,4 +1,4 @@
-"""Addresses of servers: `host:port` or `[v6]:port`. See docs/configuration.md."""
+"""Addresses of servers: `host:port` or `[v6]:port`. See docs/reference/configuration.md."""
 
 import ipaddress
 import re

@@ -1,6 +1,6 @@
 """Validation of cluster changes that does not depend on the state of the cluster.
 
-The client validates a ChangeRequest before it sends it, and each node validates it again. See docs/client.md.
+The client validates a ChangeRequest before it sends it, and each node validates it again. See docs/reference/python.md.
 """
 
 from collections.abc import Iterable

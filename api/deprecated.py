@@ -1,4 +1,4 @@
-"""The old names of the Python API, each of which warns and leads to the present one. See docs/deprecated.md.
+"""The old names of the Python API, each of which warns and leads to the present one. See docs/reference/deprecated.md.
 
 A module that had other names calls its `add_to_…` function in its last line; that of the client is in
 client/deprecated.py. This module imports none of them, so that `import ringhold` stays fast.

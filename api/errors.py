@@ -1,7 +1,7 @@
 """The errors that nodes return and clients raise.
 
 Each error has a `reason`, which programs can rely on. The tables below map it to a gRPC code and an exception class.
-See docs/protocols/errors.md.
+See docs/reference/errors.md.
 """
 
 from collections.abc import Mapping
@@ -322,7 +322,7 @@ class Overloaded(RingholdError):
 
 
 class RateLimited(Overloaded):
-    """The user has exceeded a limit of its roles on this node. Nothing was applied. See docs/guide/access.md."""
+    """The user has exceeded a limit of its roles on this node. Nothing was applied. See docs/operate/security.md."""
 
     @property
     def retry_after_s(self) -> float:
@@ -350,7 +350,7 @@ class ClusterMismatch(RingholdError):
 
 
 class AccessDenied(RingholdError):
-    """The request has no valid token, or its user does not have the right. See docs/guide/access.md."""
+    """The request has no valid token, or its user does not have the right. See docs/operate/security.md."""
 
     code = Code.UNAUTHENTICATED
 

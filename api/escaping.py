@@ -1,4 +1,4 @@
-"""Escapes the characters by which stored data could control a terminal or reorder a line. See docs/cli.md."""
+"""Escapes the characters by which stored data could control a terminal or reorder a line. See docs/reference/cli.md."""
 
 import re
 

@@ -1,6 +1,6 @@
 """The one JSON form of records, bytes and index values, which the command line, exports and the REST API share.
 
-It also has the text of typed index values and of tokens. See docs/cli.md.
+It also has the text of typed index values and of tokens. See docs/reference/cli.md.
 """
 
 import base64

@@ -1,7 +1,7 @@
 """Converts errors to gRPC statuses and back, with the table of api/errors.py.
 
 An error is sent as a google.rpc.Status with exactly one ErrorInfo, so that clients in any language can read its reason.
-An operation of a batch has the same fields in an OperationError. See docs/protocols/errors.md.
+An operation of a batch has the same fields in an OperationError. See docs/reference/grpc.md.
 """
 
 from typing import Protocol, cast

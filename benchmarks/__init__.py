@@ -1,1 +1,1 @@
-"""What Ringhold costs, measured against a bare gRPC echo: run `make bench`; docs/benchmarks.md says how it is done."""
+"""What Ringhold costs: run `make bench`. docs/operate/performance.md has the method."""

@@ -3,7 +3,7 @@
 A request is signed for one process of its receiver: the proof covers a challenge that this process has chosen, and a
 nonce that it accepts only once. So nobody can repeat a recorded request, not even after a restart, and the clocks of
 the nodes need not agree. A sender learns the challenge from the first answer. HTTP Digest (RFC 7616) works in the same
-way. See docs/protocols/gossip.md, "Authentication".
+way. See docs/internals/network.md, "Authentication".
 """
 
 import secrets

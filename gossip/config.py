@@ -1,4 +1,4 @@
-"""The configuration of gossip. See docs/protocols/gossip.md for how the values work together."""
+"""The configuration of gossip. See docs/internals/network.md for how the values work together."""
 
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,7 @@
 """The settings of a node. Each is described once, by its field of NodeConfig.
 
-The flags of `ringhold serve`, the environment variables, the keys of the file, the tables of docs/configuration.md and
-the JSON schema are made from these fields. cli/settings.py reads the values.
+The flags of `ringhold serve`, the environment variables, the keys of the file, the tables of
+docs/reference/configuration.md and the JSON schema are made from these fields. cli/settings.py reads the values.
 
 The text below a field is its description. The help of the flag has only the first paragraph. The unit of a number is
 the end of its name. Links are relative to the page with the tables.

@@ -1,7 +1,7 @@
 """Writes the log events of a node to stderr, one line for each, as text or JSON.
 
 An event is a name with fields, such as `node_ready grpc=127.0.0.1:50051`, so that it can be searched and counted. Log
-records of libraries are written in the same form (runtime/library_logs.py). See docs/configuration.md.
+records of libraries are written in the same form (runtime/library_logs.py). See docs/reference/log-events.md.
 """
 
 import json

@@ -1,7 +1,7 @@
 """Connects the packages of one node, each of which builds its own parts, and runs them from `start` to `stop`.
 
 Time, network, storage and randomness are passed in as `NodeParts`: process/ passes the real ones, and the simulator
-passes its own. docs/tour.md follows three requests through the parts.
+passes its own. docs/internals/architecture.md follows three requests through the parts.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Users, roles and tokens, and what they allow. They are a part of the topology, so every node knows them.
 
 Grants belong to roles, and users have roles. A request belongs to a user if it carries one of the user's tokens. As
-long as there are no users, every request is allowed. See docs/guide/access.md.
+long as there are no users, every request is allowed. See docs/operate/security.md.
 """
 
 import re

@@ -1,6 +1,6 @@
 """Assigns replicas to nodes: existing replicas stay, missing ones are added in ring order, and loads are balanced.
 
-Every step respects the spread rules. Nodes are referred to by their position. See docs/architecture.md.
+Every step respects the spread rules. Nodes are referred to by their position. See docs/internals/architecture.md.
 """
 
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence

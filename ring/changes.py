@@ -1,7 +1,7 @@
 """The changes of a topology. Each function returns the next epoch, or raises an error if the change is not possible.
 
 A change that computes the placement takes a second or more with thousands of partitions on hundreds of nodes. The log
-of the system group contains only the difference between two epochs. See docs/protocols/moves.md.
+of the system group contains only the difference between two epochs. See docs/internals/cluster.md.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -1,6 +1,6 @@
 """Computes the effect of a topology change: the moves of replicas, the load of each node, the bytes and the time.
 
-See docs/protocols/moves.md.
+See docs/internals/cluster.md.
 """
 
 from collections import Counter

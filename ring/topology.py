@@ -1,7 +1,7 @@
 """The topology: the nodes of the cluster and the target nodes of each partition, as an immutable value with an epoch.
 
 It is stored in the system group and changes only by committed commands. Readers use the stored targets and never
-compute them. The constructors validate their arguments, so every object is valid. See docs/architecture.md.
+compute them. The constructors validate their arguments, so every object is valid. See docs/internals/architecture.md.
 """
 
 from bisect import bisect_left
@@ -19,7 +19,7 @@ from .node import NodeDescriptor
 
 SYSTEM_GROUP = 0
 FEATURE_LEVEL = 2
-"""The highest feature level that this release supports. docs/upgrade.md lists what each level enables."""
+"""The highest feature level that this release supports. docs/operate/upgrade.md lists what each level enables."""
 
 SYSTEM_VOTER_COUNTS = (1, 3, 5)
 EPOCH_MAX = 2**63 - 1

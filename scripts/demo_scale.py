@@ -2,7 +2,7 @@
 
 The nodes are processes of `ringhold serve`, and leave by `ringhold node decommission`. At the end the demo plots the
 latency
-of each operation over time, with joins, decommissions and moves. See docs/operations.md.
+of each operation over time, with joins, decommissions and moves. See docs/operate/scale.md.
 """
 
 import argparse

@@ -161,7 +161,7 @@ OLD_WORDS = [
     Ban(r"a defect was met", "internal error"),
     Ban(r"\bnode keep\b", "node recommission"),
 ]
-"""Words that were replaced: docs/glossary.md has those that are used."""
+"""Words that were replaced: docs/reference/glossary.md has those that are used."""
 
 IN_PRODUCT = [
     Ban(
@@ -224,7 +224,7 @@ def test_no_banned_word_is_anywhere() -> None:
 
 
 def test_replaced_words_do_not_return() -> None:
-    """Code, pages, contracts and manifests use the words of docs/glossary.md, except in aliases of old names."""
+    """Code, pages, contracts and manifests use the words of the glossary, except in aliases of old names."""
     texts = [path for path in [*PAGES, ROOT / "Makefile", ROOT / "Dockerfile"] if path.name != "CHANGELOG.md"]
     others = [*(ROOT / "api").rglob("*.proto"), *(ROOT / "manifests").rglob("*.yaml")]
     files = [path for path in [*CODE, *texts, *others] if not {path.stem, path.parent.name} & {"deprecated", "surface"}]
@@ -479,9 +479,31 @@ def test_links_resolve(page: Path) -> None:
 
 
 def test_pages_named_in_code_exist() -> None:
-    """A page that a docstring sends the reader to exists."""
-    named = {(name_of(path), page) for path in CODE for page in re.findall(r"\bdocs/[\w/-]+\.md\b", path.read_text())}
-    assert sorted(place for place in named if not (ROOT / place[1]).exists()) == []
+    """A page that code, a contract or a manifest sends the reader to exists, and so does the section in quotes."""
+    files = [*CODE, *(ROOT / "api").rglob("*.proto"), *(ROOT / "manifests").rglob("*.yaml")]
+    mention = re.compile(r'\b(docs/[\w/-]+\.md)\b(?:,\s+"([A-Z][^"]+)")?')
+    missing = [
+        (name_of(path), page, section)
+        for path in files
+        for page, section in mention.findall(path.read_text())
+        if not (ROOT / page).exists() or (section and f"# {section}\n" not in (ROOT / page).read_text())
+    ]
+    assert missing == []
+
+
+def test_an_operation_stands_in_the_files_that_contributing_lists() -> None:
+    """Traced with Touch: at most 12 hand-written files. The recipe of locks only calls it."""
+    table = (ROOT / "CONTRIBUTING.md").read_text().partition("Follow `Touch`")[2].split("\n\n")[1]
+    listed = re.findall(r"^\| `([^`]+)`", table, re.MULTILINE)
+    generated = {
+        path
+        for path in PRODUCT
+        if (path.parent.parent / "_async" / path.name).exists() and path.parent.name == "_blocking"
+    }
+    files = {*PRODUCT, *(ROOT / "api").rglob("*.proto"), ROOT / "scripts" / "openapi.py"} - generated
+    named = {name_of(path) for path in files if re.search(r"Touch|TOUCH|(\b|_)touch(\b|_)", path.read_text())}
+    assert sorted(named - {"api/client/_async/recipes.py"}) == sorted(listed)
+    assert len(listed) <= 12
 
 
 def product_modules() -> list[str]:

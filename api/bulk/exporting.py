@@ -1,4 +1,4 @@
-"""An export: reads records and writes them to a file. See docs/decisions/0052-exports-scan-segments.md.
+"""An export: reads records and writes them to a file. See docs/internals/reasons.md.
 
 Each partition is scanned on its own, at its leader, so that no node merges pages or passes them on.
 """

@@ -1,4 +1,4 @@
-"""Prints the changes of a watch, and keeps its position in a file. See docs/cli.md."""
+"""Prints the changes of a watch, and keeps its position in a file. See docs/reference/cli.md."""
 
 import sys
 import time

@@ -1,4 +1,7 @@
-"""The old names of commands and keys of JSON output, which lead to the present ones. See docs/deprecated.md."""
+"""The old names of commands and keys of JSON output, which lead to the present ones.
+
+See docs/reference/deprecated.md.
+"""
 
 from collections.abc import Mapping
 from typing import Any, TypeAlias

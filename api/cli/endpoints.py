@@ -1,6 +1,7 @@
 """Checks the endpoints before a command starts, so that a wrong address is reported within two seconds.
 
-The client itself retries until its deadline, because programs have to survive the restart of a node. See docs/cli.md.
+The client itself retries until its deadline, because programs have to survive the restart of a node. See
+docs/reference/cli.md.
 """
 
 import socket

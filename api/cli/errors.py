@@ -1,4 +1,4 @@
-"""Exit codes and error messages of commands. See docs/cli.md."""
+"""Exit codes and error messages of commands. See docs/reference/cli.md."""
 
 import shlex
 import sys

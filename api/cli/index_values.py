@@ -1,4 +1,4 @@
-"""Parses index entries and conditions on them, and shows index values. See docs/protocols/index-values.md."""
+"""Parses index entries and conditions on them, and shows index values. See docs/reference/index-values.md."""
 
 import os
 import re

@@ -29,7 +29,7 @@ CONNECTION_OPTIONS = (*CONNECTION_SETTINGS, "context")
 
 
 class ClientOptions(NamedTuple):
-    """The options that all client commands have. docs/client.md says how contexts work.
+    """The options that all client commands have. docs/reference/python.md says how contexts work.
 
     Each field is an option, except `shell_client`, which the commands of a shell share.
     """

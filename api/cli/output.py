@@ -1,4 +1,4 @@
-"""Prints the result of a command as a table, as JSON or as plain text. docs/cli.md describes the formats."""
+"""Prints the result of a command as a table, as JSON or as plain text. docs/reference/cli.md describes the formats."""
 
 import json
 import sys

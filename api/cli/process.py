@@ -1,6 +1,6 @@
 """The process of a command. It turns exceptions into error messages and exit codes.
 
-It imports very little, so that Ctrl-C is handled correctly during startup, too. See docs/cli.md.
+It imports very little, so that Ctrl-C is handled correctly during startup, too. See docs/reference/cli.md.
 """
 
 import os

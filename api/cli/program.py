@@ -1,6 +1,6 @@
 """The commands as one program, and `shell`, which runs the others.
 
-Slow imports (grpc, NodeConfig, aiohttp, Rich) are made by the commands that need them. See docs/cli.md.
+Slow imports (grpc, NodeConfig, aiohttp, Rich) are made by the commands that need them. See docs/reference/cli.md.
 """
 
 import math

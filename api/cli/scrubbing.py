@@ -1,4 +1,4 @@
-"""Scrubs one node, and formats the results of `scrub`. See docs/cli.md."""
+"""Scrubs one node, and formats the results of `scrub`. See docs/reference/cli.md."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field

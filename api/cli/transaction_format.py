@@ -1,4 +1,4 @@
-"""Parses the text of a transaction, which has the format of `etcdctl txn`. See docs/cli.md."""
+"""Parses the text of a transaction, which has the format of `etcdctl txn`. See docs/reference/cli.md."""
 
 import os
 import re

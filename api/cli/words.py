@@ -1,4 +1,4 @@
-"""Splits a line of the shell or of a transaction into words. Quotes work as in redis-cli. See docs/cli.md."""
+"""Splits a line of the shell or of a transaction into words. Quotes work as in redis-cli. See docs/reference/cli.md."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""The Python client: `Client` for threads, `AsyncClient` for asyncio. See docs/client.md.
+"""The Python client: `Client` for threads, `AsyncClient` for asyncio. See docs/reference/python.md.
 
 `__all__` is the one list of public names, and `ringhold` offers the same. The modules below this one are private.
 """

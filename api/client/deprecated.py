@@ -1,4 +1,4 @@
-"""The old names of the client's classes, modules, arguments and fields. See docs/deprecated.md."""
+"""The old names of the client's classes, modules, arguments and fields. See docs/reference/deprecated.md."""
 
 # ruff: noqa: TC004
 

@@ -1,6 +1,6 @@
 """The queue of member updates that are piggybacked on messages, each a limited number of times.
 
-See SWIM, section 4.1, and docs/protocols/gossip.md, "Dissemination".
+See SWIM, section 4.1, and docs/internals/network.md, "Gossip".
 """
 
 from dataclasses import dataclass

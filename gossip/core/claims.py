@@ -1,7 +1,7 @@
 """The queue of claims that are verified before they are merged.
 
 A *claim* is an update that nobody but the member itself can confirm: a process that has never answered this node, a new
-address, or that a running member has left. See docs/protocols/gossip.md, "Claims".
+address, or that a running member has left. See docs/internals/network.md, "Gossip".
 """
 
 from collections.abc import Iterator

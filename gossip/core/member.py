@@ -1,7 +1,7 @@
 """Members, and the total order in which a newer record of a member replaces an older one.
 
 Because the order is total, merging is commutative, associative and idempotent: all nodes converge to the same record,
-in whatever order updates arrive. See docs/protocols/gossip.md, "Merge order".
+in whatever order updates arrive. See docs/internals/network.md, "Gossip".
 """
 
 from dataclasses import dataclass, replace

@@ -1,7 +1,7 @@
 """The membership state machine: SWIM with Lifeguard's refinements. It takes events and the time, and returns effects.
 
 It does no I/O and reads no clock, so the simulator runs the same code. `agent` carries out the effects. See
-docs/protocols/gossip.md.
+docs/internals/network.md.
 """
 
 from collections.abc import Iterable
@@ -170,7 +170,7 @@ class Membership:
         effects: list[Effect] = []
         for member in [each.update.member for each in self._suspicions.values() if each.expires_at <= now]:
             # This node has waited for a refutation just as others do, so its report is one more independent
-            # confirmation to them (Lifeguard, section IV-B; docs/protocols/gossip.md).
+            # confirmation to them (Lifeguard, section IV-B; docs/internals/network.md).
             effects += self._store(MemberUpdate(replace(member, state=MemberState.DEAD), self._local.node.id), now)
         effects += self._forget_ended(now)
         if now >= self._join_at and self._is_alone():

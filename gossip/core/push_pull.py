@@ -1,6 +1,6 @@
 """Push-pull: two nodes compare digests of their members, page by page, and exchange only the members that differ.
 
-The messages carry all state, so the answering side keeps none. See docs/protocols/gossip.md.
+The messages carry all state, so the answering side keeps none. See docs/internals/network.md.
 """
 
 from collections.abc import Mapping

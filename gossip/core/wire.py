@@ -1,7 +1,7 @@
 """Encodes messages as JSON, and decodes them strictly: a body that does not match its type raises WireError.
 
 The types in `messages`, `member` and ring/node.py have all limits. Unknown keys are ignored, so that later versions can
-add some. See docs/protocols/gossip.md, "Bodies".
+add some. See docs/internals/network.md, "Gossip on the wire".
 """
 
 from collections.abc import Mapping

@@ -1,6 +1,6 @@
 # A cluster of three nodes: kubectl apply -k manifests/base
 # Set the image and the namespace in an overlay. `namePrefix`, `nameSuffix`, `namespace` and `labels` also work in an
-# overlay: all references to names are updated. See docs/guide/kubernetes.md.
+# overlay: all references to names are updated. See docs/operate/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 labels:

@@ -1,5 +1,5 @@
 # The nodes. All pods have the same --seeds and --bootstrap-expect: the pod at the first seed forms the cluster, once,
-# when all three pods are up (docs/operations.md). To scale later, change only `replicas`, not these flags.
+# when all three pods are up (docs/operate/kubernetes.md). To scale later, change only `replicas`, not these flags.
 # --on-sigterm=kubernetes: when a pod is stopped, it reads `replicas`. If the StatefulSet was scaled down, the pod
 # first moves its data to the other nodes.
 apiVersion: apps/v1
@@ -73,7 +73,7 @@ spec:
             - --bootstrap-expect=3
             - --cluster-secret-file=/run/secrets/ringhold/cluster-secret
             - --on-sigterm=kubernetes
-            - --insecure # no TLS within the Kubernetes cluster: docs/guide/kubernetes.md
+            - --insecure # no TLS within the Kubernetes cluster: docs/operate/kubernetes.md
           env:
             - name: STATEFUL_SET # the name of this object, which kustomize updates (name-references.yaml)
               value: ringhold
@@ -145,7 +145,7 @@ spec:
           emptyDir:
             medium: Memory
             sizeLimit: 64Mi
-        - name: cluster-secret # create it before the first start: docs/guide/kubernetes.md
+        - name: cluster-secret # create it before the first start: docs/operate/kubernetes.md
           secret:
             secretName: ringhold-cluster-secret
             defaultMode: 0400

@@ -1,7 +1,7 @@
 """Determines the health of the cluster from the descriptions of its nodes: a pure function.
 
 Each problem has one of the reasons that are listed at `HealthProblem` in api/proto/ringhold/v1/cluster.proto and
-explained in docs/cli.md.
+explained in docs/reference/cli.md.
 """
 
 from collections import Counter

@@ -1,6 +1,6 @@
 """The old names of settings and of the keys in the files of `recover`, which lead to the present ones.
 
-See docs/deprecated.md.
+See docs/reference/deprecated.md.
 """
 
 import os

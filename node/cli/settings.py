@@ -1,6 +1,6 @@
 """Reads the settings of a node. Precedence: flags, environment, TOML file, defaults. Errors name the source.
 
-See docs/configuration.md.
+See docs/reference/configuration.md.
 """
 
 import difflib

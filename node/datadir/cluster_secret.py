@@ -1,6 +1,6 @@
 """The file with the secrets by which the nodes of a cluster recognise each other, one on each line.
 
-docs/operations.md, "The cluster secret", says how to create, distribute and replace them.
+docs/operate/security.md, "The cluster secret", says how to create, distribute and replace them.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Monitors the free space on the device of the data folder, so that writes are refused before the device is full.
 
 A node whose engine finds no space must stop. Below the reserve it still reads, deletes, and transfers its leaderships.
-See docs/operations.md.
+See docs/operate/troubleshoot.md.
 """
 
 import asyncio

@@ -1,6 +1,6 @@
 """The data folder of a node: a lock against a second process, and the identity of the node.
 
-See docs/storage-format.md.
+See docs/internals/storage.md.
 """
 
 import json
@@ -258,7 +258,7 @@ def other_format_error(folder: Path, version: int) -> FolderError:
     if version == 1:
         return FolderError(
             f"the data folder {folder} has storage format 1: stop all nodes of the cluster, and convert their folders "
-            "with `ringhold upgrade DIR...` (docs/upgrade-format-1.md)"
+            "with `ringhold upgrade DIR...` (docs/operate/upgrade.md)"
         )
     if version == UPGRADING_FORMAT:
         return FolderError(f"`ringhold upgrade` was interrupted in the data folder {folder}: run that command again")

@@ -2,7 +2,7 @@
 
 A replica that lacks an acknowledged write or a vote can undo what a majority has committed. So an engine that has lost
 anything is never used again. It is renamed and kept, and the node copies its data from the other nodes, into new
-replicas. If no other node has the data, the node does not start (DATA_LOSS). See docs/operations.md.
+replicas. If no other node has the data, the node does not start (DATA_LOSS). See docs/operate/troubleshoot.md.
 """
 
 import shutil

@@ -1,6 +1,6 @@
 """Makes this node a member of a cluster: it creates one, joins one, or waits. `formation.py` decides which.
 
-See docs/protocols/formation.md.
+See docs/internals/cluster.md.
 """
 
 import asyncio

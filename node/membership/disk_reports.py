@@ -1,7 +1,7 @@
 """Lets gossip ask a new process whether its disk has what its node has reported before, as a hello does.
 
-Otherwise gossip would give the place of a node to any copy with a higher generation. See docs/protocols/gossip.md,
-"Copied disks".
+Otherwise gossip would give the place of a node to any copy with a higher generation. See docs/internals/network.md,
+"Old and copied disks".
 """
 
 from collections.abc import Sequence

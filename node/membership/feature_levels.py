@@ -2,7 +2,7 @@
 
 An answer alone proves nothing: a moment later the node may restart with an older release. A pinned node has raised the
 format of its data directory, which older releases refuse to open. Both requests use HTTP, because a node that waits for
-its admission has no other connection. See docs/protocols/formation.md, "Feature levels".
+its admission has no other connection. See docs/internals/cluster.md, "Feature levels".
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Decides whether a node without a cluster creates one, joins one, or waits. Pure: `bootstrap.py` does the requests.
 
 Only the node at the first seed creates a cluster, and only if all expected nodes answer that they have no cluster and
-the same settings. So a node that has lost its disk never creates a second cluster. See docs/protocols/formation.md.
+the same settings. So a node that has lost its disk never creates a second cluster. See docs/internals/cluster.md.
 """
 
 import hashlib

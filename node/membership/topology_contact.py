@@ -2,7 +2,7 @@
 
 A node that is paused or half connected misses a revocation and can't notice that. So it holds its rules under a lease
 (Gray and Cheriton, 1989), which only the leader of the system group renews. A node without users needs no lease,
-until a heartbeat says that it has missed the first one. See docs/guide/access.md.
+until a heartbeat says that it has missed the first one. See docs/operate/security.md.
 """
 
 import asyncio

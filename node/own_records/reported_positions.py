@@ -2,7 +2,7 @@
 
 A backup that is restored starts with the next generation, like a restart, but without votes and acknowledgements that
 its node gave after the backup. A restart never lacks a write that was reported as synced; a restored backup does. See
-docs/protocols/peers.md, "Old states of a disk".
+docs/internals/network.md, "Old and copied disks".
 """
 
 from collections.abc import Iterable
@@ -38,7 +38,7 @@ class ReportedPosition:
     """A durable position that the process (`generation`, `nonce`) of a node has reported.
 
     Only that node computes `checksum`. So a peer can repeat the report, but no bug of the peer can make one up
-    (docs/decisions/0047-one-member-can-report-an-old-disk.md).
+    (docs/internals/network.md).
     """
 
     generation: int

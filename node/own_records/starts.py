@@ -1,7 +1,7 @@
 """The starts of this node on this disk, which show whether the disk has what an earlier process has reported.
 
 Generations and batch numbers also rise on a copy of a disk, with each restart. But a copy never gets the starts of the
-original, and never changes how far it has followed one. See docs/protocols/peers.md, "Old states of a disk".
+original, and never changes how far it has followed one. See docs/internals/network.md, "Old and copied disks".
 """
 
 from bisect import bisect_left, bisect_right

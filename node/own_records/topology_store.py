@@ -1,6 +1,6 @@
 """This node's durable copy of the topology. It never changes to another cluster.
 
-See docs/protocols/formation.md.
+See docs/internals/cluster.md.
 """
 
 import asyncio

@@ -3,7 +3,7 @@
 The node that accepts the stream sends a challenge. Then each side sends its hello with a proof that covers both
 challenges and all hellos so far, so a recorded proof, or one that was made for another node, is worthless. This is
 three-pass mutual authentication by a keyed hash (ISO/IEC 9798-4; Bellare and Rogaway, 1993, protocol MAP1). See
-docs/protocols/peers.md, "Authentication".
+docs/internals/network.md, "Authentication".
 """
 
 import secrets

@@ -1,7 +1,7 @@
 """Requests to peers and their replies, many in one frame.
 
 Replies are matched to requests by their ids. A failed request raises an error that says whether the peer may have
-received it. The contents of requests do not matter here. See docs/protocols/peers.md.
+received it. The contents of requests do not matter here. See docs/internals/network.md.
 """
 
 import asyncio

@@ -3,7 +3,7 @@
 A node that runs on a copy or an old state of its disk lacks votes and acknowledgements that it has given. Its messages
 must not count. So each stream begins with a hello in both directions, and each side checks the other's before it reads
 anything else. The check uses the hellos received so far, the incarnations that gossip has stored, and the engine
-positions that the peer has reported. See docs/protocols/peers.md, "Hello".
+positions that the peer has reported. See docs/internals/network.md, "Hello".
 """
 
 from collections.abc import Callable, Sequence

@@ -2,7 +2,7 @@
 
 Heartbeats alone would make a peer seem alive while its Raft messages or requests do not arrive. So frames are numbered,
 each heartbeat announces the last ones, and the receiver says in its own heartbeats what it misses. Both ends then agree
-on the state of the link, without any further message. See docs/protocols/peers.md.
+on the state of the link, without any further message. See docs/internals/network.md.
 """
 
 from collections.abc import Callable, Iterable

@@ -1,7 +1,7 @@
 """Raft messages to and from peers: the messages of all groups share frames, in the order in which they were posted.
 
 They have a connection of their own, because they are the most frequent messages between nodes, and their cost is part
-of every write (docs/decisions/0031-raft-messages-use-websockets.md).
+of every write (docs/internals/reasons.md).
 """
 
 from collections import deque

@@ -1,6 +1,6 @@
 """Queues of messages to peers. While one frame is being sent, the next one fills.
 
-A message costs less in a frame with others than in one of its own (docs/protocols/peers.md).
+A message costs less in a frame with others than in one of its own (docs/internals/network.md).
 """
 
 import asyncio

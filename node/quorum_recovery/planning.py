@@ -1,6 +1,6 @@
 """Plans the recovery of a cluster in which groups have lost their majority: a pure function of the nodes' reports.
 
-docs/protocols/recovery.md explains why the surviving replicas then agree, and why no entry that one of them knows to be
+docs/internals/cluster.md explains why the surviving replicas then agree, and why no entry that one of them knows to be
 committed is lost.
 """
 

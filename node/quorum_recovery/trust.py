@@ -1,4 +1,4 @@
-"""Overrules the claim of other nodes that a data folder is outdated. See docs/operations.md, "A wrong claim".
+"""Overrules the claim of other nodes that a data folder is outdated. See docs/operate/troubleshoot.md, "A wrong claim".
 
 The other nodes need not be changed, or even be running: they accept every process whose generation and engine id are
 higher than those that they know.

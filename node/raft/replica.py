@@ -1,7 +1,7 @@
 """Raft for one replica of one group, as a pure core: one state machine without I/O, threads or a clock.
 
 The rules are those of Ongaro's dissertation ("Consensus: Bridging Theory and Practice", 2014; comments cite its
-sections). Store liveness, leases and restarts are described in docs/protocols/consensus.md.
+sections). Store liveness, leases and restarts are described in docs/internals/consensus.md.
 
 Each method that handles an event returns a `Ready`: what the caller must carry out now, or None if there is nothing. A
 write cycle of the caller calls `write`, stores the `Writes`, syncs, and calls `persisted`. Messages that depend on the
@@ -895,7 +895,7 @@ class Replica(Generic[Pending]):
             self._ready.snapshot_offered_by = source
         self._reply(source, message, APPEND_RESPONSE, index=self.commit_index)
 
-    # Leases (section 6.4.1; docs/protocols/consensus.md proves that they are safe)
+    # Leases (section 6.4.1; docs/internals/consensus.md proves that they are safe)
 
     def has_lease(self, now: float) -> bool:
         """Whether this replica leads, and no other leader can be elected before `now`.

@@ -1,6 +1,6 @@
 """Support between nodes: a node promises another one not to help to replace its leaders for a while.
 
-This is CockroachDB's store liveness, and the names are the same; docs/protocols/consensus.md says what differs, and
+This is CockroachDB's store liveness, and the names are the same; docs/internals/consensus.md says what differs, and
 proves that leases are safe. Heartbeats carry the support of a pair of nodes, whatever the number of groups.
 
 When F receives a heartbeat from L, it supports L for `SUPPORT_S` from then on, on F's clock. F's next heartbeat names

@@ -3,7 +3,7 @@
 Raft assumes that all members follow the protocol. One that runs another version, or has a bug, must not stop the
 others: a message that no correct member sends is refused as a whole. The checks cover everything that the rules in
 replica.py rely on. They do not protect against a message that a correct member could send in another state
-(docs/protocols/peers.md, "What a faulty member can do").
+(docs/internals/network.md, "What a faulty member can do").
 """
 
 from collections.abc import Sequence

@@ -1,6 +1,6 @@
 """Decommissions this node: requests it, serves until the last replica has moved, and learns that the node is REMOVED.
 
-docs/operations.md describes how an operator stops a node.
+docs/operate/scale.md describes how an operator stops a node.
 """
 
 from collections.abc import Callable, Collection

@@ -1,6 +1,6 @@
 """Keeps a node from being removed while a group needs it for a majority: a removed node never votes again.
 
-The rule holds for operators, and for a new node that takes the name of a dead one. See docs/protocols/moves.md.
+The rule holds for operators, and for a new node that takes the name of a dead one. See docs/internals/cluster.md.
 """
 
 from ...ring.changes import TopologyChangeRefused

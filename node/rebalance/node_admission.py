@@ -1,6 +1,6 @@
 """Commits what gossip reports about nodes to the topology: new nodes, replaced nodes, and changed addresses.
 
-Runs on the leader of the system group. See docs/protocols/moves.md.
+Runs on the leader of the system group. See docs/internals/cluster.md.
 """
 
 import asyncio

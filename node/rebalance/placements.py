@@ -1,7 +1,7 @@
 """Reports the members of the groups that this node leads, and changes them on request of the rebalancer.
 
 Reports and requests carry the epoch of the topology. A leader refuses a request that is based on another epoch, and the
-rebalancer ignores a report that is based on another epoch. See docs/protocols/moves.md.
+rebalancer ignores a report that is based on another epoch. See docs/internals/cluster.md.
 """
 
 from collections.abc import Iterable

@@ -2,7 +2,7 @@
 
 In each round the rebalancer asks all nodes for the members of the groups that they lead, decides on the next steps
 (steps.py), sends these to the leaders, and commits which groups and nodes are settled. It keeps no state between
-rounds, so the next leader of the system group continues where this one stopped. See docs/protocols/moves.md.
+rounds, so the next leader of the system group continues where this one stopped. See docs/internals/cluster.md.
 """
 
 import asyncio

@@ -2,7 +2,7 @@
 
 A replica may be destroyed only if a committed configuration that is newer than the replica does not contain it. The
 leader tells a removed replica so once. If that message is lost, this module asks other members of the group. See
-docs/protocols/moves.md.
+docs/internals/cluster.md.
 """
 
 from collections.abc import Iterator

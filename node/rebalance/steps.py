@@ -3,7 +3,7 @@ the leaders' reports.
 
 No state is kept between calls, so any node can continue where another one stopped, and a change can be reverted at any
 time. Two rebalancers at once do no harm, because each step names the configuration that it is based on. See
-docs/protocols/moves.md.
+docs/internals/cluster.md.
 """
 
 from collections import Counter

@@ -2,7 +2,7 @@
 
 The recent p99 is compared with a *baseline*, the p99 while no snapshot is transferred. Latencies are counted in buckets
 whose width grows with the latency, and in windows of one second. One observation takes less than a microsecond. Pure.
-See docs/operations.md.
+See docs/operate/scale.md.
 """
 
 from collections import deque

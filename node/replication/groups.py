@@ -1,6 +1,6 @@
 """What the local replicas know of their groups, and reads of their rows, with the leadership that permits them.
 
-Nothing here changes a group: commands go to proposals.py. See docs/protocols/consensus.md.
+Nothing here changes a group: commands go to proposals.py. See docs/internals/consensus.md.
 """
 
 import asyncio

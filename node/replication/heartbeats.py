@@ -3,7 +3,7 @@
 A heartbeat renews the sender's support for the peer (node/raft/support.py). It also detects replicas that miss
 something: it contains a digest of the positions of all groups that the sender leads and the receiver replicates. If the
 receiver computes the same digest, it has everything that the sender had. If the digests differ twice in a row, the
-receiver says so, and the sender probes its followers there. See docs/protocols/consensus.md.
+receiver says so, and the sender probes its followers there. See docs/internals/consensus.md.
 """
 
 from collections.abc import Callable, Iterable

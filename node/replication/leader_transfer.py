@@ -2,7 +2,7 @@
 
 A leadership returns to the preferred leader of the group when that is able to lead, and its link is steady. A node
 refuses leadership while it is stopping, or while its disk is full or stuck: it transfers its leaderships away, and its
-heartbeats tell the other nodes not to transfer any to it. See docs/protocols/consensus.md.
+heartbeats tell the other nodes not to transfer any to it. See docs/internals/consensus.md.
 """
 
 from collections.abc import Iterable, Mapping, Sequence

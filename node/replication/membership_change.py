@@ -1,7 +1,7 @@
 """Changes the members of groups that this node leads, by one replica at a time. The rebalancer asks for these changes.
 
 The Raft core decides whether a configuration may be appended now (Ongaro's dissertation, section 4.1). This module
-decides whether the change is safe at all. See docs/protocols/moves.md.
+decides whether the change is safe at all. See docs/internals/cluster.md.
 """
 
 from collections.abc import Iterator, Mapping

@@ -2,7 +2,7 @@
 
 If the rows of a replica are damaged, it keeps its log and its vote, and waits for a snapshot. If its log or its vote is
 lost, it may have forgotten an acknowledgement or a vote. Then it is destroyed, and its leader adds a new replica with
-another id. A destroyed replica leaves a tombstone, so that its id is never used again. See docs/protocols/consensus.md.
+another id. A destroyed replica leaves a tombstone, so that its id is never used again. See docs/internals/consensus.md.
 """
 
 import asyncio
@@ -324,7 +324,7 @@ class ReplicaSet:
 
         A replica is created by a snapshot offer if its id is higher than those of all replicas that were here. If these
         are unknown, it must have been added to repair the loss that made them unknown, or a later one
-        (docs/decisions/0024-new-replicas-name-the-loss-they-repair.md). Raises InvalidMessage.
+        (docs/internals/consensus.md). Raises InvalidMessage.
         """
         if message.kind not in messages.LEADER_KINDS:
             return None

@@ -1,7 +1,7 @@
 """Builds the parts that replicate all groups of a node, and drives their timers.
 
 All groups share one write loop (write_loop.py), one heartbeat for each other node (heartbeats.py), and one frame of
-messages for each node. See docs/protocols/consensus.md.
+messages for each node. See docs/internals/consensus.md.
 """
 
 import asyncio

@@ -19,7 +19,7 @@ Commands and messages that arrive during a sync share the next write. The order 
 * Answers need no second sync: the entry is durable on a majority, and a restarted replica applies it again.
 * A failed sync is never retried, because written data may be lost even if a second sync succeeds. The node stops.
 
-See docs/protocols/consensus.md. The rules of Raft are in node/raft/, the changes that commands make in applier.py.
+See docs/internals/consensus.md. The rules of Raft are in node/raft/, the changes that commands make in applier.py.
 """
 
 import asyncio
@@ -41,14 +41,14 @@ from .raft_storage import put_writes
 
 DEFERRED_ENTRIES_MAX = 64
 """Committed entries that a follower collects before it applies them. No caller waits for them, and applying many at
-once costs less (docs/decisions/0016-followers-apply-in-bulk.md)."""
+once costs less (docs/internals/consensus.md)."""
 
 CYCLE_S_PER_COMMAND = 0.0002
 """The minimum interval between two write cycles, for each pending command.
 
 It is about the CPU time that a command needs, so on average no command waits longer than it would wait for the
 processor. Commands that arrive in this interval share one write, one sync and one frame for each node
-(docs/decisions/0032-write-cycles-are-paced-by-pending-commands.md).
+(docs/internals/reasons.md).
 """
 CYCLE_S_MAX = 0.01
 """The upper limit of that interval."""

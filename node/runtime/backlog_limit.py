@@ -1,7 +1,7 @@
 """Bounds a leader's backlog by the time that it takes, whichever gateways have sent it (P13).
 
 As in CoDel (Nichols and Jacobson, 2012), only a standing queue counts: one in which all work has been slow for a while.
-A burst, or one stall of a disk, causes no limit. See docs/protocols/overload.md.
+A burst, or one stall of a disk, causes no limit. See docs/internals/network.md.
 """
 
 from math import inf

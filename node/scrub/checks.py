@@ -1,7 +1,7 @@
 """What a scrub verifies: checksums, records against their index entries, and the counters of a group.
 
 Each check is a generator that reads slices of a few milliseconds (P8), each in its own view of the engine. Concurrent
-writes do not disturb it, because a record and its index entries change in one batch. See docs/operations.md.
+writes do not disturb it, because a record and its index entries change in one batch. See docs/operate/troubleshoot.md.
 """
 
 from collections.abc import Callable, Generator, Sequence

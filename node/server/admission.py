@@ -1,4 +1,4 @@
-"""Decides which requests of clients run now, which wait, and which are refused (P13). See docs/protocols/overload.md.
+"""Decides which requests of clients run now, which wait, and which are refused (P13). See docs/internals/network.md.
 
 A node that starts every request makes all of them slow, until none meets its deadline. So each kind of request has a
 lane, which runs only as many as the node completes quickly. The others wait unparsed, or are refused at once if they

@@ -1,7 +1,7 @@
 """How much work of one kind a node runs at a time: as much as it completes without a queue for its own processor.
 
 Latency alone can't tell overload from a slow disk, a distant leader or a failover, which need *more* concurrency. So it
-is weighted with the share of the time for which the event loop was busy. No I/O. See docs/protocols/overload.md.
+is weighted with the share of the time for which the event loop was busy. No I/O. See docs/internals/network.md.
 """
 
 from math import inf

@@ -1,4 +1,6 @@
-"""The old names of gRPC fields and of metrics, which a node serves next to the present ones. See docs/deprecated.md.
+"""The old names of gRPC fields and of metrics, which a node serves next to the present ones.
+
+See docs/reference/deprecated.md.
 
 A renamed field keeps its number, which is all that compiled stubs send. Its old name is a second field, for callers
 that go by names: grpcurl, and programs whose stubs are generated again.

@@ -1,4 +1,4 @@
-"""The way of a client's request through a node, whichever front has received it. See docs/protocols/errors.md.
+"""The way of a client's request through a node, whichever front has received it. See docs/reference/errors.md.
 
 A front makes a `Caller`, and has it admitted before it receives the request. Then it passes the request to `call`,
 `stream` or `watch`, which apply the limits, the rights, the deadline, the audit log and the metrics.

@@ -1,6 +1,6 @@
 """Decides from a pod's StatefulSet what a SIGTERM means. Pure: `kubernetes.py` fetches the StatefulSet.
 
-See docs/operations.md, "Kubernetes".
+See docs/operate/kubernetes.md.
 """
 
 import json

@@ -1,7 +1,7 @@
 """Stops a node, either for a restart or after a decommission.
 
 `StopPolicy` decides what a SIGTERM means. The cluster carries out the decommission: if this node is killed meanwhile,
-the other nodes complete it. See docs/operations.md, "Stop and restart nodes".
+the other nodes complete it. See docs/operate/scale.md, "Stop and restart nodes".
 """
 
 import asyncio

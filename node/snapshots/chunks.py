@@ -1,7 +1,7 @@
 """Divides the rows of a group into the chunks of a snapshot, and validates received chunks.
 
 Each checksum covers the chunk and the checksum of the previous one, so that a damaged, missing, repeated or misplaced
-chunk is detected. All rows must be in ascending order and belong to the group. Pure. See docs/protocols/consensus.md.
+chunk is detected. All rows must be in ascending order and belong to the group. Pure. See docs/internals/consensus.md.
 """
 
 from collections.abc import Callable, Sequence

@@ -2,7 +2,7 @@
 
 Nothing is deleted before the first chunk has arrived and shows that the snapshot helps. From then on the replica serves
 nothing until the last row is written. It keeps its log and its vote. If the node crashes in between, the replica starts
-without usable rows and is offered another snapshot. See docs/protocols/consensus.md.
+without usable rows and is offered another snapshot. See docs/internals/consensus.md.
 """
 
 import asyncio

@@ -2,7 +2,7 @@
 
 Additive increase, multiplicative decrease, as in TCP's congestion control: the rate is halved if the p99 of commands is
 more than twice the baseline, and grows in steps otherwise. Transfers start slowly if there are commands, because a
-single second at too high a rate determines the p99 of a whole minute. Pure. See docs/operations.md.
+single second at too high a rate determines the p99 of a whole minute. Pure. See docs/operate/scale.md.
 """
 
 from math import inf

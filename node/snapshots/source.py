@@ -1,7 +1,7 @@
 """Sends snapshots: the rows of a group in one consistent view of the engine.
 
 If a stream breaks, its view is kept for a while, so that the stream can be resumed. Each row is verified before it is
-sent, so that damage is detected here and does not spread. See docs/protocols/consensus.md.
+sent, so that damage is detected here and does not spread. See docs/internals/consensus.md.
 """
 
 import random

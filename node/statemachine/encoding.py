@@ -1,4 +1,4 @@
-"""The format of records and outcomes. docs/storage-format.md describes it byte by byte.
+"""The format of records and outcomes. docs/internals/storage.md describes it byte by byte.
 
 Numbers are unsigned and big-endian.
 

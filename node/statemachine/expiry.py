@@ -1,4 +1,4 @@
-"""Records with a TTL. See docs/decisions/0048-records-expire-by-applied-log-time.md.
+"""Records with a TTL. See docs/internals/reasons.md.
 
 A record has expired if its expiry is not after the *applied* log time of its group. So it expires at the same entry on
 all replicas, and no later leader can see it again (P2, P7). From then on reads leave it out. The next command that

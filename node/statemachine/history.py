@@ -1,4 +1,4 @@
-"""The last changes of a group, for watchers. See docs/decisions/0050-watchers-read-a-replicated-history.md.
+"""The last changes of a group, for watchers. See docs/internals/reasons.md.
 
     change    kind (1) | size of key (4) | size of row (4) | key | row | previous row
 

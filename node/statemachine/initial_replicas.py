@@ -1,7 +1,7 @@
 """The replicas that a cluster starts with. Each founding node creates its own in the batch that adopts epoch 1.
 
 All founding nodes use the same epoch 1, so the replicas of a group start with the same bytes. Nodes that join later get
-their replicas from the leaders of the groups. See docs/protocols/formation.md.
+their replicas from the leaders of the groups. See docs/internals/cluster.md.
 """
 
 from ...ring.topology import SYSTEM_GROUP, Topology, group_of_partition

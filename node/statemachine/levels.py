@@ -2,7 +2,7 @@
 
 Replicas never read the level when they apply a command: they learn of a new level at different times, and would
 diverge. Whatever changes what a replica stores or answers is therefore a new kind of operation or command, with a new
-level in its row of `OPCODES`. See docs/upgrade.md.
+level in its row of `OPCODES`. See docs/operate/upgrade.md.
 """
 
 from ...api.errors import Reason, RingholdError, error_for

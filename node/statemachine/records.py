@@ -1,7 +1,7 @@
 """The state machine of a partition: rows, index entries, versions and counters.
 
 It applies each command at most once (P3). A row, its index entries, the deduplication record and the state of the group
-are written atomically (P4). See docs/storage-format.md.
+are written atomically (P4). See docs/internals/storage.md.
 """
 
 from collections.abc import Sequence

@@ -2,7 +2,7 @@
 
 Reads of single rows are the most frequent requests, and the engine call is half of their cost below the network. Only
 `get` uses the cache. A write removes the rows that it changes. See
-docs/decisions/0013-recently-read-records-are-cached.md.
+docs/internals/reasons.md.
 """
 
 from .engine import Engine, EngineFailed, WriteBatch

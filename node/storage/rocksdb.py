@@ -1,7 +1,7 @@
 """The production engine: RocksDB through rocksdict, with its own write-ahead log (WAL) and bounded memory.
 
 `write` appends to the WAL without a sync. `sync` calls `flush_wal(True)` in a thread, which releases the GIL. Recovery
-restores a prefix of the batches and stops at the first gap. See docs/durability.md.
+restores a prefix of the batches and stops at the first gap. See docs/internals/storage.md.
 
 This engine flushes the memtable itself, for the following reason. When a memtable is full, RocksDB starts a new WAL
 file and leaves the old one unsynced. If a power loss truncates the old file between two records, recovery does not

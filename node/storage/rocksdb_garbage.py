@@ -3,7 +3,7 @@
 RocksDB counts tombstones, but does not know the size of what they hide: a thousand of them may stand for a kilobyte
 each, or for a megabyte. So the engine looks up a sample of the rows that it is about to replace. The estimate ignores
 compression and RocksDB's own compactions, and is therefore too high rather than too low. It is kept in a file, see
-docs/storage-format.md.
+docs/internals/storage.md.
 """
 
 import os

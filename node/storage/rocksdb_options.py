@@ -98,7 +98,7 @@ def _options_of(config: RocksdbConfig) -> Options:
     options.set_max_manifest_file_size(16 * MIB)  # it only grows, by default up to 1 GiB
     options.set_max_open_files(config.open_files_max)
     options.set_max_background_jobs(config.background_jobs_max)
-    # Commands have priority over compactions, see docs/decisions/0036-rocksdb-compactions-have-low-priority.md.
+    # Commands have priority over compactions, see docs/internals/storage.md.
     # No rate limiter: its tuning falls to a twentieth while the load is low, and takes minutes to rise again.
     environment = rocksdict.Env()
     environment.lower_thread_pool_cpu_priority()  # of the compaction threads; flushes have their own

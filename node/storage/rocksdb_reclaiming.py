@@ -2,7 +2,7 @@
 
 RocksDB compacts only when writes fill a level, so without writes it keeps deleted rows forever. A *pass* rewrites the
 store from its first key to its last, a few tables in each step. It begins when a tenth of the store is garbage, so it
-writes at most about ten bytes for each deleted one. See docs/storage-format.md.
+writes at most about ten bytes for each deleted one. See docs/internals/storage.md.
 """
 
 import threading

@@ -1,7 +1,7 @@
 """Gives the batches of an engine sequence numbers, and records outside of the engine which of them are synced.
 
 A number is recorded only after a sync that started after its batch was written. If an engine opens with a lower number
-than recorded, it has therefore lost batches that may have been acknowledged. See docs/storage-format.md.
+than recorded, it has therefore lost batches that may have been acknowledged. See docs/internals/storage.md.
 
 This layer is directly above the real engine and below the cache: cached reads skip it, and the cache does not need the
 row with the number, which changes with every batch and is read only when the engine is opened.

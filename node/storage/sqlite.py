@@ -1,7 +1,7 @@
 """The embedded engine: an ordered map in one SQLite file, designed for use on the event loop's thread.
 
 `write` commits to the write-ahead log without a sync. Syncs and checkpoints (sqlite_wal.py) and the steps of `maintain`
-(sqlite_maintenance.py) run in threads. See docs/storage-format.md.
+(sqlite_maintenance.py) run in threads. See docs/internals/storage.md.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """The connections to one SQLite file: one writer through sqlitedict, and read-only connections.
 
 sqlitedict owns the only writing connection, which it uses in its own thread. A read through that thread takes ten
-times as long as one on a separate read-only connection to the same file. See docs/storage-format.md.
+times as long as one on a separate read-only connection to the same file. See docs/internals/storage.md.
 """
 
 import sqlite3

@@ -1,6 +1,6 @@
 """The write-ahead log (WAL) of an SQLite file: syncs, and the checkpoints that copy it into the database file.
 
-A commit appends to the WAL without a sync. `sync` calls fdatasync on the WAL. See docs/durability.md.
+A commit appends to the WAL without a sync. `sync` calls fdatasync on the WAL. See docs/internals/storage.md.
 
 Why `sync` makes earlier batches durable: the pages of a batch are in the WAL, unless the WAL has been restarted since.
 In the first case fdatasync covers them. Recovery reads frames as long as their chained checksums match, so a later,

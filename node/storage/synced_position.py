@@ -2,7 +2,7 @@
 
 SQLite drops everything after a corrupt frame of its log, and RocksDB may skip a missing log, both silently. An engine
 whose position is lower than the one in this file has lost acknowledged writes. It is handled like an erased disk. See
-docs/storage-format.md.
+docs/internals/storage.md.
 """
 
 import os

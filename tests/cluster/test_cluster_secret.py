@@ -18,7 +18,7 @@ def two(tmp_path: Path) -> Iterator[Sequence[NodeProcess]]:
 
 
 def test_the_secret_is_replaced_while_the_nodes_run(two: Sequence[NodeProcess], tmp_path: Path) -> None:
-    """By the procedure in docs/operations.md. A node that restarts afterwards connects again."""
+    """By the procedure in docs/operate/security.md. A node that restarts afterwards connects again."""
     create_cluster_secret(tmp_path / "new")
     (old,), (new,) = read_cluster_secrets(two[0].secret_file), read_cluster_secrets(tmp_path / "new")
     for step, secrets in enumerate(([old, new], [new, old], [new]), 1):

@@ -1,4 +1,4 @@
-"""The rolling upgrade of docs/upgrade.md, from the release 8549a2d, with real nodes under load (P14)."""
+"""The rolling upgrade of docs/operate/upgrade.md, from the release 8549a2d, with real nodes under load (P14)."""
 
 import json
 

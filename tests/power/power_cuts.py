@@ -35,7 +35,7 @@ BATCHES_AFTER = 25
 BATCHES_AFTER_CUT = 3
 ENGINE = "engine"
 INCOMPLETE_MANIFEST = re.compile(r"Corruption: .*/MANIFEST-\d+ may be corrupted")
-"""RocksDB detects this, refuses to open, and changes nothing (docs/durability.md)."""
+"""RocksDB detects this, refuses to open, and changes nothing (docs/internals/storage.md)."""
 
 
 class ExpectedRows:

@@ -1,7 +1,7 @@
 """A member with a bug sends wrong messages among correct ones, while nodes crash and links fail (P11).
 
 No node stops and all can restart, whatever it sends. No acknowledged write is lost either, unless it sends a *false
-promise*: see `is_false_promise`, and docs/protocols/peers.md, "What a faulty member can do".
+promise*: see `is_false_promise`, and docs/internals/network.md, "What a faulty member can do".
 """
 
 import asyncio

@@ -96,7 +96,7 @@ def assert_found(bug: str) -> None:
         found = first_detection(pool, bug, seeds)
     assert found is not None, (
         f"{TEST_SEEDS_MAX} seeds do not detect {bug}. From tests/, `python -m simulation bugs {bug}` looks for a seed "
-        "for LIKELY_SEEDS. If it needs many, write a script (docs/simulation.md)."
+        "for LIKELY_SEEDS. If it needs many, write a script (docs/internals/testing.md)."
     )
     print(f"{bug}: seed {found.seed}, {found.violations[0]}")
     assert not is_broken_patch(found), f"the patch of {bug} no longer fits the product: {found.violations[0]}"

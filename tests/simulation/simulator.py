@@ -1,6 +1,6 @@
 """One simulation: a cluster and its clients, a phase with faults, a phase without, and the checks.
 
-See docs/simulation.md.
+See docs/internals/testing.md.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""The old names of docs/deprecated.md do what they did, against real nodes, and say that they are old."""
+"""The old names of docs/reference/deprecated.md do what they did, against real nodes, and say that they are old."""
 
 import dataclasses
 import inspect

@@ -25,13 +25,13 @@ STUBS["distributed_storage_engine"] = distributed_storage_engine_pb2
 each_release = pytest.mark.parametrize("commit", RELEASES)
 
 NONE_SELECTED_ALL = r"call \w+\.((find|count_matches): value|watch: key)=None"
-"""These can still be left out. A None that was passed selected the records of all users; see docs/deprecated.md."""
+"""These can still be left out. A None that was passed selected the records of all users."""
 
 EXCUSED = {
     "8549a2d": (NONE_SELECTED_ALL,),
     "21e0793": (
         NONE_SELECTED_ALL,
-        # They contradict 8549a2d; see docs/deprecated.md.
+        # They contradict 8549a2d; see docs/reference/deprecated.md.
         r"setting partitions: default=64",
         r"call ClientConfig: 1\d:\w+",
         r"call Limits: 1[1-9]:\w+",

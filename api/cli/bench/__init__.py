@@ -1,1 +1,1 @@
-"""`ringhold bench`: the core workloads of YCSB against a running cluster. See docs/cli.md."""
+"""`ringhold bench`: the core workloads of YCSB against a running cluster. See docs/reference/cli.md."""

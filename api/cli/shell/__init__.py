@@ -1,1 +1,1 @@
-"""`ringhold shell`: runs many commands over one connection. See docs/cli.md."""
+"""`ringhold shell`: runs many commands over one connection. See docs/reference/cli.md."""

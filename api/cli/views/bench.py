@@ -1,4 +1,4 @@
-"""Formats the result of `bench`. See docs/cli.md."""
+"""Formats the result of `bench`. See docs/reference/cli.md."""
 
 from dataclasses import asdict
 

@@ -1,4 +1,4 @@
-"""Formats the results of `status`, `cluster get`, `ring` and `explain`. See docs/cli.md."""
+"""Formats the results of `status`, `cluster get`, `ring` and `explain`. See docs/reference/cli.md."""
 
 import re
 from collections.abc import Callable, Iterator, Mapping

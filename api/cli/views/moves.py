@@ -1,4 +1,4 @@
-"""Formats running moves, and the events between two statuses of the cluster. See docs/cli.md."""
+"""Formats running moves, and the events between two statuses of the cluster. See docs/reference/cli.md."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple

@@ -1,4 +1,4 @@
-"""Formats records and lists of them. See docs/cli.md."""
+"""Formats records and lists of them. See docs/reference/cli.md."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict

@@ -1,4 +1,4 @@
-"""Reads, mutations, queries and watches of records. See docs/client.md."""
+"""Reads, mutations, queries and watches of records. See docs/reference/python.md."""
 
 import asyncio
 import random

@@ -1,4 +1,4 @@
-"""The methods that have moved to `client.admin`. See docs/deprecated.md."""
+"""The methods that have moved to `client.admin`. See docs/reference/deprecated.md."""
 
 from ...deprecated import moved_to_admin
 from .admin import AsyncAdmin

@@ -1,4 +1,4 @@
-"""Namespaces and codecs. See docs/guide/namespaces-and-codecs.md."""
+"""Namespaces and codecs. See docs/guide/recipes.md."""
 
 from collections.abc import Callable, Iterable
 from copy import deepcopy

@@ -1,5 +1,5 @@
 # Written by `make client` from _async/base_client.py: change that module instead.
-"""Reads, mutations, queries and watches of records. See docs/client.md."""
+"""Reads, mutations, queries and watches of records. See docs/reference/python.md."""
 
 import random
 import time

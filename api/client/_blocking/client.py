@@ -17,9 +17,9 @@ class Client(BaseClient, OldAdminMethods):
     """A client for programs with threads. Threads can share one client, and should keep it while they run.
 
     `endpoints` are the gRPC addresses (host:port) of two or more nodes. The client learns the others from the cluster.
-    Without them, environment variables and the user's configuration file say how to connect; see docs/client.md.
-    It connects at the first call. Each call returns a result or raises an error of `ringhold.api.errors` within
-    `timeout`, in seconds or as a timedelta.
+    Without them, environment variables and the user's configuration file say how to connect; see
+    docs/reference/python.md. It connects at the first call. Each call returns a result or raises an error of
+    `ringhold.api.errors` within `timeout`, in seconds or as a timedelta.
 
     Keys and values are bytes, or str, which is encoded as UTF-8. Index values are bytes, str, numbers,
     bools, dates, datetimes or UUIDs. Results are always bytes; `Match.decoded_index_value` is the value itself.

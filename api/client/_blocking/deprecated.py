@@ -1,5 +1,5 @@
 # Written by `make client` from _async/deprecated.py: change that module instead.
-"""The methods that have moved to `client.admin`. See docs/deprecated.md."""
+"""The methods that have moved to `client.admin`. See docs/reference/deprecated.md."""
 
 from ...deprecated import moved_to_admin
 from .admin import Admin

@@ -1,4 +1,7 @@
-"""Lets the blocking client yield to other greenlets in a process that gevent has patched. See docs/client.md."""
+"""Lets the blocking client yield to other greenlets in a process that gevent has patched.
+
+See docs/reference/python.md.
+"""
 
 import sys
 from collections.abc import Callable

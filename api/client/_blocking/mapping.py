@@ -1,4 +1,4 @@
-"""A view as a dictionary. See docs/guide/namespaces-and-codecs.md."""
+"""A view as a dictionary. See docs/guide/recipes.md."""
 
 from collections.abc import ItemsView, Iterator, MutableMapping, ValuesView
 from typing import Any

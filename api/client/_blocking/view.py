@@ -1,5 +1,5 @@
 # Written by `make client` from _async/view.py: change that module instead.
-"""Namespaces and codecs. See docs/guide/namespaces-and-codecs.md."""
+"""Namespaces and codecs. See docs/guide/recipes.md."""
 
 from collections.abc import Callable, Iterable
 from copy import deepcopy

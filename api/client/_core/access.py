@@ -1,6 +1,6 @@
 """Users, roles and tokens in the client: making tokens, and the results of `list_access`, `change_access` and `whoami`.
 
-See docs/guide/access.md.
+See docs/operate/security.md.
 """
 
 import secrets

@@ -1,7 +1,8 @@
 """State machines for the calls of a client: events in, effects out, no I/O.
 
 A call sends its request to the best endpoint, with an attempt timeout that is shorter than its deadline. After a
-failure its `RetryState` decides whether it tries again. The clients carry out the effects. See docs/client.md.
+failure its `RetryState` decides whether it tries again. The clients carry out the effects. See
+docs/reference/python.md.
 """
 
 import random

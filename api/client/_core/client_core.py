@@ -1,6 +1,6 @@
 """The part of a client that does no I/O: it holds what the calls share, and makes a `Call` of each request.
 
-`Client` and `AsyncClient` run the calls, and so does the simulator. See docs/client.md.
+`Client` and `AsyncClient` run the calls, and so does the simulator. See docs/reference/python.md.
 """
 
 import random

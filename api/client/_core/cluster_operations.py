@@ -61,7 +61,7 @@ class AddNodes:
 class RaiseFeatureLevel:
     """Raises the feature level to the highest one that all nodes support. It is the only operation of its change.
 
-    Afterwards no node can go back to a release without that level. See docs/upgrade.md.
+    Afterwards no node can go back to a release without that level. See docs/operate/upgrade.md.
     """
 
 

@@ -8,7 +8,7 @@ ones are collected and sent together in a Batch. Sharing must not change the res
 * a Batch has at most one mutation of each key, and of each request_id;
 * an operation is sent again alone if an error concerns the Batch as a whole.
 
-See docs/client.md.
+See docs/reference/python.md.
 """
 
 from collections import deque

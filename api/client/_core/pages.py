@@ -5,7 +5,7 @@
 
 A node's token only points to the start of a page, but a program may stop within one. Then the position is that of the
 first result that it has not got. The page is fetched again, and what lies before the position is left out. A count of
-results would not do: records may have come or gone since. See docs/guide/queries-and-ranges.md.
+results would not do: records may have come or gone since. See docs/guide/queries.md.
 """
 
 from copy import copy

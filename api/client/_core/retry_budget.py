@@ -1,4 +1,4 @@
-"""Limits what a client adds to an overload by retrying (P13). No I/O. See docs/protocols/overload.md.
+"""Limits what a client adds to an overload by retrying (P13). No I/O. See docs/internals/network.md.
 
 Only retries after OVERLOADED count, so the loss of a node uses up nothing. A burst, or a fixed number of callers, is
 waited out: their retries are paced by the answers. A load that keeps growing can't be, so its refusals are final,

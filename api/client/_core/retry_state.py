@@ -1,7 +1,7 @@
 """Decides after each failed attempt whether a request is retried, and with which error it ends.
 
 Once an attempt at a mutation may have reached a leader, only an outcome from the group's log is final: later refusals
-do not prove that the first attempt was not applied. See docs/protocols/errors.md.
+do not prove that the first attempt was not applied. See docs/reference/grpc.md.
 """
 
 from typing import Protocol

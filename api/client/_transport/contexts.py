@@ -1,6 +1,6 @@
 """Where a client finds its cluster if the program does not say: environment variables, then the file with contexts.
 
-The command line uses the same file. See docs/client.md.
+The command line uses the same file. See docs/reference/python.md.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""Takes the clients of a process through its forks. See docs/client.md.
+"""Takes the clients of a process through its forks. See docs/reference/python.md.
 
 gRPC survives a fork only if no thread is inside it. So a fork waits until the attempts of all clients have ended or
 are cancelled, and new ones wait. The child has copies of its parent's channels, but not the threads that serve

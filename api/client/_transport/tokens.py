@@ -1,4 +1,4 @@
-"""Tokens that change while a client runs: those of a function, or of a file. See docs/client.md."""
+"""Tokens that change while a client runs: those of a function, or of a file. See docs/reference/python.md."""
 
 from collections.abc import Callable
 from dataclasses import replace

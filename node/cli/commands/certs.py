@@ -1,4 +1,4 @@
-"""`certs`: creates the certificates for TLS. See docs/guide/tls.md."""
+"""`certs`: creates the certificates for TLS. See docs/operate/security.md."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,4 +1,7 @@
-"""`recover`: turns the surviving nodes into a working cluster after a quorum is lost. See docs/operations.md."""
+"""`recover`: turns the surviving nodes into a working cluster after a quorum is lost.
+
+See docs/operate/lost-quorum.md.
+"""
 
 import sys
 from pathlib import Path

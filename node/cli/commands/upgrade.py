@@ -1,4 +1,4 @@
-"""`upgrade`: converts the data directories of a stopped cluster from storage format 1. See docs/upgrade-format-1.md."""
+"""`upgrade`: converts the data directories of a stopped cluster from storage format 1. See docs/operate/upgrade.md."""
 
 from pathlib import Path
 from typing import Annotated

@@ -2,7 +2,7 @@
 
 All users share the indexes. So that the entries of other keys neither fail a query nor show through it, nodes skip them
 before they test or count anything, and the gateway asks again until the page is what it would be without them. Only if
-that takes too long, the page ends early. See docs/guide/access.md.
+that takes too long, the page ends early. See docs/operate/security.md.
 """
 
 from collections.abc import Awaitable, Callable, Sequence

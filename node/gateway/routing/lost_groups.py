@@ -1,6 +1,6 @@
 """Finds out during a request whether a group has no healthy replica left, so that the request need not wait.
 
-docs/protocols/errors.md describes the error that the client receives.
+docs/reference/errors.md describes the error that the client receives.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""Serves streams of watches. See docs/decisions/0050-watchers-read-a-replicated-history.md.
+"""Serves streams of watches. See docs/internals/reasons.md.
 
 This is the shell of core/turns.py: it waits, asks the leaders, and limits the watches of each caller.
 """

@@ -1,4 +1,4 @@
-"""Decides whether a request of a client is allowed, and writes the audit log. See docs/guide/access.md."""
+"""Decides whether a request of a client is allowed, and writes the audit log. See docs/operate/security.md."""
 
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeAlias

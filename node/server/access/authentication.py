@@ -1,4 +1,4 @@
-"""Finds out which user a request belongs to, by its token or the client's certificate. See docs/guide/access.md."""
+"""Finds out which user a request belongs to, by its token or the client's certificate. See docs/operate/security.md."""
 
 from collections.abc import Callable, Mapping
 from hashlib import sha256

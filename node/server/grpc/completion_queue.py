@@ -2,7 +2,7 @@
 
 It starts operations on the core and returns their events. Three mistakes make the core end or block the process:
 an operation on a queue that was shut down, a port that is added to a destroyed server, and destroying a server whose
-calls are open. `CompletionQueue` rules them out. See docs/decisions/0039-grpc-is-served-from-the-completion-queue.md.
+calls are open. `CompletionQueue` rules them out. See docs/internals/reasons.md.
 Whatever is used here, queue_self_test.py must try.
 """
 

@@ -1,6 +1,6 @@
 """Chooses the gRPC server. The faster one uses a private layer of grpcio, which any release may change.
 
-See docs/decisions/0039-grpc-is-served-from-the-completion-queue.md.
+See docs/internals/reasons.md.
 """
 
 import os

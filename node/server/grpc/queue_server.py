@@ -1,7 +1,7 @@
 """A gRPC server with the interface of `grpc.aio.Server` that takes its calls from grpcio's completion queue.
 
 It costs a third of the CPU time of grpc.aio per call. See
-docs/decisions/0039-grpc-is-served-from-the-completion-queue.md.
+docs/internals/reasons.md.
 """
 
 import asyncio

@@ -183,7 +183,7 @@ async def test_an_accepted_hello_is_the_one_that_was_sent() -> None:
 
 
 STEPS = [[SECRET], [SECRET, OTHER_SECRET], [OTHER_SECRET, SECRET], [OTHER_SECRET]]
-"""The secrets of a node during a rotation (docs/operations.md)."""
+"""The secrets of a node during a rotation (docs/operate/security.md)."""
 
 
 @pytest.mark.parametrize("step", [1, 2, 3])

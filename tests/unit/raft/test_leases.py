@@ -1,4 +1,4 @@
-"""Support and leases: no other leader is elected during a lease (docs/protocols/consensus.md)."""
+"""Support and leases: no other leader is elected during a lease (docs/internals/consensus.md)."""
 
 import pytest
 from support.raft_replica import Harness, harness, initial_configuration

@@ -1,4 +1,4 @@
-"""Lost replicas and their replacement (docs/protocols/consensus.md, "Lost replicas")."""
+"""Lost replicas and their replacement (docs/internals/consensus.md, "Lost replicas")."""
 
 from support.raft_replica import FIVE, THREE, Harness, entry, harness, initial_configuration
 
