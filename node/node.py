@@ -331,18 +331,19 @@ class RunningNode:
     async def _wait_for_leaders(self) -> None:
         """Return when each group of this node has a leader and its rules are current, or after `LEADER_WAIT_S_MAX`."""
         give_up_at = self._clock.now() + LEADER_WAIT_S_MAX * self.settings.timeout_factor
-        while (
-            leaderless := [group for group in self.groups.group_ids if not self._has_leader(group)]
-        ) or not self.topology_contact.are_rules_current():
+        groups = self.groups
+        while True:
+            leaderless = sum(
+                not groups.has_read_lease(group) if groups.is_leader(group) else groups.leader_hint(group)[0] is None
+                for group in groups.group_ids
+            )
+            if not leaderless and self.topology_contact.are_rules_current():
+                return
             if self._clock.now() >= give_up_at:
                 if leaderless:
-                    self._log("groups_without_leader", groups=len(leaderless))
+                    self._log("groups_without_leader", groups=leaderless)
                 return
             await self._clock.sleep(0.005)
-
-    def _has_leader(self, group: int) -> bool:
-        groups = self.groups
-        return groups.has_read_lease(group) if groups.is_leader(group) else groups.leader_hint(group)[0] is not None
 
     def _handle_event(self, event: NodeEvent) -> None:  # noqa: C901 - one case for each event
         """Tell the other packages what they need to know of an event."""

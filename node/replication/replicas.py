@@ -338,7 +338,10 @@ class ReplicaSet:
             return None
         check_numbers(message)
         if record.status != GONE:
-            check_replacement(self.replicas[group], replica_id)
+            replica = self.replicas[group]
+            known_ids = [each.replica_ids.get(replica.node_id) for each in replica.configurations.all]
+            if replica_id <= replica.commit_index and replica_id not in known_ids:  # it has committed that entry
+                raise InvalidMessage(f"a snapshot is offered to replica {replica_id}, which that entry has not added")
             self.destroy_replica(group, f"it is replaced by replica {replica_id}")
         return self._create_replica(group, replica_id)
 
@@ -373,13 +376,6 @@ class ReplicaSet:
             for group in list(self._deleting):
                 await delete_ranges(self._engine, [keyspace.kind_range(kind, group) for kind in DELETED_KINDS])
                 del self._deleting[group]
-
-
-def check_replacement(replica: Replica[PendingCommand], replica_id: int) -> None:
-    """Raises InvalidMessage if the replica has committed the entry `replica_id`, and that has not replaced it."""
-    known_ids = [each.replica_ids.get(replica.node_id) for each in replica.configurations.all]
-    if replica_id <= replica.commit_index and replica_id not in known_ids:
-        raise InvalidMessage(f"a snapshot is offered to replica {replica_id}, which that entry has not added")
 
 
 def position_of(replica: Replica[PendingCommand]) -> GroupState:

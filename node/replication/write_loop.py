@@ -28,13 +28,12 @@ from typing import Protocol
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ..raft.configuration import Configuration
-from ..raft.messages import Outbound
 from ..raft.replica import Replica
 from ..raft.states import Ready, Writes
 from ..runtime.batching import coalesce
 from ..runtime.clock import Clock
 from ..storage.engine import Engine, WriteBatch
-from .applier import AppliedEntry, Applier, EntryToApply, Failure
+from .applier import AppliedEntry, Applier, EntryToApply
 from .events import ApplyingFailed, ConfigurationApplied, LeaderChanged, SnapshotOffered, WriteLoopEvent
 from .pending import Applied, CommandAdmission, LeadershipLost, NotLeader, PendingCommand
 from .raft_storage import put_writes
@@ -226,9 +225,16 @@ class WriteLoop:
         if applied:
             self.has_applied.set()
         for group, failure, pending in failed:
-            self._fail_group(group, failure, pending)
+            for command in pending:  # it is committed, so other replicas apply it: the outcome is unknown here
+                self._admission.complete(command, LeadershipLost("the leader can't apply its log"))
+            if failure is not None and group in self._replicas:
+                self.publish(ApplyingFailed(group, failure.reason, is_damage=failure.is_damage))
         if self._sync_task is None and (stored or self._next_sync_callbacks):
-            self._start_sync(stored)
+            self._syncing = stored
+            self._sync_callbacks, self._next_sync_callbacks = self._next_sync_callbacks, []
+            self._sync_started_at = self._clock.now()
+            self._sync_task = asyncio.get_running_loop().create_task(self._engine.sync())
+            self._sync_task.add_done_callback(lambda _: self._wake.set())
 
     def _stage_writes(
         self, replicas: Sequence[Replica[PendingCommand]], batch: WriteBatch
@@ -276,24 +282,7 @@ class WriteLoop:
                 configuration = Configuration.decode(entry.content.configuration)
                 self.publish(ConfigurationApplied(each.group, entry.index, configuration))
 
-    def _fail_group(self, group: int, failure: Failure | None, pending: Sequence[PendingCommand]) -> None:
-        """Fail the commands that can't be applied here.
-
-        Their entries are committed, so other replicas apply them: the outcome is unknown here.
-        """
-        for command in pending:
-            self._admission.complete(command, LeadershipLost("the leader can't apply its log"))
-        if failure is not None and group in self._replicas:
-            self.publish(ApplyingFailed(group, failure.reason, is_damage=failure.is_damage))
-
     # The sync
-
-    def _start_sync(self, stored: Sequence[tuple[Replica[PendingCommand], Writes]]) -> None:
-        self._syncing = stored
-        self._sync_callbacks, self._next_sync_callbacks = self._next_sync_callbacks, []
-        self._sync_started_at = self._clock.now()
-        self._sync_task = asyncio.get_running_loop().create_task(self._engine.sync())
-        self._sync_task.add_done_callback(lambda _: self._wake.set())
 
     def _finish_sync(self) -> None:
         """If the running sync has returned, send the messages that had to wait for it.
@@ -330,8 +319,8 @@ class WriteLoop:
         """
         if ready is None:
             return
-        if ready.messages:
-            self._send(ready.messages)
+        for target, message in ready.messages:
+            self._transport.post(target, message)
         if ready.confirmed_reads or ready.rejected_reads:
             self._answer_reads(replica, ready)
         if ready.rejected_commands or ready.unknown_commands:
@@ -342,21 +331,16 @@ class WriteLoop:
             self.publish(LeaderChanged(replica.group, replica.leader, replica.term))
         if ready.must_write:
             self.schedule(replica.group)
-        if ready.unapplied_count:
-            self._schedule_applying(replica, ready.unapplied_count)
+        if ready.unapplied_count >= DEFERRED_ENTRIES_MAX or (ready.unapplied_count and replica.is_leader):
+            self._to_apply[replica.group] = None
+            self._wake.set()
+        elif ready.unapplied_count:  # no caller waits at a follower, so it applies in bulk
+            self._deferred[replica.group] = None
 
     def schedule(self, group: int) -> None:
         """Have the replica of the group store what it has in the next write cycle."""
         self._to_write[group] = None
         self._wake.set()
-
-    def _schedule_applying(self, replica: Replica[PendingCommand], unapplied_count: int) -> None:
-        """Leaders apply committed entries at once, followers in bulk. See `DEFERRED_ENTRIES_MAX`."""
-        if replica.is_leader or unapplied_count >= DEFERRED_ENTRIES_MAX:
-            self._to_apply[replica.group] = None
-            self._wake.set()
-        else:
-            self._deferred[replica.group] = None
 
     def schedule_deferred(self) -> None:
         """Have followers apply their deferred entries in the next write cycle."""
@@ -367,11 +351,7 @@ class WriteLoop:
 
     def send(self, peer_id: str, message: RaftMessage) -> None:
         """Send a message on behalf of a replica that does not exist here."""
-        self._send([Outbound(peer_id, message)])
-
-    def _send(self, outbound: Iterable[Outbound]) -> None:
-        for target, message in outbound:
-            self._transport.post(target, message)
+        self._transport.post(peer_id, message)
 
     def _answer_reads(self, replica: Replica[PendingCommand], ready: Ready[PendingCommand]) -> None:
         for read in ready.confirmed_reads:

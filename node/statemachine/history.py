@@ -168,10 +168,7 @@ class History:
         """The encoded changes, in order; none if the first one is compacted. Raises Damaged."""
         if revision >= self.compacted:
             for each in range(revision + 1, self._state.revision + 1):
-                yield payload_of(*engine.get_many([history_key(self._group, each)]))  # `get` would fill the cache
-
-
-def payload_of(stored: bytes | None) -> bytes:
-    if stored is None:
-        raise Damaged("a change is missing in the history")
-    return verify_checksum(stored)
+                (stored,) = engine.get_many([history_key(self._group, each)])  # `get` would fill the cache
+                if stored is None:
+                    raise Damaged("a change is missing in the history")
+                yield verify_checksum(stored)

@@ -189,7 +189,9 @@ class RecordStateMachine:
             return progress.operations == len(operations)
         kind, key, rest = operations[0]
         if kind == TRANSACT:
-            is_refused = command.owner is not None and self._names_too_much(operations[1:], staged)
+            sizes = accumulate(len(self._row(named, staged)) for _, named, _ in operations[1:])
+            # Only commands with an owner have the limit: replicas below feature level 2 do not know it.
+            is_refused = command.owner is not None and any(size > NAMED_BYTES_MAX for size in sizes)
             progress.effects = NAMES_TOO_MUCH if is_refused else self._transact(operations, staged)
         elif kind == DELETE_RANGE:
             progress.effects = self._delete_range(Bounds(key, rest), staged)
@@ -232,10 +234,6 @@ class RecordStateMachine:
                 size += len(stored)
             start = rows[-1][0] + b"\x00"
         return effects
-
-    def _names_too_much(self, operations: Sequence[Operation], staged: StagedBatch) -> bool:
-        sizes = (len(self._row(key, staged)) for _, key, _ in operations)
-        return any(size > NAMED_BYTES_MAX for size in accumulate(sizes))
 
     def _transact(self, operations: Sequence[Operation], staged: StagedBatch) -> bytes:
         """Apply one branch of a transaction, or nothing if one of its operations is refused. Returns the effects."""
