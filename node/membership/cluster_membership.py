@@ -19,7 +19,7 @@ from ..storage.sequenced import EngineProgress
 from .bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE, Bootstrap
 from .disk_reports import GossipedPositions, decode_report
 from .feature_levels import PIN_ROUTE, FeatureLevels, PinLevel
-from .gossip_refusal_log import RefusalLog
+from .gossip_refusal_log import GossipRefusalLog
 from .identity import own_member
 from .identity_conflict import conflict_with_member, conflict_with_reported_position
 from .topology_follower import TopologyFollower
@@ -45,7 +45,7 @@ class ClusterMembership:
         self._own = own = ProcessIncarnation(settings.generation, nonce, progress.opened)
         self._starts = starts = load_starts(engine)
         self.reported_positions = reported = ReportedPositions(engine)
-        self.refusal_log = RefusalLog(warn=context.warn, clock=clock)
+        self.refusal_log = GossipRefusalLog(warn=context.warn, clock=clock)
         self._known_members = KnownMembers(engine, context.supervisor)
         membership = Membership(
             local=own_member(settings, own, store),

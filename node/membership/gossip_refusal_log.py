@@ -8,7 +8,7 @@ REASON_LENGTH_MAX = 300
 """Characters of a reason that are logged. The other machine may have determined a part of its text."""
 
 
-class RefusalLog:
+class GossipRefusalLog:
     """Repetitions are limited by `LogRateLimit`, so that no other machine can fill the disk."""
 
     def __init__(self, *, warn: EventLog, clock: Clock) -> None:

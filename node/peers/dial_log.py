@@ -6,7 +6,7 @@ from operator import itemgetter
 
 from ..runtime.events import EventLog
 from ..runtime.log_limit import LogRateLimit
-from .faulty_peers import ERROR_LENGTH_MAX, Refusals
+from .faulty_peers import ERROR_LENGTH_MAX, FaultyPeers
 from .transport import Unreachable
 
 WARN_AFTER_S = 3.0
@@ -34,7 +34,7 @@ class DialLog:
         self._is_ready = is_ready
         self._limit = LogRateLimit()
         self._peers: dict[str, FailedConnections] = {}
-        self.refusals = Refusals(warn=warn, name_of=name_of)
+        self.refusals = FaultyPeers(warn=warn, name_of=name_of)
 
     def record_failure(self, peer_id: str, kind: str, address: str, error: str, now: float) -> None:
         """A connection of this kind could not be opened, or has failed."""

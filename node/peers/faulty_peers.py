@@ -29,7 +29,7 @@ class Refusal:
     count: int
 
 
-class Refusals:
+class FaultyPeers:
     """The peers that have sent invalid messages. `name_of` returns the name of a node, given its id."""
 
     def __init__(self, *, warn: EventLog, name_of: Callable[[str], str]) -> None:

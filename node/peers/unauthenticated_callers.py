@@ -10,7 +10,7 @@ from ..runtime.log_limit import LogRateLimit
 GRPC_ADDRESS = re.compile(r"ipv[46]:(.*):\d+")
 
 
-class RefusedCallers:
+class UnauthenticatedCallers:
     """Receives each refusal. The events of one machine are limited by `LogRateLimit`."""
 
     def __init__(self, *, warn: EventLog, clock: Clock) -> None:

@@ -12,7 +12,7 @@ from ..datadir.folder import DataFolder
 from ..datadir.verification import write_damage_note
 from ..logs import event_log, get_logger
 from ..membership.identity_conflict import GenerationTooLow
-from ..peers.unauthenticated_callers import RefusedCallers
+from ..peers.unauthenticated_callers import UnauthenticatedCallers
 from ..runtime.clock import BootClock
 from ..runtime.garbage_collector import freeze_existing_objects
 from ..server.grpc.standard_services import add_standard_services
@@ -97,7 +97,7 @@ async def run_once(config: NodeConfig, signals: StopSignals, above_generation: i
         cluster_secrets = open_cluster_secrets(config)
         opened = open_storage(folder, config, above_generation, tls, stack)
         guard = ClusterGuard(config.cluster, opened.identity.cluster_id)
-        refused_callers = RefusedCallers(warn=event_log(get_logger("node").warning), clock=BootClock())
+        refused_callers = UnauthenticatedCallers(warn=event_log(get_logger("node").warning), clock=BootClock())
         checks = ClusterChecks(guard, cluster_secrets, refused_callers, tls)
         exchange = HttpGossipTransport(
             guard=guard, sender=RequestSender(cluster_secrets), tls=tls.http_to_cluster() if tls else None

@@ -17,10 +17,10 @@ from ...gossip.core.wire import ROUTES
 from ...gossip.http import PATH_PREFIX, ClusterGuard, routes
 from ..membership.bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE
 from ..membership.feature_levels import PIN_ROUTE
-from ..membership.gossip_refusal_log import RefusalLog
+from ..membership.gossip_refusal_log import GossipRefusalLog
 from ..node import RunningNode
 from ..peers.raft_websocket import RAFT_PATH, RaftWebSocket, raft_route
-from ..peers.unauthenticated_callers import RefusedCallers
+from ..peers.unauthenticated_callers import UnauthenticatedCallers
 from ..runtime.clock import LoopClock
 from ..tls.credentials import uris_in
 from ..tls.node_tls import NodeTls
@@ -44,7 +44,7 @@ class ClusterChecks:
 
     guard: ClusterGuard
     secrets: ClusterSecrets
-    refused_callers: RefusedCallers
+    refused_callers: UnauthenticatedCallers
     tls: NodeTls | None = None
 
 
@@ -74,10 +74,10 @@ def application(
     return app
 
 
-def log_refusals(refusal_log: RefusalLog) -> Middleware:
+def log_refusals(refusal_log: GossipRefusalLog) -> Middleware:
     """Log gossip requests that are answered with an error, and who has sent them.
 
-    `RefusedCallers` logs those that are not authenticated.
+    `UnauthenticatedCallers` logs those that are not authenticated.
     """
 
     @web.middleware

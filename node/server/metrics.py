@@ -15,7 +15,7 @@ from prometheus_client.registry import Collector
 
 from ..memory_budget import resident_bytes
 from ..node import RunningNode
-from ..peers.unauthenticated_callers import RefusedCallers
+from ..peers.unauthenticated_callers import UnauthenticatedCallers
 from ..runtime.clock import Clock
 from ..runtime.event_loop import idle_s
 from ..storage.engine import Engine
@@ -37,7 +37,7 @@ class NodeCollector(Collector):
         engine: Engine,
         calls: CallCounters,
         admission: Admission,
-        refused_callers: RefusedCallers,
+        refused_callers: UnauthenticatedCallers,
         rate_limited: Mapping[tuple[str, str], int],
         clock: Clock,
     ) -> None:

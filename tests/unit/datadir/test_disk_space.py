@@ -33,7 +33,7 @@ from ringhold.node.datadir.disk_space import (
     reserve_in_bytes,
 )
 from ringhold.node.node import RunningNode
-from ringhold.node.peers.unauthenticated_callers import RefusedCallers
+from ringhold.node.peers.unauthenticated_callers import UnauthenticatedCallers
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.event_loop import idle_s
 from ringhold.node.server.admission import Admission
@@ -156,7 +156,7 @@ def metrics_of(machine: Machine) -> str:
                 rate_limited={},
                 calls=CallCounters(UnreadAnswers(1)),
                 admission=Admission(bytes_max=1, clock=machine.node._clock, idle_s=idle_s),
-                refused_callers=RefusedCallers(warn=ignore_log, clock=machine.node._clock),
+                refused_callers=UnauthenticatedCallers(warn=ignore_log, clock=machine.node._clock),
                 clock=machine.node._clock,
             )
         )

@@ -24,7 +24,7 @@ from ringhold.gossip.cluster_secrets import NotAuthenticated
 from ringhold.node.peers.authentication import CHALLENGE_BYTES, HELLO_BYTES_MAX, PROOF_BYTES
 from ringhold.node.peers.peer_methods import PeerMethod, call_peer
 from ringhold.node.peers.raft_websocket import OPENING_BYTES_MAX, RAFT_PATH
-from ringhold.node.peers.unauthenticated_callers import RefusedCallers
+from ringhold.node.peers.unauthenticated_callers import UnauthenticatedCallers
 from ringhold.node.runtime.clock import BootClock
 
 A_TO_B = Hello(cluster_id="c1", node_id="a", target_node_id="b", generation=1, nonce=7)
@@ -213,7 +213,7 @@ def test_refusals_are_counted_and_logged_at_a_limited_rate() -> None:
     def warn(event: str, /, **figures: object) -> None:
         logged.append({"event": event, **figures})
 
-    callers = RefusedCallers(warn=warn, clock=BootClock())
+    callers = UnauthenticatedCallers(warn=warn, clock=BootClock())
     for port in range(1_000):
         callers.record(f"ipv4:10.0.0.1:{port}", "why")
     callers.record("10.0.0.2", "why")
