@@ -69,7 +69,7 @@ class Writer:
         if leader is None:
             return
         key = b"key:%d" % len(self.proposals)
-        proposal = propose(self._nodes[leader].groups, GROUP, set_of(key, key, [("key", key)]), request_id=key)
+        proposal = propose(self._nodes[leader].replication, GROUP, set_of(key, key, [("key", key)]), request_id=key)
         self.proposals[key] = asyncio.ensure_future(proposal)
 
     @property
@@ -124,7 +124,7 @@ async def test_two_of_three_survivors_wait_for_the_one_with_the_newest_log() -> 
     async with groups_cluster(GROUP, node_ids=NODES) as nodes:
         for node_id in ("n4", "n5"):
             nodes.network.cut(node_id, ["n1", "n2", "n3"])
-        await propose(nodes["n1"].groups, GROUP, set_of(b"k", b"v", []), request_id=b"k")
+        await propose(nodes["n1"].replication, GROUP, set_of(b"k", b"v", []), request_id=b"k")
         for node_id in NODES:
             nodes.crash(node_id)
         nodes.network.heal()
@@ -147,7 +147,7 @@ def all_applied(nodes: GroupsCluster) -> bool:
 async def check_writes(nodes: GroupsCluster) -> None:
     leader = nodes.leader_of(GROUP)
     assert leader is not None
-    await propose(nodes[leader].groups, GROUP, set_of(b"new", b"new", []), request_id=b"new")
+    await propose(nodes[leader].replication, GROUP, set_of(b"new", b"new", []), request_id=b"new")
     await eventually(lambda: all(b"new" in rows_of(node.engine, GROUP) for node in nodes.nodes.values()))
 
 
