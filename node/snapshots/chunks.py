@@ -96,6 +96,8 @@ def group_state_of(chunk: SnapshotChunk) -> GroupState:
         raise InvalidChunk(f"the state of the group in the chunk: {error}") from error
     if any(getattr(state, name) >= NUMBER_MAX for name in STATE_NUMBERS):
         raise InvalidChunk("a number in the state of the group is not below 2^62")
+    if state.configuration_index > state.applied_index:  # a later truncation would leave the replica without members
+        raise InvalidChunk("the configuration in the state of the group is from an entry that is not applied")
     return state
 
 

@@ -198,7 +198,8 @@ def test_an_empty_chunk_is_rejected() -> None:
 def test_a_damaged_state_is_rejected() -> None:
     """The receiver verifies the checksum of the state, and whether a group can have it."""
     without_members, full = GroupState(), GroupState(revision=2**62, configuration=MEMBERS)
-    payloads = (b"\xff", without_members.SerializeToString(), full.SerializeToString())
+    ahead = GroupState(applied_index=9, configuration_index=10, configuration=MEMBERS)
+    payloads = (b"\xff", *(each.SerializeToString() for each in (without_members, full, ahead)))
     for state in (STATE[:-1] + b"?", *map(add_checksum, payloads)):
         with pytest.raises(InvalidChunk):
             group_state_of(make_chunk(7, [], 0, state=state, is_last=True))
