@@ -77,7 +77,7 @@ help: ## This list.
 	$(call build_wheel,$*)
 	sed -n 's/^    \([a-z-]*\)>=/\1==/p' setup.cfg >build/lowest.txt
 	.venv/$*/bin/python -m pip install -q --no-compile $(call constraint,$*) $(GROUPS_$*) \
-		"$$(echo build/wheel/$*/*.whl)[$(EXTRAS_$*)]"
+		"$$(echo build/wheel/$*/*.whl)$(EXTRAS_$*:%=[%])"
 	touch $@
 
 .PHONY: installed
