@@ -11,7 +11,7 @@ from simulation.machines import PARTITIONS
 from simulation.simulator import Simulator, run_scenario
 from simulation.workload import WorkloadSettings
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage, Reply
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import MembershipReply, RaftMessage
 from ringhold.gossip.core.member import MemberUpdate
 from ringhold.node.node import LEADER_WAIT_S_MAX, RunningNode
 from ringhold.node.raft.messages import SNAPSHOT_OFFER
@@ -88,9 +88,10 @@ async def report_removal(simulator: Simulator) -> None:
     assert faulty.node is not None
     assert healthy.node is not None
     assert healthy.process is not None
-    wrong = Reply(membership={"is_removed": True})
-    faulty.node.rebalancing.placements.answer = lambda request: wrong  # type: ignore[method-assign]
+    wrong, asked = MembershipReply(is_removed=True), []
+    faulty.node.rebalancing.placements.check_membership = lambda request: asked.append(request) or wrong
     await healthy.process.run(asyncio.ensure_future, healthy.node.rebalancing.replica_gc._query_membership(1))
+    assert asked
     assert healthy.node.groups.has_replica(1)
     await simulator.read_all()
 
