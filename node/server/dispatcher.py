@@ -199,7 +199,7 @@ class Dispatcher:
                 yield WatchCall(stream=stream, parse=parse, authorize=authorize, unread=unread, caller=sharer)
             self.counters.count(method.name, "OK")
         except Exception as error:
-            if not caller.has_gone():  # else a read or a write has failed because of that
+            if not sharer or not caller.has_gone():  # else it has begun, and a read or a write has failed for that
                 raise self.count_error(method, error) from None
         finally:
             self.counters.in_flight -= 1

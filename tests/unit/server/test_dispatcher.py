@@ -8,7 +8,8 @@ import pytest
 from support.call_server import call_server, dispatcher_of, plain_caller
 from support.polling import poll_until
 
-from ringhold.api.errors import InvalidRequest, Reason, RingholdError, error_for
+from ringhold.api.errors import InvalidRequest, Overloaded, Reason, RingholdError, error_for
+from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.server.access.caller import Caller
 from ringhold.node.server.methods import KV, METHODS
@@ -92,6 +93,18 @@ async def test_a_token_that_expires_after_the_admission_is_refused(monkeypatch):
     monkeypatch.setattr("ringhold.node.server.access.authentication.time", lambda: 2)
     with pytest.raises(RingholdError, match="has expired"):
         await node.calls.call(SET, REQUEST, caller, None)
+
+
+async def test_a_watch_without_room_is_refused_also_if_its_client_has_gone():
+    """It has no stream that could end quietly."""
+    method, caller = METHODS[f"{KV}/Watch"], plain_caller()
+    calls = dispatcher_of({method: None}, limits=Limits(requests_in_flight_max=1))
+    caller.has_gone = lambda: True
+    release = calls.hold(1, caller)
+    with pytest.raises(Overloaded), calls.watch(method, caller):
+        pytest.fail("the watch has begun")
+    release()
+    assert (calls.counters.in_flight, calls.counters.finished) == (0, {(method.name, "OVERLOADED"): 1})
 
 
 async def test_an_ended_call_does_not_wait_for_the_garbage_collector():
