@@ -3,16 +3,17 @@
 import asyncio
 import gc
 from hashlib import sha256
+from types import SimpleNamespace
 
 import pytest
 from support.call_server import call_server, dispatcher_of, plain_caller
 from support.polling import poll_until
 
-from ringhold.api.errors import InvalidRequest, Overloaded, Reason, RingholdError, error_for
+from ringhold.api.errors import InvalidRequest, Overloaded, RateLimited, Reason, RingholdError, error_for
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.server.access.caller import Caller
-from ringhold.node.server.methods import KV, METHODS
+from ringhold.node.server.methods import AUTH, KV, METHODS, describe_user
 from ringhold.ring.access import AccessRules, DeleteUser, Grant, Right, Role, Token, User
 
 SET, REQUEST = METHODS[f"{KV}/Set"], kv_pb2.SetRequest(key=b"k")
@@ -93,6 +94,18 @@ async def test_a_token_that_expires_after_the_admission_is_refused(monkeypatch):
     monkeypatch.setattr("ringhold.node.server.access.authentication.time", lambda: 2)
     with pytest.raises(RingholdError, match="has expired"):
         await node.calls.call(SET, REQUEST, caller, None)
+
+
+async def test_a_user_at_its_rate_limit_can_still_use_the_exempt_methods():
+    """An administrator must be able to undo a limit."""
+    who = METHODS[f"{AUTH}/WhoAmI"]
+    rules = RULES.changed([Role("writer", (Grant(Right.WRITE),), requests_per_s_max=1)])
+    stopped = SimpleNamespace(now=lambda: 1.0)
+    calls = dispatcher_of({SET: Node().set, who: describe_user}, rules=lambda: rules, clock=stopped)
+    await calls.call(SET, REQUEST, plain_caller("t"), None)
+    with pytest.raises(RateLimited):
+        await calls.call(SET, REQUEST, plain_caller("t"), None)
+    assert (await calls.call(who, who.request_type(), plain_caller("t"), None)).user == "ann"
 
 
 async def test_a_watch_without_room_is_refused_also_if_its_client_has_gone():
