@@ -106,6 +106,8 @@ class RecordStateMachine:
         """Return an encoded outcome (encoding.py) for each command; None after a pause. See `StateMachine`."""
         commands, state = self._commands(index, entry), self.state
         term_before, revision_before = state.applied_term, state.revision
+        # Only an entry without commands can have a configuration. It may pause too, while it shortens the history.
+        members_before = None if commands else (state.configuration_index, state.configuration.SerializeToString())
         advance(state, index, entry)
         if state.HasField("unfinished"):
             self._progress.resume(state, entry)
@@ -126,6 +128,9 @@ class RecordStateMachine:
             self._progress = EntryProgress(0, [])
         else:
             state.applied_index, state.applied_term = index - 1, term_before
+            if members_before is not None:
+                state.configuration_index, configuration = members_before
+                state.configuration.ParseFromString(configuration)
             progress.pause(state, entry)
         stage_state(state, self._group, staged)
         return progress.outcomes if is_finished else None

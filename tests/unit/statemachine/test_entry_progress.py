@@ -10,7 +10,7 @@ from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
 from ringhold.node.gateway.mutations import refusal_of
 from ringhold.node.statemachine import history
-from ringhold.node.statemachine.contract import load_state
+from ringhold.node.statemachine.contract import initial_state, load_state
 from ringhold.node.statemachine.operations import (
     DELETE_RANGE,
     KEEP_HISTORY,
@@ -83,6 +83,25 @@ def test_pauses_change_neither_rows_nor_outcomes(entries, pause_at_bytes):
         rows, outcomes = replay(entries, 2**60)
         assert replay(entries, pause_at_bytes) == (rows, outcomes)
         assert replay(entries, pause_at_bytes, restarts=True)[0] == rows
+
+
+def test_a_paused_entry_does_not_change_the_members(monkeypatch):
+    """A configuration pauses while it shortens the history. A snapshot from then must have the applied one."""
+    old, new = initial_state(["n1"]).configuration, initial_state(["n1", "n2"]).configuration
+    rows, machine = DictEngine(), RecordStateMachine(group=GROUP, state=GroupState(configuration=old))
+    commands = [
+        command_of(encode_operation(KEEP_HISTORY, b""), request_id=b"1", anchor_ms=START_MS),
+        command_of(*[encode_set(b"a", b"1")] * 3, request_id=b"2", anchor_ms=START_MS),
+    ]
+    step(rows, machine, LogEntry(term=1, log_time_ms=START_MS, commands=commands), 2**60)
+    monkeypatch.setattr(history, "HISTORY_BYTES_MAX", 0)
+    entry = LogEntry(term=1, log_time_ms=START_MS, configuration=new)
+    assert step(rows, machine, entry, 1) is None
+    state = load_state(rows, GROUP)
+    assert (state.applied_index, state.configuration_index, state.configuration) == (1, 0, old)
+    assert step(rows, RecordStateMachine(group=GROUP, state=state), entry, 2**60) == []
+    state = load_state(rows, GROUP)
+    assert (state.applied_index, state.configuration_index, state.configuration) == (2, 2, new)
 
 
 def test_another_entry_is_not_continued():
