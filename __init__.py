@@ -3,6 +3,7 @@
 The client's names are loaded on first use, so that `python -m ringhold` pays only for what it runs.
 """
 
+from functools import cache as _cache
 from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
@@ -16,9 +17,13 @@ if TYPE_CHECKING:
     from .api.client.deprecated import *  # noqa: F403
 else:  # a type checker that saw `__getattr__` would accept every name
 
+    @_cache  # the search reads the disk, and a program may write `ringhold.Set` for each record
+    def _is_submodule(name: str) -> bool:
+        return find_spec(f"{__name__}.{name}") is not None
+
     def __getattr__(name: str) -> Any:
         # `from . import node` asks for the attribute before it imports the package, and must not load the client.
-        if name == "__all__" or (name.isidentifier() and name[0] != "_" and not find_spec(f"{__name__}.{name}")):
+        if name == "__all__" or (name.isidentifier() and name[0] != "_" and not _is_submodule(name)):
             errors = import_module(".api.errors", __name__)
             found = vars(errors).get(name)
             if isinstance(found, type) and issubclass(found, errors.RingholdError | errors.Reason):

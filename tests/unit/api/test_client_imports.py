@@ -58,6 +58,13 @@ def test_importing_a_package_of_the_product_does_not_load_the_client() -> None:
     assert "ringhold.api.client" not in loaded_by("from ringhold import ring")
 
 
+def test_a_name_that_was_used_is_not_searched_on_the_disk_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A program may write `ringhold.Set` for each record."""
+    first = ringhold.Set
+    monkeypatch.setattr(ringhold, "find_spec", lambda name: pytest.fail(f"{name} was searched"))
+    assert ringhold.Set is first
+
+
 def test_public_names_have_docstrings() -> None:
     """They are the reference of the manual. A dataclass without one has its signature instead."""
     found = {name: getattr(ringhold, name) for name in ringhold.__all__}
