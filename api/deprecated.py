@@ -9,7 +9,7 @@ import warnings
 from collections.abc import Callable
 from functools import update_wrapper
 from opcode import opname
-from types import ModuleType
+from types import MethodType, ModuleType
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast
 
 Parameters = ParamSpec("Parameters")
@@ -113,9 +113,9 @@ def add_fields(kind: type, **names: str) -> None:
 
 
 def moved_to_admin(
-    method: Callable[Concatenate[Any, Parameters], Result], old: str = ""
+    method: Callable[Concatenate[Any, Parameters], Result], admin_of: Callable[[Any], object], old: str = ""
 ) -> Callable[Concatenate[Any, Parameters], Result]:
-    """The method of a client that warns and calls `method` of `client.admin`. It also accepts `timeout_s`."""
+    """The method of a client that warns and calls `method` of `admin_of(client)`. It also accepts `timeout_s`."""
     from inspect import iscoroutinefunction
 
     new = method.__name__
@@ -125,7 +125,7 @@ def moved_to_admin(
         if "timeout_s" in keywords:
             warnings.warn("timeout_s= is deprecated: use timeout=", DeprecationWarning, stacklevel=3)
             keywords["timeout"] = keywords.pop("timeout_s")
-        return getattr(client.admin, new)
+        return MethodType(method, admin_of(client))
 
     def call(client: Any, /, *arguments: Any, **keywords: Any) -> Any:
         return present(client, keywords)(*arguments, **keywords)

@@ -78,7 +78,7 @@ class AsyncAdmin:
         operations += map(RemoveNode, node_names("remove", remove))
         operations += map(DecommissionNode, node_names("decommission", decommission))
         operations += [] if replication_factor is None else [SetReplicationFactor(replication_factor)]
-        return await self.change(*operations, dry_run=True, timeout=timeout)
+        return await self._run(self._core.change(operations, True, timeout))
 
     async def decommission(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
         """Moves all replicas off a node, then removes it permanently. See `change` for errors."""

@@ -79,7 +79,7 @@ class Admin:
         operations += map(RemoveNode, node_names("remove", remove))
         operations += map(DecommissionNode, node_names("decommission", decommission))
         operations += [] if replication_factor is None else [SetReplicationFactor(replication_factor)]
-        return self.change(*operations, dry_run=True, timeout=timeout)
+        return self._run(self._core.change(operations, True, timeout))
 
     def decommission(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
         """Moves all replicas off a node, then removes it permanently. See `change` for errors."""
