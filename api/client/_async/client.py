@@ -30,7 +30,17 @@ class AsyncClient(AsyncBaseClient, AsyncOldAdminMethods):
     def admin(self) -> AsyncAdmin:
         """The administration of the cluster: its nodes, users, roles and tokens."""
         # Not stored: a reference cycle would keep the connections of a dropped client until a garbage collection.
-        return AsyncAdmin(self._core, self._run)
+        admin: AsyncAdmin = vars(self)["admin"] if "admin" in vars(self) else AsyncAdmin(self._core, self._run)
+        return admin
+
+    @admin.setter
+    def admin(self, replacement: AsyncAdmin) -> None:
+        """For mocks, and for subclasses that have an attribute of this name."""
+        vars(self)["admin"] = replacement
+
+    @admin.deleter
+    def admin(self) -> None:
+        vars(self).pop("admin", None)
 
     def namespace(self, prefix: Text) -> AsyncView[bytes]:
         """Returns a view of the keys with a prefix, which it adds to arguments and removes from results."""

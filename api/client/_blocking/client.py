@@ -32,7 +32,17 @@ class Client(BaseClient, OldAdminMethods):
     def admin(self) -> Admin:
         """The administration of the cluster: its nodes, users, roles and tokens."""
         # Not stored: a reference cycle would keep the connections of a dropped client until a garbage collection.
-        return Admin(self._core, self._run)
+        admin: Admin = vars(self)["admin"] if "admin" in vars(self) else Admin(self._core, self._run)
+        return admin
+
+    @admin.setter
+    def admin(self, replacement: Admin) -> None:
+        """For mocks, and for subclasses that have an attribute of this name."""
+        vars(self)["admin"] = replacement
+
+    @admin.deleter
+    def admin(self) -> None:
+        vars(self).pop("admin", None)
 
     def namespace(self, prefix: Text) -> View[bytes]:
         """Returns a view of the keys with a prefix, which it adds to arguments and removes from results."""

@@ -53,3 +53,24 @@ async def test_short_forms_call_a_mock_of_change_access(kind: Any) -> None:
     await outcome(client.create_token("ada"))
     assert len(seen) == 1
     await outcome(client.close())
+
+
+async def test_a_program_may_have_its_own_attribute_admin(kind: Any) -> None:
+    """The old methods do not depend on it."""
+    client = unconnected(kind)
+    client.admin = False
+    assert client.admin is False
+    with pytest.raises(TimedOut):
+        await outcome(client.status())
+    await outcome(client.close())
+
+
+async def test_admin_can_be_mocked(kind: Any) -> None:
+    """`patch.object` sets the attribute and deletes it. Then the real one is back."""
+    client = unconnected(kind)
+    client.admin = fake = object()
+    assert client.admin is fake
+    del client.admin
+    with pytest.raises(TimedOut):
+        await outcome(client.admin.status())
+    await outcome(client.close())
