@@ -211,7 +211,7 @@ class BaseClient:
         request_id: bytes | None = None,
         anchor: int | None = None,
         timeout: Duration | None = None,
-    ) -> Any:
+    ) -> int | WithPrevious:
         """Creates the record of `key`, or replaces its value and all index entries. Returns the new version.
 
         `indexes` maps the name of an index to one value or to several. With `if_absent`, `if_present` or `if_version`
@@ -251,7 +251,7 @@ class BaseClient:
         request_id: bytes | None = None,
         anchor: int | None = None,
         timeout: Duration | None = None,
-    ) -> Any:
+    ) -> int | WithPrevious:
         """Removes `key`. Returns the version of the removal, or 0 if the key did not exist.
 
         See `set` for the conditions, `return_previous` and InDoubt.
@@ -282,7 +282,7 @@ class BaseClient:
         request_id: bytes | None = None,
         anchor: int | None = None,
         timeout: Duration | None = None,
-    ) -> Any:
+    ) -> int | WithPrevious:
         """Adds `by`, which may be negative, to the number in the record of `key`. Returns the new number.
 
         The value is the number in decimal digits. A key without a record counts from 0, and expires after `ttl`. A

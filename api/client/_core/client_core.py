@@ -26,7 +26,7 @@ from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ...transactions import keys_of_transaction
 from ..operations import Consistency, Mutation, Operation, check_operations, consistency_of, fill_condition
-from ..results import ClusterChange, Record, Resolution, TransactionResult
+from ..results import ClusterChange, Record, Resolution, TransactionResult, WithPrevious
 from . import wire
 from .access import AccessChange, check_token, credentials
 from .calls import (
@@ -76,7 +76,9 @@ class ClientCore:
         request = kv_pb2.GetRequest(key=key, consistency=level)
         return kind(self._context, key, self.call_timeout_s(timeout), request, partial(wire.record_of, key))
 
-    def mutate(self, mutation: Mutation, timeout: Duration | None = None, return_previous: bool = False) -> Call[Any]:
+    def mutate(
+        self, mutation: Mutation, timeout: Duration | None = None, return_previous: bool = False
+    ) -> Call[int | WithPrevious]:
         request: Any = mutation.request_type()
         mutation.fill(request)
         fill_condition(request, mutation.if_absent, mutation.if_present, mutation.if_version)
@@ -84,7 +86,7 @@ class ClientCore:
 
     def mutation_call(
         self, request: Any, request_id: bytes | None, anchor: int | None, timeout: Duration | None, with_previous: bool
-    ) -> Call[Any]:
+    ) -> Call[int | WithPrevious]:
         """Its result is a version or a number, or a `WithPrevious`."""
         kind: type[MutationCall[Any]] = MutationCall
         parse: Callable[[Any], Any] = wire.version_or_number
