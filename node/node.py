@@ -329,15 +329,17 @@ class RunningNode:
         self._log("node_ready", grpc=self.settings.node.grpc_address, http=self.settings.node.http_address)
 
     async def _wait_for_leaders(self) -> None:
-        """Return when each group of this node has a leader and its rules are current, or after `LEADER_WAIT_S_MAX`."""
+        """Return when this node has peers, current rules and a leader in each group, or after `LEADER_WAIT_S_MAX`."""
         give_up_at = self._clock.now() + LEADER_WAIT_S_MAX * self.settings.timeout_factor
-        groups = self.groups
+        groups, liveness = self.groups, self.replication.liveness
         while True:
             leaderless = sum(
                 not groups.has_read_lease(group) if groups.is_leader(group) else groups.leader_hint(group)[0] is None
                 for group in groups.group_ids
             )
-            if not leaderless and self.topology_contact.are_rules_current():
+            # A Raft message can name a leader before the first heartbeat arrives. Until then requests get NO_PEERS.
+            is_connected = liveness.has_contact(self._clock.now()) and not liveness.is_isolated
+            if not leaderless and is_connected and self.topology_contact.are_rules_current():
                 return
             if self._clock.now() >= give_up_at:
                 if leaderless:

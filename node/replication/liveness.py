@@ -54,6 +54,10 @@ class Liveness:
             return self.is_peer_alive(peer_id)
         return self._support.is_alive(peer_id, now)
 
+    def has_contact(self, now: float) -> bool:
+        """Whether the heartbeats of a peer arrive, or there is no peer."""
+        return not self._peers or any(self._hears(peer, now) for peer in self._peers)
+
     @property
     def is_isolated(self) -> bool:
         """Whether this node has no connection to any other node, so that no request that needs one can succeed.
@@ -72,8 +76,7 @@ class Liveness:
         """Send a heartbeat to each peer in regular intervals, until cancelled."""
         while True:
             now = self._clock.now()
-            has_peers = not self._peers or any(self._hears(peer, now) for peer in self._peers)
-            self._rounds_without_peers = 0 if has_peers else self._rounds_without_peers + 1
+            self._rounds_without_peers = 0 if self.has_contact(now) else self._rounds_without_peers + 1
             refuses = self._transfers.refuses_leadership
             for peer in self._peers:
                 heartbeat = self._heartbeats.make_heartbeat(peer, now, refuses_leadership=refuses)

@@ -13,6 +13,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import count
 from pathlib import Path
 from random import Random
@@ -24,7 +25,7 @@ from support.history_checks import index_difference, log_tails, lost_writes, vio
 from support.load import INDEX, INDEX_MATCHES_MAX, KEYS, running_load
 from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
 
-from ringhold import Client, RingholdError, Set
+from ringhold import Client, Incomplete, RingholdError, Set, Unavailable
 
 NODES = 3
 OPERATIONS_BEFORE_MAX = 40
@@ -126,6 +127,8 @@ class Rounds:
             self._kill_while_it_starts(self._rng.choice(victims))
         for node in self._nodes:
             node.wait_until_ready()
+        for node in self._nodes:  # a node that stayed ready, or has just started, may not have found the others yet
+            wait_until(partial(reaches_all_leaders, node), f"{node.name} reaches all leaders")
 
     def _kill_while_it_starts(self, node: NodeProcess) -> None:
         said = len(node.output)
@@ -180,6 +183,15 @@ class Rounds:
                 for number in sorted(numbers)
                 for match in client.find(ONCE_INDEX, b"%d" % int(number), with_records=False)
             }
+
+
+def reaches_all_leaders(node: NodeProcess) -> bool:
+    with gateway_client(node.grpc) as gateway:
+        try:
+            gateway.query_all("unused", 0)
+        except (Incomplete, Unavailable):
+            return False
+    return True
 
 
 def durability(folder: Path, engine: str, rounds: int, seed: int) -> Tally:
