@@ -16,6 +16,7 @@ def test_a_node_is_not_ready_before_the_first_heartbeat() -> None:
         for other in others:
             network.block(other.name, late.name, Channel.HEARTBEATS)
         late.boot()
+        late.node.groups.leader_hint = lambda group: (others[0].node_id, 1)
         await cluster.wait_until(lambda: late.node.replication.liveness.is_isolated)
         assert not late.is_ready
         network.heal_all()
