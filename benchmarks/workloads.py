@@ -32,7 +32,8 @@ Place = TypeVar("Place")
 
 KEYS_PER_NODE = 7
 BATCH_KEYS = 100
-BATCHES_IN_FLIGHT = 12
+BATCHES_IN_FLIGHT = 6
+"""With twice as many of 1,000 keys, a node rejects some as OVERLOADED, which makes the run invalid."""
 PAGE_LIMIT = 100
 IMPORT_BATCH = 500
 IMPORTS_IN_FLIGHT = 4
