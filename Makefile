@@ -205,7 +205,7 @@ bench: .venv/bench/ready ## All tables of the benchmarks; or what BENCH says (ma
 	.venv/bench/bin/python -m benchmarks $(BENCH)
 
 .PHONY: performance
-performance: .venv/bench/ready ## Measure what the manual shows and rewrite its page: 20 minutes on an idle machine.
+performance: .venv/bench/ready ## Measure what the manual shows and rewrite its page: half an hour on an idle machine.
 	$(call reinstall,bench)
 	.venv/bench/bin/python -m benchmarks.manual
 
