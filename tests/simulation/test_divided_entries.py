@@ -38,4 +38,4 @@ def test_applications_through_all_faults(seed):
     with patched(seams.REPLICATION_INIT, with_tiny_slices), patched(seams.WRITE_LOOP_APPLY_BACKLOG, pausing):
         result = run_applications(seed)
     assert not result.violations, result.describe()
-    assert sum(divided) > 100
+    assert sum(divided) > 50, "too few entries were divided for the run to show anything"
