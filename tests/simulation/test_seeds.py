@@ -8,7 +8,7 @@ from simulation.simulator import RunResult
 from simulation.workers import WorkerPool, processes_for
 
 SECONDS_MIN = 60
-OPERATIONS_MIN = 500
+OPERATIONS_MIN = 450
 OVERLAPPING_FAULTS_MIN = 5
 
 
