@@ -57,6 +57,14 @@ def assert_converted(folder: Path) -> None:
     assert referenced == query(folder, "SELECT id, key FROM large")
 
 
+def disk_bytes_max(large_rows: int) -> int:
+    """The rows, the tables and the WAL's index, and what maintenance may leave unused in the file and in the WAL.
+
+    How much of that it leaves depends on the time that its steps take.
+    """
+    return large_rows * 104 * KIB + 96 * KIB + 2 * SMALL.unused_bytes_kept
+
+
 def bytes_read() -> int:
     return int(Path("/proc/self/io").read_text().split()[1])
 
@@ -176,7 +184,7 @@ async def test_space_returns_to_the_device(tmp_path: Path, is_old_file: bool, al
         engine.write(WriteBatch(range_deletes=[(b"large-00", b"large-35")]))
         assert engine.reusable_bytes() > 3 * MIB
         await finish_maintenance(engine)
-        assert engine.stats().disk_bytes < MIB
+        assert engine.stats().disk_bytes < disk_bytes_max(large_rows=5)
         assert engine.reusable_bytes() <= SMALL.unused_bytes_kept
         assert all_rows(engine) == sorted(LARGE_ROWS.items())[35:]
 
@@ -190,7 +198,7 @@ async def test_mostly_empty_file_is_rewritten(tmp_path: Path) -> None:
             engine.write(WriteBatch(range_deletes=[(b"large-01", b"large-99")]))
             await finish_maintenance(engine)
             assert files_in(tmp_path) == [file]
-            assert engine.stats().disk_bytes < MIB
+            assert engine.stats().disk_bytes < disk_bytes_max(large_rows=1)
         assert all_rows(engine) == sorted(LARGE_ROWS.items())[:1]
 
 
