@@ -3,7 +3,7 @@
 import random
 from typing import Any
 
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from ringhold.api.client._core.calls import (
@@ -162,8 +162,9 @@ def test_an_unknown_outcome_is_never_reported_as_known(
 
 
 @given(key=keys, timeout_s=deadlines, script=scripts, seed=st.integers(0, 9))
+@example(key=b"k0", timeout_s=4.0, script=[(error_for("OVERLOADED", "drawn"), 0.0), (None, 0.0)], seed=0)
 def test_a_call_ends_within_its_deadline(key: bytes, timeout_s: float, script: list[Any], seed: int) -> None:
-    """The timeout of an attempt doubles only after attempts that ran out of time."""
+    """The timeout of an attempt doubles only after attempts that ran out of time, or were rejected as OVERLOADED."""
     core = new_core(seed)
     calls: list[Call[Any]] = [core.get(key, timeout_s), core.mutate(Set(key, b""), timeout_s)]
     for call in (
@@ -176,7 +177,7 @@ def test_a_call_ends_within_its_deadline(key: bytes, timeout_s: float, script: l
         timeout_s_max = ClientConfig().bulk_attempt_timeout_s
         for send, error in run.sent:
             assert send.timeout_s <= timeout_s_max
-            timeout_s_max *= 2 if error is not None and error.reason in TIMEOUTS else 1
+            timeout_s_max *= 2 if error is not None and error.reason in {*TIMEOUTS, "OVERLOADED"} else 1
 
 
 @given(key=keys, script=scripts, seed=st.integers(0, 9))
