@@ -6,8 +6,12 @@ byte that UTF-8 never contains. So a typed value is never equal to a text, and t
 Bytes are neither escaped nor checked for tags, because they may be an encoded value: a program can pass the values of
 `Record.indexes` and `Match.index_value` to any method. Only an index that contains both typed values and binary data,
 such as hashes, can confuse the two.
+
+A tuple is the value of an index with several fields. Each field is escaped and terminated, so that tuples sort by
+field, and those with equal leading fields have a common prefix of bytes.
 """
 
+from collections.abc import Iterable
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import IntEnum
@@ -19,6 +23,9 @@ from .errors import InvalidRequest, Reason
 
 IndexValue: TypeAlias = Text | int | float | Decimal | date | UUID
 """It can also be a bool, which is an int, or a datetime, which is a date."""
+
+CompoundValue: TypeAlias = tuple[IndexValue | None, ...]
+"""The fields of a compound index. None stands for a field that is null or missing, and sorts before all values."""
 
 
 class IndexValueType(IntEnum):
@@ -33,6 +40,11 @@ class IndexValueType(IntEnum):
 
 TYPED_START = b"\xf8"
 """Sorts after every text and before every typed value."""
+
+COMPOUND = b"\xfd"
+"""The tag of a tuple."""
+
+NULL_FIELD, FIELD_END, ESCAPED_ZERO = b"\x00\x00", b"\x00\x01", b"\x00\xff"
 
 INDEX_VALUE_TYPES = "bytes, str, a number, a bool, a date, a datetime or a UUID"
 INDEX_VALUE = (bytes, str, int, float, Decimal, date, UUID)
@@ -51,7 +63,7 @@ FIRST_DAY, FIRST_MOMENT = date(1970, 1, 1), datetime(1970, 1, 1, tzinfo=UTC)
 MICROSECOND = timedelta(microseconds=1)
 
 
-def encode_index_value(value: IndexValue, name: str = "an index value") -> bytes:
+def encode_index_value(value: IndexValue | CompoundValue, name: str = "an index value") -> bytes:
     """Returns the bytes under which an index has `value`. Errors call the value `name`.
 
     >>> encode_index_value("Köln"), encode_index_value(19.99).hex(" ")
@@ -71,8 +83,40 @@ def encode_index_value(value: IndexValue, name: str = "an index value") -> bytes
             return bytes((IndexValueType.DATE,)) + ((value - FIRST_DAY).days + 2**31).to_bytes(4)
         case UUID():
             return bytes((IndexValueType.UUID,)) + value.bytes
+        case tuple() if value and value[0] is not None and not any(isinstance(field, tuple) for field in value):
+            return join_fields([None if field is None else encode_index_value(field, name) for field in value])
         case _:
             raise wrong_type(name, INDEX_VALUE_TYPES, value)
+
+
+def join_fields(fields: Iterable[bytes | None]) -> bytes:
+    """Returns the compound value of encoded fields. That of leading fields is a prefix of that of all.
+
+    >>> join_fields([b"ann", None])
+    b'\\xfdann\\x00\\x01\\x00\\x00'
+    """
+    return COMPOUND + b"".join(
+        [NULL_FIELD if field is None else field.replace(b"\x00", ESCAPED_ZERO) + FIELD_END for field in fields]
+    )
+
+
+def field_end(encoded: bytes, start: int) -> int:
+    """Returns the position after the field of a compound value that begins at `start`. Raises ValueError."""
+    if encoded.startswith(NULL_FIELD, start):
+        return start + len(NULL_FIELD)
+    return encoded.index(FIELD_END, start) + len(FIELD_END)
+
+
+def split_fields(encoded: bytes) -> list[bytes | None]:
+    """Returns the encoded fields of a compound value. Raises ValueError if it is none."""
+    fields: list[bytes | None] = []
+    start = len(COMPOUND)
+    while start < len(encoded):
+        field = encoded[start : (start := field_end(encoded, start))]
+        fields.append(None if field == NULL_FIELD else field[: -len(FIELD_END)].replace(ESCAPED_ZERO, b"\x00"))
+    if not fields or fields[0] is None or join_fields(fields) != encoded:
+        raise ValueError("not a compound value")
+    return fields
 
 
 def encode_index_range(start: IndexValue | None, end: IndexValue | None) -> tuple[bytes | None, bytes | None]:
@@ -97,16 +141,26 @@ def encode_index_range(start: IndexValue | None, end: IndexValue | None) -> tupl
     return low, high
 
 
-def decode_index_value(encoded: bytes) -> IndexValue:
+def decode_index_value(encoded: bytes) -> IndexValue | CompoundValue:
     """Returns the value that was encoded as these bytes, for example in `Record.indexes` or `Match.index_value`.
 
     A number is returned as an int if it is whole, otherwise as a Decimal; `float(value)` gives a float back exactly.
     Datetimes are in UTC. Bytes and str are stored alike: they are returned as str if they are valid UTF-8, otherwise as
-    bytes.
+    bytes. The value of a compound index is a tuple.
 
     >>> decode_index_value(bytes.fromhex("f9 c0 02 19 99"))
     Decimal('19.99')
     """
+    if not encoded.startswith(COMPOUND):
+        return decode_field(encoded)
+    try:
+        return tuple(None if field is None else decode_field(field) for field in split_fields(encoded))
+    except ValueError:
+        return encoded
+
+
+def decode_field(encoded: bytes) -> IndexValue:
+    """Like `decode_index_value`, for a value that is not compound."""
     if encoded < TYPED_START:
         try:
             return encoded.decode()

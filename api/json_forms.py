@@ -12,7 +12,7 @@ from typing import Any, TypeAlias
 from uuid import UUID
 
 from .errors import InvalidRequest, Reason
-from .index_values import TYPED_START, IndexValue, IndexValueType, decode_index_value, encode_index_value
+from .index_values import TYPED_START, IndexValue, IndexValueType, decode_field, encode_index_value
 from .limits import TTL_MS_MAX
 
 WrittenBytes: TypeAlias = str | dict[str, str]
@@ -185,7 +185,7 @@ def typed_text(value: bytes) -> tuple[str, str] | None:
     """The type and the text of an index value, as `parse_index_value` takes them. None for texts and binary data."""
     if value < TYPED_START:
         return None
-    decoded = decode_index_value(value)
+    decoded = decode_field(value)
     if isinstance(decoded, bytes | str):
         return None
     text = decoded.isoformat() if isinstance(decoded, date) else str(decoded)

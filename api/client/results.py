@@ -12,7 +12,7 @@ from typing_extensions import TypeVar
 
 from ...ring.node import NodeDescriptor
 from ..errors import RingholdError
-from ..index_values import IndexValue, decode_index_value
+from ..index_values import CompoundValue, IndexValue, decode_index_value
 
 Value = TypeVar("Value", default=bytes, covariant=True)  # noqa: PLC0105 (programs see the name)
 """The type of `Record.value`: bytes, unless a codec has decoded it."""
@@ -42,7 +42,7 @@ class Record(Generic[Value]):
     ttl_s: float | None = None
 
     @property
-    def decoded_indexes(self) -> dict[str, list[IndexValue]]:
+    def decoded_indexes(self) -> dict[str, list[IndexValue | CompoundValue]]:
         """`indexes` with the values that `decode_index_value` returns."""
         return {name: list(map(decode_index_value, values)) for name, values in self.indexes.items()}
 
@@ -65,7 +65,7 @@ class Match(Generic[Found]):
     behind_ms: int | None = 0
 
     @property
-    def decoded_index_value(self) -> IndexValue:
+    def decoded_index_value(self) -> IndexValue | CompoundValue:
         """The value that `decode_index_value` returns, such as a number."""
         return decode_index_value(self.index_value)
 
