@@ -62,6 +62,12 @@ class Reason(StrEnum):
     """An index value has `size` bytes, more than `limit`; index a prefix or a hash of it."""
     DUPLICATE_INDEX_ENTRY = "DUPLICATE_INDEX_ENTRY"
     """A record has the same index entry twice; give it once."""
+    INDEX_DEFINITION_INVALID = "INDEX_DEFINITION_INVALID"
+    """The prefix or the fields of a declared index are invalid; correct them as the message says."""
+    RECORD_NOT_INDEXABLE = "RECORD_NOT_INDEXABLE"
+    """The record does not fit a declared index, and nothing was changed; correct the field that the message names."""
+    INDEX_NOT_READY = "INDEX_NOT_READY"
+    """The declared index is being built or dropped, or its build has failed; wait, or look at its state."""
     REQUEST_ID_EMPTY = "REQUEST_ID_EMPTY"
     """A Resolve has no request id; give that of the mutation."""
     REQUEST_ID_TOO_LARGE = "REQUEST_ID_TOO_LARGE"
@@ -418,6 +424,9 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.INDEX_NAME_INVALID: InvalidRequest,
     Reason.INDEX_VALUE_TOO_LARGE: InvalidRequest,
     Reason.DUPLICATE_INDEX_ENTRY: InvalidRequest,
+    Reason.INDEX_DEFINITION_INVALID: InvalidRequest,
+    Reason.RECORD_NOT_INDEXABLE: InvalidRequest,
+    Reason.INDEX_NOT_READY: Conflict,
     Reason.REQUEST_ID_EMPTY: InvalidRequest,
     Reason.REQUEST_ID_TOO_LARGE: InvalidRequest,
     Reason.ANCHOR_INVALID: InvalidRequest,

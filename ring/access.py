@@ -30,12 +30,14 @@ class InvalidAccessRules(ValueError):
 
 
 class Right(StrEnum):
-    """What a grant allows. `READ`, `WRITE` and `WATCH` concern keys, `QUERY` indexes, and the others the cluster."""
+    """What a grant allows. `READ`, `WRITE` and `WATCH` concern keys, `QUERY` and `INDEX` indexes, others the cluster."""
 
     READ = "read"
     WRITE = "write"
     QUERY = "query"
     WATCH = "watch"
+    INDEX = "index"
+    """Creating and dropping declared indexes."""
     CLUSTER_VIEW = "cluster.view"
     CLUSTER_CHANGE = "cluster.change"
     METRICS = "metrics"
@@ -46,7 +48,7 @@ class Right(StrEnum):
     """That of Enum is a Python function, which each request would call."""
 
 
-SCOPED_RIGHTS = frozenset({Right.READ, Right.WRITE, Right.QUERY, Right.WATCH})
+SCOPED_RIGHTS = frozenset({Right.READ, Right.WRITE, Right.QUERY, Right.WATCH, Right.INDEX})
 
 
 @dataclass(frozen=True, slots=True)

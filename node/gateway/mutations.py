@@ -15,6 +15,7 @@ from ..statemachine.encoding import (
     CONDITION_NOT_MET,
     NOT_A_NUMBER,
     NOT_FOUND,
+    NOT_INDEXABLE,
     NUMBER_OUT_OF_RANGE,
     READS_TOO_LARGE,
     OperationResult,
@@ -138,6 +139,8 @@ def condition_of(condition: kv_pb2.Condition) -> Condition:
 
 def refusal_of(result: OperationResult, log_time_ms: int) -> RingholdError:
     """The error of an operation that changed nothing."""
+    if result.refusal == NOT_INDEXABLE:
+        return error_for(Reason.RECORD_NOT_INDEXABLE, result.message, {"log_time_ms": str(log_time_ms)})
     if result.refusal == READS_TOO_LARGE and result.version:
         message = f"the parts of a transaction name stored records of at most {result.version // MIB} MiB together"
         return error_for(Reason.TRANSACTION_INVALID, message, {"limit": str(result.version)})

@@ -36,7 +36,12 @@ def applied_outcome(applied: Applied, changes: int | None) -> Outcome:
 
 
 def check_room(applied: Applied) -> None:
-    """Raises Overloaded if the command had no room for its outcome. An earlier attempt may still find some."""
+    """Raises Overloaded if the command had no room for its outcome. An earlier attempt may still find some.
+
+    Raises Unavailable if it must be derived again, which the next attempt does.
+    """
+    if applied.outcome[0] == Verdict.OTHER_CATALOG:
+        raise error_for(Reason.RULES_OUTDATED, "the declared indexes of the partition have just changed")
     if applied.outcome[0] == Verdict.DEDUPE_FULL:
         message = "the partition keeps too many outcomes of recent requests, of this user or of all"
         raise Overloaded(

@@ -9,12 +9,16 @@ from ...ring.topology import SYSTEM_GROUP
 from ..raft.support import Support
 from ..runtime.clock import Clock
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
-from ..statemachine.operations import Command, ParsedCommand, needs_space, parse_command
+from ..statemachine.derivation import additions_to
+from ..statemachine.operations import Command, ParsedCommand, needs_space, parse_command, wrap_command
+from ..statemachine.records import RecordStateMachine
+from ..storage.checksums import Damaged
 from .leader_transfer import LeaderTransfers
 from .pending import (
     AnchorOutOfRange,
     Applied,
     CommandAdmission,
+    only_copy_damaged,
 )
 from .replicas import ReplicaSet
 from .write_loop import WriteLoop
@@ -53,7 +57,23 @@ class Proposals:
             # original request. Only the log time of the entry that resolves it is binding for all later leaders.
             anchor_ms = max(anchor_ms, replica.log_time_ms(self._clock.now()))
         ahead_ms_max = ANCHOR_AHEAD_MS_MAX if command.owner is None else OWNED_ANCHOR_AHEAD_MS_MAX
+        machine = self._replica_set.state_machines.get(group)
+        if machine is not None and machine.state.catalog_stamp and isinstance(machine, RecordStateMachine):
+            encoded = self._with_derived_entries(group, machine, command, encoded)
         return self.propose(group, encoded, anchor_ms, max(1, command.operation_count), ahead_ms_max=ahead_ms_max)
+
+    def _with_derived_entries(
+        self, group: int, machine: RecordStateMachine, command: Command | ParsedCommand, encoded: bytes
+    ) -> bytes:
+        """Wrap a command for the applied catalog. If the log has a later one, the replicas reject it (P15)."""
+        try:
+            deriver, declared = machine.indexes.derivation(self._replica_set.engine)
+        except Damaged as error:
+            if self._replica_set.rebuild_from_peers(group, str(error)):
+                raise self._replica_set.not_leader(group) from error
+            raise only_copy_damaged(group, error) from error
+        parsed = command if isinstance(command, ParsedCommand) else parse_command(encoded)
+        return wrap_command(encoded, machine.state.catalog_stamp, additions_to(parsed.operations, deriver, declared))
 
     def propose(
         self, group: int, command: bytes, anchor_ms: int, mutations: int = 1, *, ahead_ms_max: int = ANCHOR_AHEAD_MS_MAX
@@ -78,7 +98,7 @@ class Proposals:
         if repeated is not None:
             return repeated
         is_a_disk_full = self._support.is_disk_full or self._support.full_disks
-        if is_a_disk_full and group != SYSTEM_GROUP and needs_space(parse_command(command).operations):
+        if is_a_disk_full and group != SYSTEM_GROUP and grows_data(parse_command(command)):
             self._transfers.check_disk_space(replica, self._clock.now())
         if self._write_loop.refuses_commands and group != SYSTEM_GROUP:
             reason = "the storage engine is written to faster than it can compact its files"
@@ -91,3 +111,10 @@ class Proposals:
         replica.propose(command, pending, mutations)
         self._write_loop.schedule(group)
         return pending.future
+
+
+def grows_data(command: ParsedCommand) -> bool:
+    """Whether a full disk must reject the command. An index can always be dropped."""
+    if command.index_command is not None:
+        return any(record.entries for record in command.index_command.step.records)
+    return needs_space(command.operations)

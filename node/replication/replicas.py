@@ -69,7 +69,7 @@ class ReplicaSet:
         self._rebuilt_since = 0 if rebuilt_engine is None else rebuilt_engine.generation
         """The generation in which the engine was rebuilt, because the old one was lost; 0 if it never was. The replicas
         of the old engine are unknown."""
-        self._engine = engine
+        self._engine = self.engine = engine
         self._clock = clock
         self.replicas = replicas
         self.state_machines: Mapping[int, StateMachine] = applier.state_machines

@@ -8,15 +8,19 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from enum import Enum, auto
+from functools import lru_cache
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from google.protobuf.message import DecodeError
 
+from ...api.index_definitions import IndexDefinition
+from ...api.index_derivation import Deriver, NotIndexable
 from ...api.keys import prefix_end
 from ...api.limits import KIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, LogEntry, ReplicaRecord
+from ...api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, GroupState, HardState, LogEntry, ReplicaRecord
+from ..statemachine.catalog import DROPPING, MAINTAINED, READY, decode_catalog, definitions_in, load_catalog
 from ..statemachine.dedupe import SHARES_MINUTE, decode_share, decode_stored_outcome
-from ..statemachine.encoding import ROW_HEAD_BYTES, decode_row, split_expiry
+from ..statemachine.encoding import DERIVED, ROW_HEAD_BYTES, IndexEntry, decode_indexes, decode_row, split_expiry
 from ..statemachine.history import decode_change
 from ..statemachine.records import record_bytes
 from ..storage import keyspace
@@ -95,6 +99,8 @@ def check_group(open_view: OpenView, now: Now, group: int, counted: RecordCount)
     yield from check_range(open_view, Bounds(shares, table.end), check_shares)
     check_changes = content_check(decode_change, DamagedPart.ROWS, lambda _: "a change in the history")
     yield from check_range(open_view, keyspace.kind_range(Kind.HISTORY, group), check_changes)
+    check_catalog = content_check(decode_catalog, DamagedPart.ROWS, lambda _: "the catalog of indexes")
+    yield from check_range(open_view, keyspace.kind_range(Kind.CATALOG, group), check_catalog)
 
 
 def check_log_and_vote(open_view: OpenView, group: int) -> ScrubSteps:
@@ -199,6 +205,10 @@ def check_record_rows(view: EngineView, group: int, rows: Sequence[Row], counted
     """Verify records, and that all of their index entries exist. Adds the records to `counted`."""
     findings: list[ScrubFinding] = []
     wanted: dict[bytes, bytes] = {}
+    try:
+        catalog = load_catalog(view, group)
+    except Damaged:
+        catalog = None  # `check_group` reports it
     for stored_key, stored in rows:
         key = keyspace.split_row_key(stored_key)[1]
         record = parse(stored, decode_row)
@@ -212,13 +222,46 @@ def check_record_rows(view: EngineView, group: int, rows: Sequence[Row], counted
             findings.append(
                 ScrubFinding(DamagedPart.ROWS, f"the record of {abbreviate(key)} has no expiry entry", entry)
             )
-        wanted |= {keyspace.index_key(group, name, value, key): key for name, value in record.indexes}
+        derived = derived_entries(stored)
+        if catalog is not None and (problem := derivation_problem(catalog, key, record.value, derived)):
+            findings.append(ScrubFinding(DamagedPart.ROWS, f"the record of {abbreviate(key)} {problem}", stored_key))
+        wanted |= {keyspace.index_key(group, name, value, key): key for name, value in (*record.indexes, *derived)}
     for entry, found in zip(wanted, view.get_many(list(wanted)), strict=True):
         if found is None:
             name = keyspace.split_index_key(entry)[1]
             description = f"the record of {abbreviate(wanted[entry])} has no entry in index {name}"
             findings.append(ScrubFinding(DamagedPart.ROWS, description, entry))
     return ScrubStep(len(rows), size_of(rows) + sum(map(len, wanted)), findings)
+
+
+def derived_entries(stored: bytes) -> list[IndexEntry]:
+    """The entries of declared indexes in a row that can be read."""
+    try:
+        return decode_indexes(stored[HEADER_BYTES + ROW_HEAD_BYTES :], DERIVED)
+    except ValueError:
+        return []  # their index keys are then reported as having no record
+
+
+@lru_cache(maxsize=64)
+def deriver_of(definition: IndexDefinition) -> Deriver:
+    return Deriver([definition])
+
+
+def derivation_problem(catalog: GroupCatalog, key: bytes, value: bytes, derived: Sequence[IndexEntry]) -> str:
+    """How the derived entries of a record contradict the catalog of its partition (P15). Empty if they do not."""
+    states = {index.entry.name: index.state for index in catalog.indexes}
+    for name, _ in derived:
+        if states.get(name) not in (*MAINTAINED, DROPPING):
+            return f"has a derived entry in index {name}, which is not declared"
+    for definition in definitions_in(catalog, MAINTAINED):
+        found = {entry for entry in derived if entry[0] == definition.name}
+        if found or states[definition.name] == READY:
+            try:
+                if found != set(deriver_of(definition).entries(key, value)):
+                    return f"does not have the entries that the definition of index {definition.name} gives"
+            except NotIndexable as error:
+                return f"can't be indexed: {error}"
+    return ""
 
 
 def check_index_rows(view: EngineView, rows: Sequence[Row]) -> ScrubStep:
@@ -265,7 +308,8 @@ def entry_problem(stored: bytes | None, name: str, value: bytes) -> str:
     record = parse(stored, decode_row)
     if isinstance(record, str):
         return f"the record: {record}"
-    return "" if (name, value) in record.indexes else "the record does not have this value"
+    is_found = (name, value) in record.indexes or (name, value) in derived_entries(stored)
+    return "" if is_found else "the record does not have this value"
 
 
 def content_check(decode: Decode[Any], part: DamagedPart, name_of: Callable[[bytes], str]) -> CheckRows:

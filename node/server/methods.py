@@ -85,6 +85,8 @@ async def describe_user(_request: Message, _deadline: float, user: Permissions |
     if user is None:
         return auth_pb2.WhoAmIResponse()
     grants = [Grant(right, prefix) for right, prefixes in user.prefixes.items() for prefix in prefixes]
+    if user.allows(Right.ADMIN):  # it includes this right, which clients of release 8549a2d can't read
+        grants = [grant for grant in grants if grant.right is not Right.INDEX]
     return auth_pb2.WhoAmIResponse(
         user=user.user,
         grants=grant_messages(grants),

@@ -4,6 +4,7 @@ Numbers are unsigned and big-endian.
 
     content     size of the index entries (4) | index entries | value
     index entry size (4) | escaped name and escaped value, as in the key of the index entry (storage/keyspace.py)
+                The size has the bit DERIVED if the entry is one of a declared index. Those follow the explicit ones.
     row         kind (1) | version (8) | create version (8) | content | expiry in ms (8) if EXPIRING_ROW
     outcome     verdict (1) | log time in ms (8) | fingerprint (8) | version (8) | branch (1) if any | effects
     effect      kind (1) | new number (8) if COUNTED, version (8) if refused or EXPIRY_SET, size (8) and row if FOUND
@@ -34,8 +35,9 @@ NOT_A_NUMBER = 5
 NUMBER_OUT_OF_RANGE = 6
 NOT_FOUND = 7
 READS_TOO_LARGE = 8
-REFUSED = range(CONDITION_NOT_MET, READS_TOO_LARGE + 1)
-"""The effects of operations that were refused and changed nothing."""
+NOT_INDEXABLE = 11
+REFUSED = (CONDITION_NOT_MET, NOT_A_NUMBER, NUMBER_OUT_OF_RANGE, NOT_FOUND, READS_TOO_LARGE, NOT_INDEXABLE)
+"""The effects of operations that were refused and changed nothing. NOT_INDEXABLE has a size (8) and a message."""
 
 EXPIRY_SET = 9
 FOUND = 10
@@ -52,6 +54,7 @@ EXPIRING_ROW = b"\x02"
 ROW_HEAD_BYTES = 17
 SIZE_BYTES = 4
 NO_INDEXES = bytes(SIZE_BYTES)
+DERIVED = 1 << 31
 
 IndexEntry: TypeAlias = tuple[str, bytes]
 """(name, value)."""
@@ -63,16 +66,54 @@ _OUTCOME_HEAD = Struct(">BQ8sQ")
 
 
 def is_valid_content(content: bytes) -> bool:
-    """Whether the index entries of a content can be read."""
-    if content[:SIZE_BYTES] == NO_INDEXES:
-        return True
+    """Whether the index entries of a content can be read, and are all explicit."""
+    return content[:SIZE_BYTES] == NO_INDEXES or _has_only(content, 0)
+
+
+def is_valid_derived(entries: bytes) -> bool:
+    """Whether `encode_derived` can have written these bytes."""
+    return _has_only(len(entries).to_bytes(SIZE_BYTES, "big") + entries, DERIVED)
+
+
+def _has_only(content: bytes, mark: int) -> bool:
+    start, first_byte = SIZE_BYTES, mark >> 24
     try:
         for entry in split_indexes(content):
+            if content[start] & 0x80 != first_byte:
+                return False
+            start += SIZE_BYTES + len(entry)
             if not entry.isascii():
                 split_component(entry)[0].decode()
     except ValueError:
         return False
     return True
+
+
+def encode_derived(entries: Iterable[IndexEntry]) -> bytes:
+    """The entries of declared indexes, as a content has them."""
+    encoded = b""
+    for name, value in entries:
+        entry = escape(name.encode()) + escape(value)
+        encoded += (DERIVED | len(entry)).to_bytes(SIZE_BYTES, "big") + entry
+    return encoded
+
+
+def with_derived(content: bytes, entries: bytes) -> bytes:
+    """Add the result of `encode_derived` to a valid content."""
+    size = _read_size(content)[0]
+    end = SIZE_BYTES + size
+    return (size + len(entries)).to_bytes(SIZE_BYTES, "big") + content[SIZE_BYTES:end] + entries + content[end:]
+
+
+def replace_derived(content: bytes, name: bytes, entries: bytes) -> bytes:
+    """Replace the derived entries of one index, whose `name` is escaped. Raises ValueError."""
+    start, kept = SIZE_BYTES, b""
+    for entry in split_indexes(content):
+        end = start + SIZE_BYTES + len(entry)
+        if not (content[start] & 0x80 and entry.startswith(name)):
+            kept += content[start:end]
+        start = end
+    return (len(kept) + len(entries)).to_bytes(SIZE_BYTES, "big") + kept + entries + content[start:]
 
 
 def encode_content(value: bytes, indexes: Iterable[IndexEntry] = ()) -> bytes:
@@ -91,14 +132,14 @@ def value_of(content: bytes) -> bytes:
 def split_indexes(content: bytes) -> list[bytes]:
     """The encoded index entries of a content. Each is what an index key has between its prefix and the record's key.
 
-    Raises ValueError if they can't be read.
+    They include the derived ones. Raises ValueError if they can't be read.
     """
     start, entries = SIZE_BYTES, []
     try:
         end = start + _read_size(content)[0]
         while start < end:
             entry_start = start + SIZE_BYTES
-            start = entry_start + _read_size(content, start)[0]
+            start = entry_start + _read_size(content, start)[0] % DERIVED
             entry = content[entry_start:start]
             if entry.count(END) != 2 or entry[-2:] != END:
                 raise ValueError("an index entry is not a name and a value")
@@ -113,6 +154,7 @@ def split_indexes(content: bytes) -> list[bytes]:
 class StoredRecord(NamedTuple):
     """A record as its row stores it.
 
+    `indexes` are its explicit entries.
     `expiry_ms` is 0 if it does not expire. In the engine it is a log time. In the answer to a read it is counted from
     that read (`ReadTime`).
     """
@@ -157,10 +199,15 @@ def decode_row(row: bytes) -> StoredRecord:
     return StoredRecord(row[value_start:], version, create_version, indexes, expiry_ms)
 
 
-def decode_indexes(content: bytes) -> list[IndexEntry]:
-    """The index entries of a content, in the order in which the client sent them. Raises ValueError."""
+def decode_indexes(content: bytes, mark: int = 0) -> list[IndexEntry]:
+    """The explicit entries of a content in the client's order, or those with the mark DERIVED. Raises ValueError."""
     entries: list[IndexEntry] = []
+    start, first_byte = SIZE_BYTES, mark >> 24
     for entry in split_indexes(content):
+        is_wanted = content[start] & 0x80 == first_byte
+        start += SIZE_BYTES + len(entry)
+        if not is_wanted:
+            continue
         name, value, _ = entry.split(END)
         if b"\x00\xff" in entry:
             name, value = split_component(name + END)[0], split_component(value + END)[0]
@@ -176,6 +223,7 @@ class Verdict(IntEnum):
     * `DEDUPE_FULL`: there was no room for the outcome.
     * `ABORTED`: the request was resolved before it was applied, so it will never be applied.
     * `OWNED`: the command names no user, and the outcome under its request_id belongs to one. Nothing was applied.
+    * `OTHER_CATALOG`: the declared indexes have changed since the leader took the command. Nothing was applied.
     """
 
     APPLIED = 1
@@ -184,6 +232,7 @@ class Verdict(IntEnum):
     DEDUPE_FULL = 4
     ABORTED = 5
     OWNED = 6
+    OTHER_CATALOG = 7
 
 
 class OperationResult(msgspec.Struct, frozen=True):
@@ -191,6 +240,7 @@ class OperationResult(msgspec.Struct, frozen=True):
 
     `number` is the new number after an INCREMENT. `refusal` is the reason why the operation changed nothing, one of
     REFUSED. Then, and after EXPIRY_SET, `version` is the present one. `row` is what a READ has found.
+    `message` says why a record is NOT_INDEXABLE.
     """
 
     version: int
@@ -198,6 +248,7 @@ class OperationResult(msgspec.Struct, frozen=True):
     number: int = 0
     refusal: int = 0
     row: bytes | None = None
+    message: str = ""
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -243,12 +294,16 @@ def decode_outcome(encoded: bytes) -> Outcome:
             results.append(OperationResult(0, existed=False))
         elif effect in THEN + OTHERWISE:
             succeeded = effect in THEN
-        elif effect == FOUND:
+        elif effect in (FOUND, NOT_INDEXABLE):
             start = position + NUMBER_BYTES
             position = start + int.from_bytes(encoded[position:start], "big")
             if position > end:
                 raise ValueError("an effect is incomplete")
-            results.append(OperationResult(0, existed=True, row=encoded[start:position]))
+            if effect == FOUND:
+                results.append(OperationResult(0, existed=True, row=encoded[start:position]))
+            else:
+                message = encoded[start:position].decode(errors="replace")
+                results.append(OperationResult(0, existed=False, refusal=effect, message=message))
         else:
             value = encoded[position : position + NUMBER_BYTES]
             results.append(_rare_result(effect, value, version))

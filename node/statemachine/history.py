@@ -6,7 +6,7 @@ The history has exactly the last `state.history_changes` revisions. It is a part
 together with the rows and copied by snapshots, so every leader has the same one.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from enum import IntEnum
 from struct import Struct, error
 from typing import NamedTuple
@@ -16,7 +16,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..storage.checksums import HEADER_BYTES, Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader
 from ..storage.keyspace import history_key
-from .encoding import StoredRecord, decode_row, with_expiry
+from .encoding import DERIVED, ROW_HEAD_BYTES, IndexEntry, StoredRecord, decode_indexes, decode_row, with_expiry
 from .operations import KEEP_ELASTIC_HISTORY, KEEP_HISTORY
 from .staged import StagedBatch
 
@@ -52,13 +52,17 @@ class StoredChangeKind(IntEnum):
 
 
 class StoredChange(NamedTuple):
-    """The expiries of its records are counted from the change. `size` is what it counts towards limits."""
+    """The expiries of its records are counted from the change. `size` is what it counts towards limits.
+
+    `derived` are the entries of both records in declared indexes.
+    """
 
     kind: StoredChangeKind
     key: bytes
     record: StoredRecord | None
     previous: StoredRecord | None
     size: int
+    derived: Sequence[IndexEntry] = ()
 
 
 class Expiries(NamedTuple):
@@ -87,6 +91,7 @@ def decode_change(encoded: bytes) -> StoredChange:
         decode_row(row) if row else None,
         decode_row(previous) if previous else None,
         size_of(encoded),
+        [entry for each in (row, previous) if each for entry in decode_indexes(each[ROW_HEAD_BYTES:], DERIVED)] or (),
     )
 
 

@@ -13,6 +13,9 @@ from .operations import CONDITIONAL, OPCODES, parse_operations
 OWNER_LEVEL = 2
 """From this level on, the commands of clients have an owner."""
 
+INDEXES_LEVEL = 2
+"""Declared indexes, and the right to create them."""
+
 
 def owner_at(feature_level: int, user: Permissions | None) -> bytes | None:
     """The `Command.owner` for a request. `user` is None if the cluster has no users."""

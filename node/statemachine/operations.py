@@ -7,6 +7,8 @@ it is: nothing that a client has sent is parsed and encoded again. Numbers are u
     owner       128 + size of the user's name (1) | name
     operation   kind (1) | size of key (4) | size of the rest (4) | key | condition if CONDITIONAL | TTL (8) | operand
     condition   kind (1) | version (8)
+    wrapped     WRAPPED (1) | stamp of the catalog (8) | size of the command (4) | command | additions
+    addition    position of an operation (4) | ENTRIES or REFUSAL (1) | size (4) | derived entries or message
 
 A new kind of operation needs a number, a row of `OPCODES` and a function that encodes it here, and its effect on a
 record in evaluation.py.
@@ -22,14 +24,27 @@ import msgspec
 from xxhash import xxh3_64_digest
 
 from ...api.limits import TTL_MS_MAX
+from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand
+from .catalog import INDEX_COMMAND, parse_index_command
 from .contract import UnknownCommand
-from .encoding import NUMBER_BYTES, IndexEntry, encode_content, is_valid_content
+from .encoding import NUMBER_BYTES, IndexEntry, encode_content, is_valid_content, is_valid_derived, with_derived
 
 MUTATE = 1
 RESOLVE = 2
 OWNED_MUTATE = 3
 OWNED_RESOLVE = 4
-"""The kinds of commands. Never reuse a value."""
+WRAPPED = 5
+"""The kinds of commands, besides INDEX_COMMAND. Never reuse a value."""
+
+LEADER_KINDS = (bytes([WRAPPED]), INDEX_COMMAND)
+"""The first bytes of the commands that only the leader of their group makes."""
+
+ENTRIES = 1
+REFUSAL = 2
+"""The kinds of additions."""
+
+Addition: TypeAlias = tuple[int, int, bytes]
+"""What a leader adds to an operation: (its position in the command, kind, content)."""
 
 OWNER_MARK = 0x80
 """Added to the size of an owner's name. No outcome begins with such a byte."""
@@ -50,11 +65,15 @@ INCREMENT_WITH_TTL = 13
 KEEP_ELASTIC_HISTORY = 14
 """The kinds of operations. Never reuse a value. Their order means nothing."""
 
+REFUSE = 0x7F
+"""Takes the place of an operation with a REFUSAL, and has its message. It is never encoded, so it has no opcode."""
+
 CONDITIONAL = 0x80
 """Added to the kind of an operation that has a condition."""
 
 _COMMAND_HEAD = Struct(">BQI")
 _OPERATION_HEAD = Struct(">BII")
+_ADDITION_HEAD = Struct(">IBI")
 _CONDITION = Struct(">BQ")
 BRANCH_SIZES = Struct(">HH")
 """The numbers of comparisons and of operations for THEN, which follow a TRANSACT. The rest is for OTHERWISE."""
@@ -178,7 +197,10 @@ class Command(msgspec.Struct):
 
 
 class ParsedCommand(msgspec.Struct, frozen=True):
-    """A command as the state machine applies it. The fingerprint has 8 bytes."""
+    """A command as the state machine applies it. The fingerprint has 8 bytes.
+
+    The operations of a wrapped command contain its additions. Those of an `index_command` only name its keys.
+    """
 
     request_id: bytes
     anchor_ms: int
@@ -186,6 +208,8 @@ class ParsedCommand(msgspec.Struct, frozen=True):
     fingerprint: bytes
     is_resolve: bool
     owner: bytes | None = None
+    catalog_stamp: int = 0
+    index_command: IndexCommand | None = None
 
     @property
     def operation_count(self) -> int:
@@ -200,6 +224,8 @@ def parse_command(encoded: bytes) -> ParsedCommand:
     stops every replica.
     """
     try:
+        if encoded[:1] in LEADER_KINDS:
+            return _parse_leader_command(encoded)
         kind, anchor_ms, size = _COMMAND_HEAD.unpack_from(encoded)
         start = _COMMAND_HEAD.size + size
         request_id, owner = encoded[_COMMAND_HEAD.size : start], None
@@ -214,6 +240,46 @@ def parse_command(encoded: bytes) -> ParsedCommand:
     if kind not in (MUTATE, RESOLVE) or (kind == RESOLVE and operations):
         raise UnknownCommand("the command has parts that this version does not know")
     return ParsedCommand(request_id, anchor_ms, operations, xxh3_64_digest(encoded[start:]), kind == RESOLVE, owner)
+
+
+def wrap_command(encoded: bytes, catalog_stamp: int, additions: Iterable[Addition]) -> bytes:
+    """The command that a leader appends for a client's in a partition with declared indexes."""
+    parts = [_COMMAND_HEAD.pack(WRAPPED, catalog_stamp, len(encoded)), encoded]
+    for position, kind, content in additions:
+        parts += (_ADDITION_HEAD.pack(position, kind, len(content)), content)
+    return b"".join(parts)
+
+
+def _parse_leader_command(encoded: bytes) -> ParsedCommand:
+    """Raises UnknownCommand and struct.error."""
+    if encoded[0] != WRAPPED:
+        parsed = parse_index_command(encoded)
+        keys = [(CHECK, record.key, b"") for record in parsed.step.records]
+        return ParsedCommand(b"", 0, keys, bytes(8), is_resolve=False, index_command=parsed)
+    _, stamp, size = _COMMAND_HEAD.unpack_from(encoded)
+    start = _COMMAND_HEAD.size + size
+    inner = encoded[_COMMAND_HEAD.size : start]
+    if inner[:1] in LEADER_KINDS:
+        raise UnknownCommand("the wrapped command is not that of a client")
+    command = parse_command(inner)
+    operations, last = list(command.operations), -1
+    while start != len(encoded):
+        position, addition, size = _ADDITION_HEAD.unpack_from(encoded, start)
+        start += _ADDITION_HEAD.size + size
+        added = encoded[start - size : start]
+        if start > len(encoded) or not last < position < len(operations):
+            raise UnknownCommand("an addition is incomplete, or belongs to no operation")
+        last, (kind, key, rest) = position, operations[position]
+        content = rest if kind == SET else record_content(kind, rest)
+        if content and addition == REFUSAL:
+            operations[position] = REFUSE, key, added
+        elif content and addition == ENTRIES and is_valid_derived(added):
+            operations[position] = kind, key, rest[: -len(content)] + with_derived(content, added)
+        else:
+            raise UnknownCommand("the command has an addition that this version does not know")
+    return ParsedCommand(
+        command.request_id, command.anchor_ms, operations, command.fingerprint, command.is_resolve, command.owner, stamp
+    )
 
 
 def with_owner(owner: bytes, rest: bytes) -> bytes:
@@ -287,12 +353,12 @@ def needs_space(operations: Sequence[Operation]) -> bool:
     deleted = {key for kind, key, _ in operations if kind & ~CONDITIONAL == DELETE}
     # A row that is read and deleted only moves into the outcome.
     remaining = (kind for kind, key, _ in operations if kind != READ or key not in deleted)
-    return any(OPCODES[kind & ~CONDITIONAL].needs_space for kind in remaining)
+    return any(kind == REFUSE or OPCODES[kind & ~CONDITIONAL].needs_space for kind in remaining)
 
 
 def is_read_only(operations: Sequence[Operation]) -> bool:
     """Whether the operations change nothing, whatever their comparisons find."""
-    return all(OPCODES[kind & ~CONDITIONAL].acts is Acts.NEVER for kind, _, _ in operations)
+    return all(kind != REFUSE and OPCODES[kind & ~CONDITIONAL].acts is Acts.NEVER for kind, _, _ in operations)
 
 
 def keeps_rows(operations: Sequence[Operation]) -> bool:

@@ -14,6 +14,7 @@ from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import WriteBatch
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, prefix, row_ranges
 from .contract import advance, stage_state
+from .declared_indexes import DeclaredIndexes
 from .dedupe import DEDUPE_BYTES_MAX, DEDUPE_RECORDS_MAX, DedupeTable
 from .encoding import (
     CHANGED,
@@ -22,6 +23,7 @@ from .encoding import (
     EXPIRY_SET,
     FOUND,
     NO_INDEXES,
+    NOT_INDEXABLE,
     OTHERWISE,
     READS_TOO_LARGE,
     REFUSED,
@@ -51,6 +53,7 @@ from .operations import (
     GROUP_KINDS,
     PLAIN_KINDS,
     READ,
+    REFUSE,
     SET,
     TRANSACT,
     Operation,
@@ -94,6 +97,7 @@ class RecordStateMachine:
         self.state = state
         self.expiry_index = ExpiryIndex(group, state)
         self.history = History(group, state)
+        self.indexes = DeclaredIndexes(group, state)
         self.dedupe = DedupeTable(group=group, state=state, records_max=dedupe_records_max, bytes_max=dedupe_bytes_max)
         self._group = group
         self._row_prefix = prefix(Kind.ROW, group)
@@ -158,10 +162,15 @@ class RecordStateMachine:
 
     def _run(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
         """Return the outcome of a command, which is applied unless it has an outcome already. None after a pause."""
+        if command.index_command is not None:
+            self.indexes.apply(command.index_command, staged)
+            return encode_outcome(Verdict.APPLIED, self.state.log_time_ms)
         key = self.dedupe.key(command, staged)
         known = self.dedupe.find_outcome(key, command, staged)
         if known is not None and not must_run_anyway(command, known):
             return known
+        if command.catalog_stamp != self.state.catalog_stamp and depends_on_catalog(command):
+            return encode_outcome(Verdict.OTHER_CATALOG, self.state.log_time_ms)
         if command.is_resolve:
             outcome = encode_outcome(Verdict.ABORTED, self.state.log_time_ms)
         else:
@@ -270,6 +279,8 @@ class RecordStateMachine:
     def _evaluate(self, operation: Operation, staged: StagedBatch) -> bytes:
         """Apply an operation of any kind to a record that has not expired. Returns its effect."""
         kind, key, rest = operation
+        if kind == REFUSE:
+            return encode_effect(NOT_INDEXABLE, len(rest)) + rest
         row, old_expiry_ms = split_expiry(self._row(key, staged))
         try:
             plain = to_plain_operation(kind, rest, row)
@@ -353,6 +364,11 @@ class RecordStateMachine:
         for entry in new:
             if entry not in old:
                 staged.changes[self._index_prefix + entry + key] = b""
+
+
+def depends_on_catalog(command: ParsedCommand) -> bool:
+    """Whether a command may change records. Deletes count, so that they do not overtake a Set that is derived again."""
+    return not is_read_only([each for each in command.operations if each[0] not in KEEPING_HISTORY])
 
 
 def must_run_anyway(command: ParsedCommand, known: bytes) -> bool:

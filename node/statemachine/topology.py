@@ -1,7 +1,8 @@
 """The state machine of the system group: the topology, which only committed commands change.
 
-The topology is the only row of group 0. Each command contains the epoch that it applies to and has no effect at another
-epoch. If two proposers see the same epoch, only one succeeds, and a retry has no effect.
+The topology is the only record of group 0. Each command contains the epoch that it applies to and has no effect at
+another epoch. If two proposers see the same epoch, only one succeeds, and a retry has no effect. The catalog of
+declared indexes has a row beside it, and is replaced in the same way by its version.
 """
 
 from collections.abc import Callable
@@ -11,13 +12,14 @@ from enum import StrEnum
 import msgspec
 from msgspec import UNSET
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
+from ...api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, GroupState, IndexCommand, LogEntry
 from ...ring.changes import TopologyChange
 from ...ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader, WriteBatch
-from ..storage.keyspace import row_key
+from ..storage.keyspace import catalog_key, row_key
 from ..storage.replica_records import put_initial_replica
+from .catalog import INDEX_COMMAND, load_catalog, parse_index_command
 from .contract import UnknownCommand, advance, initial_state, stage_state
 from .encoding import StoredRecord, decode_row, encode_content
 from .records import record_bytes
@@ -86,7 +88,7 @@ class TopologyStateMachine:
     def parse(self, index: int, entry: LogEntry) -> None:
         """See `StateMachine`."""
         for encoded in entry.commands:
-            decode_change(encoded)
+            _parse(encoded)
 
     def keys_to_prefetch(self, index: int, entry: LogEntry) -> list[bytes]:
         """None, because the topology is in memory. See `StateMachine`."""
@@ -94,10 +96,13 @@ class TopologyStateMachine:
 
     def apply(self, index: int, entry: LogEntry, staged: StagedBatch) -> list[bytes]:
         """Return an encoded TopologyOutcome for each command. See `StateMachine`."""
-        commands = [decode_change(encoded) for encoded in entry.commands]
+        commands = [_parse(encoded) for encoded in entry.commands]
         before = self.topology
         advance(self.state, index, entry)
-        outcomes = [self._change(command).encode() for command in commands]
+        outcomes = [
+            (self._replace_catalog(each, staged) if isinstance(each, IndexCommand) else self._change(each)).encode()
+            for each in commands
+        ]
         if self.topology is not before:
             _count(self.state, self.topology)
             staged.changes[_ROW_KEY] = _stored(self.topology, self.state)
@@ -107,6 +112,15 @@ class TopologyStateMachine:
     def after_write(self) -> None:
         """See `StateMachine`."""
         self._publish(TopologyWritten())
+
+    def _replace_catalog(self, command: IndexCommand, staged: StagedBatch) -> TopologyOutcome:
+        version = load_catalog(staged, SYSTEM_GROUP).catalog.version
+        if not command.expected_version == version < command.catalog.version:
+            return TopologyOutcome(TopologyVerdict.REFUSED, self.topology.epoch, "the catalog has another version")
+        stored = GroupCatalog(catalog=command.catalog)
+        staged.changes[catalog_key(SYSTEM_GROUP)] = add_checksum(stored.SerializeToString())
+        self.state.catalogs_adopted += 1
+        return TopologyOutcome(TopologyVerdict.APPLIED, self.topology.epoch)
 
     def _change(self, change: TopologyChange) -> TopologyOutcome:
         epoch = self.topology.epoch
@@ -119,6 +133,10 @@ class TopologyStateMachine:
         assert self.topology.epoch == epoch + 1, "each change makes exactly one epoch"
         self.state.revision += 1
         return TopologyOutcome(TopologyVerdict.APPLIED, self.topology.epoch)
+
+
+def _parse(encoded: bytes) -> TopologyChange | IndexCommand:
+    return parse_index_command(encoded) if encoded.startswith(INDEX_COMMAND) else decode_change(encoded)
 
 
 def stage_initial_system_group(topology: Topology, batch: WriteBatch) -> None:

@@ -31,6 +31,7 @@ class Kind(IntEnum):
     EXPIRY = 0x08
     REPLICA = 0x09
     HISTORY = 0x0A
+    CATALOG = 0x0B
 
     @property
     def bounds(self) -> "Bounds":
@@ -46,7 +47,7 @@ END = b"\x00\x01"
 AFTER_END = b"\x00\x02"
 
 _NODE = bytes([Kind.NODE])
-_STATE, _VOTE, _LOG, _ROW, _INDEX, _DEDUPE, _EXPIRY, _REPLICA, _HISTORY = (kind << 32 for kind in GROUP_KINDS)
+_STATE, _VOTE, _LOG, _ROW, _INDEX, _DEDUPE, _EXPIRY, _REPLICA, _HISTORY, _CATALOG = (k << 32 for k in GROUP_KINDS)
 
 
 class Bounds(NamedTuple):
@@ -90,6 +91,10 @@ def vote_key(group: int) -> bytes:
 
 def replica_key(group: int) -> bytes:
     return (_REPLICA | group).to_bytes(5, "big")
+
+
+def catalog_key(group: int) -> bytes:
+    return (_CATALOG | group).to_bytes(5, "big")
 
 
 def log_key(group: int, index: int) -> bytes:

@@ -21,7 +21,7 @@ from ...replication.pending import Applied, ReadAnswer
 from ...replication.proposals import Proposals
 from ...statemachine.contract import UnknownCommand
 from ...statemachine.encoding import NO_INDEXES, decode_indexes, value_of
-from ...statemachine.operations import SET, ParsedCommand, parse_command, record_content
+from ...statemachine.operations import LEADER_KINDS, SET, ParsedCommand, parse_command, record_content
 from ...statemachine.queries import FILTERS_MAX, QuerySpec
 from ...storage.keyspace import Bounds
 from ..peer_service import in_task
@@ -176,6 +176,8 @@ def parse_proposed(group: int, encoded: bytes, limits: Limits) -> ParsedCommand:
     """
     if group == SYSTEM_GROUP:
         raise RingholdError("UNKNOWN_REQUEST", "the system group accepts no commands from other nodes")
+    if encoded[:1] in LEADER_KINDS:
+        raise RingholdError("UNKNOWN_REQUEST", "only the leader of a group makes this kind of command")
     try:
         command = parse_command(encoded)
     except UnknownCommand as error:

@@ -46,7 +46,7 @@ async def run_in_order(
                 command.anchor_ms = command.anchor_ms or previous.log_time_ms
             attempted = await attempt_in_order(router, group, some, router.retry_policy.timeout_s(deadline))
             for outcome in attempted:
-                if not isinstance(outcome, Applied) or outcome.outcome[0] == Verdict.EXPIRED:
+                if not isinstance(outcome, Applied) or outcome.outcome[0] in (Verdict.EXPIRED, Verdict.OTHER_CATALOG):
                     break  # the router retries it, and decides what an expiry means
                 outcomes.append(outcome)
             if not all(isinstance(outcome, NOT_APPENDED) for outcome in attempted[len(outcomes) - start :]):

@@ -18,6 +18,7 @@ class Right(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     RIGHT_METRICS: _ClassVar[Right]
     RIGHT_ADMIN: _ClassVar[Right]
     RIGHT_WATCH: _ClassVar[Right]
+    RIGHT_INDEX: _ClassVar[Right]
 RIGHT_UNSPECIFIED: Right
 RIGHT_READ: Right
 RIGHT_WRITE: Right
@@ -27,6 +28,7 @@ RIGHT_CLUSTER_CHANGE: Right
 RIGHT_METRICS: Right
 RIGHT_ADMIN: Right
 RIGHT_WATCH: Right
+RIGHT_INDEX: Right
 
 class Grant(_message.Message):
     __slots__ = ("right", "prefix")

@@ -47,7 +47,8 @@ ANY_SELECTION = Selection("key", b"")
 
 def entries_of(change: StoredChange) -> list[tuple[str, bytes]]:
     """The index entries of a record after the change and before it."""
-    return [entry for record in (change.record, change.previous) if record for entry in record.indexes]
+    explicit = [entry for record in (change.record, change.previous) if record for entry in record.indexes]
+    return [*explicit, *change.derived]
 
 
 @dataclass(slots=True, eq=False)

@@ -51,7 +51,7 @@ class Configuration(_message.Message):
     def __init__(self, voters: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., learners: _Optional[_Iterable[_Union[Member, _Mapping]]] = ...) -> None: ...
 
 class GroupState(_message.Message):
-    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes")
+    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp")
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     APPLIED_TERM_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -68,6 +68,8 @@ class GroupState(_message.Message):
     HISTORY_EXCESS_UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
     UNFINISHED_FIELD_NUMBER: _ClassVar[int]
     DEDUPE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    CATALOGS_ADOPTED_FIELD_NUMBER: _ClassVar[int]
+    CATALOG_STAMP_FIELD_NUMBER: _ClassVar[int]
     applied_index: int
     applied_term: int
     revision: int
@@ -84,7 +86,120 @@ class GroupState(_message.Message):
     history_excess_until_ms: int
     unfinished: UnfinishedEntry
     dedupe_bytes: int
-    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ...) -> None: ...
+    catalogs_adopted: int
+    catalog_stamp: int
+    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ...) -> None: ...
+
+class Catalog(_message.Message):
+    __slots__ = ("version", "entries")
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    version: int
+    entries: _containers.RepeatedCompositeFieldContainer[CatalogEntry]
+    def __init__(self, version: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[CatalogEntry, _Mapping]]] = ...) -> None: ...
+
+class CatalogEntry(_message.Message):
+    __slots__ = ("id", "name", "prefix", "fields", "attempt", "is_dropped")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    FIELDS_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPT_FIELD_NUMBER: _ClassVar[int]
+    IS_DROPPED_FIELD_NUMBER: _ClassVar[int]
+    id: int
+    name: str
+    prefix: bytes
+    fields: _containers.RepeatedScalarFieldContainer[str]
+    attempt: int
+    is_dropped: bool
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., attempt: _Optional[int] = ..., is_dropped: bool = ...) -> None: ...
+
+class GroupCatalog(_message.Message):
+    __slots__ = ("catalog", "indexes")
+    CATALOG_FIELD_NUMBER: _ClassVar[int]
+    INDEXES_FIELD_NUMBER: _ClassVar[int]
+    catalog: Catalog
+    indexes: _containers.RepeatedCompositeFieldContainer[LocalIndex]
+    def __init__(self, catalog: _Optional[_Union[Catalog, _Mapping]] = ..., indexes: _Optional[_Iterable[_Union[LocalIndex, _Mapping]]] = ...) -> None: ...
+
+class LocalIndex(_message.Message):
+    __slots__ = ("entry", "state", "position", "records_done", "records_total", "records_failed", "failures")
+    class State(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        STATE_UNSPECIFIED: _ClassVar[LocalIndex.State]
+        STATE_BUILDING: _ClassVar[LocalIndex.State]
+        STATE_READY: _ClassVar[LocalIndex.State]
+        STATE_FAILED: _ClassVar[LocalIndex.State]
+        STATE_NAME_TAKEN: _ClassVar[LocalIndex.State]
+        STATE_DROPPING: _ClassVar[LocalIndex.State]
+        STATE_DROPPED: _ClassVar[LocalIndex.State]
+    STATE_UNSPECIFIED: LocalIndex.State
+    STATE_BUILDING: LocalIndex.State
+    STATE_READY: LocalIndex.State
+    STATE_FAILED: LocalIndex.State
+    STATE_NAME_TAKEN: LocalIndex.State
+    STATE_DROPPING: LocalIndex.State
+    STATE_DROPPED: LocalIndex.State
+    class Failure(_message.Message):
+        __slots__ = ("key", "reason")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        REASON_FIELD_NUMBER: _ClassVar[int]
+        key: bytes
+        reason: str
+        def __init__(self, key: _Optional[bytes] = ..., reason: _Optional[str] = ...) -> None: ...
+    ENTRY_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_DONE_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_TOTAL_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FAILED_FIELD_NUMBER: _ClassVar[int]
+    FAILURES_FIELD_NUMBER: _ClassVar[int]
+    entry: CatalogEntry
+    state: LocalIndex.State
+    position: bytes
+    records_done: int
+    records_total: int
+    records_failed: int
+    failures: _containers.RepeatedCompositeFieldContainer[LocalIndex.Failure]
+    def __init__(self, entry: _Optional[_Union[CatalogEntry, _Mapping]] = ..., state: _Optional[_Union[LocalIndex.State, str]] = ..., position: _Optional[bytes] = ..., records_done: _Optional[int] = ..., records_total: _Optional[int] = ..., records_failed: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[LocalIndex.Failure, _Mapping]]] = ...) -> None: ...
+
+class IndexCommand(_message.Message):
+    __slots__ = ("catalog", "step", "expected_version")
+    CATALOG_FIELD_NUMBER: _ClassVar[int]
+    STEP_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_VERSION_FIELD_NUMBER: _ClassVar[int]
+    catalog: Catalog
+    step: IndexStep
+    expected_version: int
+    def __init__(self, catalog: _Optional[_Union[Catalog, _Mapping]] = ..., step: _Optional[_Union[IndexStep, _Mapping]] = ..., expected_version: _Optional[int] = ...) -> None: ...
+
+class IndexStep(_message.Message):
+    __slots__ = ("stamp", "id", "start", "next", "examined", "records")
+    STAMP_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    NEXT_FIELD_NUMBER: _ClassVar[int]
+    EXAMINED_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    stamp: int
+    id: int
+    start: bytes
+    next: bytes
+    examined: int
+    records: _containers.RepeatedCompositeFieldContainer[StepRecord]
+    def __init__(self, stamp: _Optional[int] = ..., id: _Optional[int] = ..., start: _Optional[bytes] = ..., next: _Optional[bytes] = ..., examined: _Optional[int] = ..., records: _Optional[_Iterable[_Union[StepRecord, _Mapping]]] = ...) -> None: ...
+
+class StepRecord(_message.Message):
+    __slots__ = ("key", "version", "entries", "problem")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    key: bytes
+    version: int
+    entries: bytes
+    problem: str
+    def __init__(self, key: _Optional[bytes] = ..., version: _Optional[int] = ..., entries: _Optional[bytes] = ..., problem: _Optional[str] = ...) -> None: ...
 
 class UnfinishedEntry(_message.Message):
     __slots__ = ("term", "history_changes", "commands", "version", "operations", "effects")

@@ -1,0 +1,92 @@
+"""The catalog of declared indexes as a group stores it, and what a partition does with it (P15).
+
+The system group has the original. Each partition has a copy, and the state of each index in its own rows. See
+docs/internals/declared-indexes.md.
+"""
+
+from collections.abc import Container
+
+from google.protobuf.message import DecodeError
+
+from ...api.index_definitions import DEFINITIONS_MAX, IndexDefinition
+from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupCatalog, IndexCommand, LocalIndex
+from ..storage.checksums import Damaged, verify_checksum
+from ..storage.engine import Reader
+from ..storage.keyspace import catalog_key
+from .contract import UnknownCommand
+from .encoding import is_valid_derived
+from .staged import StagedBatch
+
+INDEX_COMMAND = b"\x06"
+"""The first byte of a command that is an IndexCommand. operations.py has the other kinds."""
+
+VERSION_MAX = 2**62
+
+BUILDING, READY, FAILED = LocalIndex.STATE_BUILDING, LocalIndex.STATE_READY, LocalIndex.STATE_FAILED
+NAME_TAKEN, DROPPING, DROPPED = LocalIndex.STATE_NAME_TAKEN, LocalIndex.STATE_DROPPING, LocalIndex.STATE_DROPPED
+MAINTAINED = (BUILDING, READY, FAILED)
+"""The states in which writes derive entries."""
+
+
+def definition_of(entry: CatalogEntry) -> IndexDefinition:
+    """Raises InvalidRequest, but not for an entry of a catalog that was checked."""
+    return IndexDefinition.parse(entry.name, entry.prefix, entry.fields)
+
+
+def definitions_in(catalog: GroupCatalog, states: Container[int]) -> list[IndexDefinition]:
+    return [definition_of(index.entry) for index in catalog.indexes if index.state in states]
+
+
+def next_unfinished(catalog: GroupCatalog) -> LocalIndex | None:
+    """The index that a partition works on. Drops come first, because they free the space that a build may wait for."""
+    return next((index for state in (DROPPING, BUILDING) for index in catalog.indexes if index.state == state), None)
+
+
+def load_catalog(reader: Reader | StagedBatch, group: int) -> GroupCatalog:
+    """The catalog of a group in an engine or a view, with one read. Empty if it has none. Raises Damaged."""
+    stored = reader.get(catalog_key(group))
+    try:
+        return GroupCatalog() if stored is None else decode_catalog(verify_checksum(stored))
+    except ValueError as error:
+        raise Damaged(f"the catalog of indexes can't be read: {error}") from error
+
+
+def decode_catalog(payload: bytes) -> GroupCatalog:
+    """Raises ValueError if it can't be read."""
+    try:
+        stored = GroupCatalog.FromString(payload)
+    except DecodeError as error:
+        raise ValueError("it is not a catalog") from error
+    check_catalog(stored.catalog)
+    for index in stored.indexes:
+        definition_of(index.entry)
+    return stored
+
+
+def check_catalog(catalog: Catalog) -> None:
+    """Raises ValueError if no node makes such a catalog."""
+    entries = catalog.entries
+    if len(entries) > DEFINITIONS_MAX or catalog.version >= VERSION_MAX:
+        raise ValueError("the catalog is too large")
+    if not len(entries) == len({each.name for each in entries}) == len({each.id for each in entries}):
+        raise ValueError("the catalog has a name or an id twice")
+    for entry in entries:
+        definition_of(entry)
+        if not 0 < entry.id <= catalog.version:
+            raise ValueError("an index has an invalid id")
+
+
+def encode_index_command(command: IndexCommand) -> bytes:
+    return INDEX_COMMAND + command.SerializeToString()
+
+
+def parse_index_command(encoded: bytes) -> IndexCommand:
+    """Raises UnknownCommand."""
+    try:
+        command = IndexCommand.FromString(encoded[len(INDEX_COMMAND) :])
+        check_catalog(command.catalog)
+    except (DecodeError, ValueError) as error:
+        raise UnknownCommand(f"invalid command for indexes: {error}") from error
+    if not command.WhichOneof("kind") or not all(is_valid_derived(each.entries) for each in command.step.records):
+        raise UnknownCommand("invalid command for indexes")
+    return command

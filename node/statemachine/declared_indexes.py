@@ -1,0 +1,162 @@
+"""Applies the commands that give a partition a new catalog, and the steps that build and drop an index (P15).
+
+They need no stored outcome: a catalog applies only if it is not older, and a step only at its own position.
+"""
+
+from ...api.index_derivation import Deriver
+from ...api.limits import MIB
+from ...api.proto.ringhold.storage.v1.records_pb2 import (
+    Catalog,
+    CatalogEntry,
+    GroupCatalog,
+    GroupState,
+    IndexCommand,
+    IndexStep,
+    LocalIndex,
+    StepRecord,
+)
+from ..storage import keyspace
+from ..storage.checksums import Damaged, add_checksum, verify_checksum
+from ..storage.engine import Reader
+from .catalog import (
+    BUILDING,
+    DROPPED,
+    DROPPING,
+    FAILED,
+    MAINTAINED,
+    NAME_TAKEN,
+    READY,
+    definitions_in,
+    load_catalog,
+    next_unfinished,
+)
+from .encoding import ROW_HEAD_BYTES, replace_derived, split_indexes
+from .staged import StagedBatch
+
+FAILURES_KEPT_MAX = 5
+"""For each index in each partition."""
+
+STEP_READ_BYTES_MAX = 4 * MIB
+"""A step ends early after this, which it reaches only if its records have grown since the leader read them (P12)."""
+
+
+class DeclaredIndexes:
+    """The declared indexes of one partition."""
+
+    def __init__(self, group: int, state: GroupState) -> None:
+        self._group = group
+        self._state = state
+        self._derivation: tuple[int, Deriver, frozenset[str]] | None = None
+
+    def derivation(self, engine: Reader) -> tuple[Deriver, frozenset[str]]:
+        """What derives entries under the present stamp, and the declared names. Raises Damaged.
+
+        The engine must have all that was applied.
+        """
+        if self._derivation is None or self._derivation[0] != self._state.catalog_stamp:
+            stored = load_catalog(engine, self._group)
+            if not stored.indexes:
+                raise Damaged("the catalog of indexes is missing")
+            names = frozenset(index.entry.name for index in stored.indexes if index.state != NAME_TAKEN)
+            self._derivation = self._state.catalog_stamp, Deriver(definitions_in(stored, MAINTAINED)), names
+        return self._derivation[1:]
+
+    def apply(self, command: IndexCommand, staged: StagedBatch) -> None:
+        """Raises Damaged."""
+        stored = load_catalog(staged, self._group)
+        if command.HasField("step"):
+            self._step(stored, command.step, staged)
+        elif command.catalog.version >= stored.catalog.version:
+            self._adopt(stored, command.catalog, staged)
+        staged.changes[keyspace.catalog_key(self._group)] = add_checksum(stored.SerializeToString())
+
+    def _adopt(self, stored: GroupCatalog, catalog: Catalog, staged: StagedBatch) -> None:
+        """Bring the indexes in line with a catalog, which may be many versions ahead after `ringhold recover`."""
+        wanted = {entry.id: entry for entry in catalog.entries}
+        indexes: dict[str, LocalIndex] = {}
+        for index in stored.indexes:
+            entry = wanted.get(index.entry.id)
+            if entry is None or entry.is_dropped or entry.name != index.entry.name:
+                if index.state in MAINTAINED:
+                    indexes[index.entry.name] = self._begin(index.entry, DROPPING)
+                elif index.state == DROPPING:
+                    indexes[index.entry.name] = index
+            elif index.state in (FAILED, NAME_TAKEN) and entry.attempt != index.entry.attempt:
+                is_own = index.state == FAILED
+                indexes[entry.name] = self._begin(entry, BUILDING) if is_own else self._declare(entry, staged)
+            elif index.state != DROPPED:
+                indexes[entry.name] = index
+                index.entry.attempt = entry.attempt
+        for entry in catalog.entries:
+            # If an earlier index of this name is still being dropped, the catalog is sent again later.
+            if entry.name not in indexes:
+                is_gone = entry.is_dropped
+                indexes[entry.name] = (
+                    LocalIndex(entry=entry, state=DROPPED) if is_gone else self._declare(entry, staged)
+                )
+        adopted = GroupCatalog(catalog=catalog, indexes=indexes.values())
+        stored.CopyFrom(adopted)
+        self._state.catalogs_adopted += 1
+        self._state.catalog_stamp = self._state.catalogs_adopted if indexes else 0
+
+    def _declare(self, entry: CatalogEntry, staged: StagedBatch) -> LocalIndex:
+        """Begin a build, unless the name has entries, which can only be explicit ones."""
+        found = staged.scan(*keyspace.index_range(self._group, entry.name, keyspace.Bounds(b"", b"")), limit=1)
+        if not found:
+            return self._begin(entry, BUILDING)
+        index = LocalIndex(entry=entry, state=NAME_TAKEN, records_failed=1)
+        key = _key_of_entry(found[0][0])
+        index.failures.add(key=key, reason="the record has an explicit entry under the name of the index")
+        return index
+
+    def _begin(self, entry: CatalogEntry, state: "LocalIndex.State") -> LocalIndex:
+        return LocalIndex(entry=entry, state=state, position=entry.prefix, records_total=self._state.keys)
+
+    def _step(self, stored: GroupCatalog, step: IndexStep, staged: StagedBatch) -> None:
+        index = next_unfinished(stored)
+        stamp = self._state.catalog_stamp
+        if index is None or (step.stamp, step.id, step.start) != (stamp, index.entry.id, index.position):
+            return
+        name, read_max = keyspace.escape(index.entry.name.encode()), staged.bytes_read + STEP_READ_BYTES_MAX
+        index.position = step.next
+        for count, record in enumerate(step.records):
+            if staged.bytes_read > read_max:
+                index.position = record.key
+                index.records_done += count
+                return
+            self._index_record(index, name, record, staged)
+        index.records_done += step.examined
+        if not step.next:
+            index.state = DROPPED if index.state == DROPPING else FAILED if index.records_failed else READY
+
+    def _index_record(self, index: LocalIndex, name: bytes, record: StepRecord, staged: StagedBatch) -> None:
+        """Replace the entries of a record in one index. If it has changed since it was read, that write has done so."""
+        key = record.key
+        row_key = keyspace.row_key(self._group, key)
+        stored = staged.get(row_key)
+        if stored is None or int.from_bytes((row := verify_checksum(stored))[1:9], "big") != record.version:
+            return
+        if record.problem:
+            index.records_failed += 1
+            if len(index.failures) < FAILURES_KEPT_MAX:
+                index.failures.add(key=key, reason=record.problem)
+        old_content = row[ROW_HEAD_BYTES:]  # with the expiry, which stays at its end
+        try:
+            content = replace_derived(old_content, name, record.entries)
+            old, new = set(split_indexes(old_content)), set(split_indexes(content))
+        except ValueError as error:
+            raise Damaged(f"the index entries of a row can't be read: {error}") from error
+        if self._state.bytes + len(content) < len(old_content):
+            raise Damaged("the group has more records than its state says")
+        self._state.bytes += len(content) - len(old_content)
+        staged.changes[row_key] = add_checksum(row[:ROW_HEAD_BYTES] + content)
+        prefix = keyspace.prefix(keyspace.Kind.INDEX, self._group)
+        for entry in sorted(old ^ new):
+            staged.changes[prefix + entry + key] = b"" if entry in new else None
+
+
+def _key_of_entry(stored_key: bytes) -> bytes:
+    try:
+        return keyspace.split_index_key(stored_key)[3]
+    except ValueError as error:
+        raise Damaged(f"an index entry can't be read: {error}") from error

@@ -1,0 +1,40 @@
+"""What a leader adds to the command of a client before it appends it: the entries of declared indexes (P15).
+
+This is the one place where a command can be completed with what only the leader knows. The command itself stays as it
+is, so its fingerprint is the same under every catalog.
+"""
+
+from collections.abc import Container, Sequence
+
+from ...api.index_derivation import Deriver, NotIndexable
+from ...api.limits import KIB
+from .encoding import NO_INDEXES, decode_indexes, encode_derived, value_of
+from .operations import ENTRIES, REFUSAL, SET, Addition, Operation, record_content
+
+ADDED_BYTES_MAX = 512 * KIB
+"""Once the additions to a command have this size, its further records are refused, so that it fits into a frame."""
+
+
+def additions_to(operations: Sequence[Operation], deriver: Deriver, declared: Container[str]) -> list[Addition]:
+    """The derived entries or the refusal of each operation that has any. `declared` are the names of the indexes."""
+    additions: list[Addition] = []
+    size = 0
+    for position, (kind, key, rest) in enumerate(operations):
+        content = rest if kind == SET else record_content(kind, rest)
+        if not content:
+            continue
+        try:
+            if not content.startswith(NO_INDEXES):
+                for name, _ in decode_indexes(content):
+                    if name in declared:
+                        raise NotIndexable(f"index {name!r} is declared, so it takes no explicit entries")
+            entries = key.startswith(deriver.prefixes) and deriver.entries(key, value_of(content))
+            if entries and size >= ADDED_BYTES_MAX:
+                raise NotIndexable(f"the records before it have {size} bytes of index entries: write fewer at a time")
+        except NotIndexable as error:
+            additions.append((position, REFUSAL, str(error).encode()))
+            continue
+        if entries:
+            additions.append((position, ENTRIES, encoded := encode_derived(entries)))
+            size += len(encoded)
+    return additions
