@@ -30,7 +30,7 @@ class InvalidAccessRules(ValueError):
 
 
 class Right(StrEnum):
-    """What a grant allows. `READ`, `WRITE` and `WATCH` concern keys, `QUERY` and `INDEX` indexes, others the cluster."""
+    """What a grant allows. `READ`, `WRITE` and `WATCH` concern keys, `QUERY` and `INDEX` names of indexes."""
 
     READ = "read"
     WRITE = "write"
