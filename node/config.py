@@ -145,6 +145,10 @@ class NodeConfig(BaseModel):
 
     `completion-queue` needs less CPU time per call. `aio` is grpcio's own server for asyncio. It is also used if the
     other fails its self-test with the installed grpcio."""
+    direct: Annotated[bool, Help(ADDRESSES)] = True
+    """Accept direct connections of Ringhold's own clients at `http`.
+
+    They need less CPU time per call than gRPC. Without them, these clients use gRPC."""
     advertise_grpc: Annotated[AddressText | None, Help(ADDRESSES, "HOST:PORT")] = None
     """Address at which others reach `grpc`, if different."""
     advertise_http: Annotated[AddressText | None, Help(ADDRESSES, "HOST:PORT")] = None

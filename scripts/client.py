@@ -14,7 +14,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 CLIENT = ROOT / "api" / "client"
 SOURCE = CLIENT / "_async" / "client.py"
-BY_HAND = ("__init__", "connections", "shared_calls")
+BY_HAND = ("__init__", "connections", "direct_calls", "shared_calls")
 """The modules of _async/ that have no blocking form, or one that is written by hand."""
 
 SOURCES = sorted(path for path in SOURCE.parent.glob("*.py") if path.stem not in BY_HAND)

@@ -116,7 +116,12 @@ SUPERVISORS = ("node/runtime/supervisor.py", "gossip/agent.py", "node/server/grp
 """These catch every exception and report it. Gossip has its own, because it may not import the node's. A gRPC call
 reports an exception of its handler to the client and the log, as grpc.aio does."""
 
-REQUEST_BORDERS = ("node/server/dispatcher.py", "node/server/grpc/services.py", "node/peers/exchange.py")
+REQUEST_BORDERS = (
+    "node/server/dispatcher.py",
+    "node/server/direct/connection.py",
+    "node/server/grpc/services.py",
+    "node/peers/exchange.py",
+)
 """These pass every unexpected exception of a request to the supervisor, and answer the request."""
 
 CALLBACKS = ("api/client/_transport/tokens.py",)
@@ -441,6 +446,8 @@ INTERNALS = {
 }
 """Files that rely on private or undocumented parts of a dependency."""
 SELF_TESTED = {"node/server/grpc/completion_queue.py", "node/server/grpc/queue_self_test.py"}
+EXTENDS_ASYNCIO = {"node/runtime/eager_task.py"}
+"""Python documents these names, though they begin with an underscore."""
 
 
 def test_internals_of_dependencies_are_bounded() -> None:
@@ -448,7 +455,8 @@ def test_internals_of_dependencies_are_bounded() -> None:
     private = re.compile(
         r"noqa:.*SLF001|__mro__|^\s*(from|import) (?!ringhold)\w[\w.]*(\._|\.internal\b| import _)", re.MULTILINE
     )
-    assert {name_of(path) for path in PRODUCT if private.search(path.read_text())} <= INTERNALS.keys() | SELF_TESTED
+    allowed = INTERNALS.keys() | SELF_TESTED | EXTENDS_ASYNCIO
+    assert {name_of(path) for path in PRODUCT if private.search(path.read_text())} <= allowed
     bounded = re.findall(r"^ +([\w-]+)>=.*,<", (ROOT / "setup.cfg").read_text(), re.MULTILINE)
     assert set(INTERNALS.values()) <= set(bounded)
 

@@ -110,7 +110,7 @@ async def run_once(config: NodeConfig, signals: StopSignals, above_generation: i
 
         health = await add_standard_services(server)
         node = make_node(config, opened, checks, exchange, health, note_damage_and_fail)
-        await start_servers(node, opened.engine, checks, config, server, listeners, stack)
+        direct = await start_servers(node, opened.engine, checks, config, server, listeners, stack)
         start_upkeep(node, opened, config, checks)
         try:
             await node.start()
@@ -118,5 +118,5 @@ async def run_once(config: NodeConfig, signals: StopSignals, above_generation: i
             make_shutdown(node, folder, config, signals, result.stop_requested.set).start()
             await result.stop_requested.wait()
         finally:
-            await drain(node, server, config.drain_timeout_s)
+            await drain(node, server, direct, config.drain_timeout_s)
     return result

@@ -17,6 +17,7 @@ from ..node import RunningNode
 from ..peers.network_transport import NetworkTransport
 from ..runtime.clock import BootClock
 from ..server.access.access_control import AccessControl
+from ..server.direct.front import DirectFront
 from ..server.dispatcher import Dispatcher
 from ..server.grpc.grpc_choice import aio_server, fastest_server
 from ..server.grpc.reception import Reception
@@ -101,24 +102,11 @@ def access_control(node: RunningNode, config: NodeConfig) -> AccessControl:
     )
 
 
-async def start_servers(
-    node: RunningNode,
-    engine: Engine,
-    checks: ClusterChecks,
-    config: NodeConfig,
-    server: grpc.aio.Server,
-    listeners: Sequence[socket.socket],
-    stack: AsyncExitStack,
-) -> None:
-    """Start the gRPC server, and the HTTP server on `listeners`. `stack` stops the latter.
-
-    Until the node is ready they refuse requests, and say why.
-    """
-    clock, access = BootClock(), access_control(node, config)
+def backends_of(node: RunningNode, checks: ClusterChecks) -> Backends:
     scrubs = ScrubReports(
         node_name=node.settings.node.name, scrubber=node.scrubber, unhealthy=lambda: node.describe().unhealthy_replicas
     )
-    backends = Backends(
+    return Backends(
         gateway=node.gateway,
         status=node.administration.status,
         explainer=node.administration.key_explainer,
@@ -127,8 +115,24 @@ async def start_servers(
         scrubs=scrubs,
         secrets=checks.secrets,
     )
+
+
+async def start_servers(
+    node: RunningNode,
+    engine: Engine,
+    checks: ClusterChecks,
+    config: NodeConfig,
+    server: grpc.aio.Server,
+    listeners: Sequence[socket.socket],
+    stack: AsyncExitStack,
+) -> DirectFront:
+    """Start the gRPC server, and the HTTP server on `listeners`. `stack` stops the latter. Returns its direct front.
+
+    Until the node is ready they refuse requests, and say why.
+    """
+    clock, access = BootClock(), access_control(node, config)
     dispatcher = Dispatcher(
-        handlers=handlers_of(backends),
+        handlers=handlers_of(backends_of(node, checks)),
         check_ready=node.check_ready,
         cluster_id=lambda: node.topology_store.cluster_id,
         limits=node.settings.limits,
@@ -162,4 +166,13 @@ async def start_servers(
     )
     others = application(node, transport.accept_raft, checks, access, registry(collector))
     context = checks.tls.server_context if checks.tls else None
-    await stack.enter_async_context(serving_http(others, rest.handle, listeners, context, config.memory))
+    direct = DirectFront(
+        dispatcher=dispatcher,
+        identity=lambda: (node.topology_store.cluster_id, node.settings.node.id),
+        limits=node.settings.limits,
+        memory=config.memory,
+        needs_certificate=config.tls_client_auth,
+        is_accepting=config.direct,
+    )
+    await stack.enter_async_context(serving_http(others, rest.handle, listeners, context, config.memory, direct))
+    return direct

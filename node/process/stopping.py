@@ -13,6 +13,7 @@ from ..logs import event_log, get_logger
 from ..node import RunningNode
 from ..runtime.clock import BootClock, Clock
 from ..runtime.signals import stop_signals
+from ..server.direct.front import DirectFront
 from ..shutdown.kubernetes import KubernetesPolicy, ServiceAccount, StatefulSetApi
 from ..shutdown.policy import StopAction, parse_pod_name
 from ..shutdown.shutdown import (
@@ -83,12 +84,12 @@ def stop_policy(config: NodeConfig, clock: Clock) -> StopPolicy:
     return KubernetesPolicy(ordinal, api)
 
 
-async def drain(node: RunningNode, server: grpc.aio.Server, drain_timeout_s: float) -> None:
+async def drain(node: RunningNode, server: grpc.aio.Server, direct: DirectFront, drain_timeout_s: float) -> None:
     """Report the node as not ready, complete the accepted requests, and stop, within about `drain_timeout_s`."""
     node.begin_drain()
     try:
         async with asyncio.timeout(drain_timeout_s):
-            await asyncio.gather(server.stop(drain_timeout_s / 2), node.stop())
+            await asyncio.gather(server.stop(drain_timeout_s / 2), direct.stop(drain_timeout_s / 2), node.stop())
     except TimeoutError:
         get_logger("node").warning("drain_timed_out", timeout_s=drain_timeout_s)
 

@@ -40,11 +40,12 @@ Release: TypeAlias = Callable[..., None]
 
 @dataclass(slots=True)
 class CallCounters:
-    """Finished requests by method and reason ("OK" for success), and the requests in flight."""
+    """Finished requests by method and reason ("OK" for success), the requests in flight, and connections."""
 
     unread_answers: UnreadAnswers
     finished: dict[tuple[str, str], int] = field(default_factory=dict)
     in_flight: int = 0
+    direct_connections: int = 0
 
     def count(self, method: str, reason: str) -> None:
         key = (method, reason)

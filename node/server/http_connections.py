@@ -17,13 +17,16 @@ from aiohttp import web
 from aiohttp.http_exceptions import BadHttpMessage, BadHttpMethod, InvalidURLError, LineTooLong
 
 from ...api.errors import Reason, error_for
+from ...api.frames import PREAMBLE
 from ...api.limits import KIB
 from ...gossip.http import SERVER_KEEPALIVE_S
 from ..memory_budget import MemoryBudget
 from ..peers.raft_websocket import RAFT_PATH
+from .direct.front import DirectFront
 from .rest.api import is_rest
 from .rest.browsers import PROTECTIVE_HEADERS
 from .rest.problems import malformed, problem_response
+from .unchecked_bytes import UncheckedBytes
 
 HttpHandler: TypeAlias = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 
@@ -52,41 +55,6 @@ HINTS: Mapping[type, str] = {
 }
 
 
-FRAMING_BYTES_MAX = KIB
-"""About this much of a request, such as spaces between headers, is not known from what aiohttp has parsed."""
-
-
-class UncheckedBytes:
-    """What each connection has sent before anything could check a credential: headers, and bodies of gossip.
-
-    One connection may have a quarter of `bytes_max`. If all together have more, the one with the most is closed.
-    """
-
-    def __init__(self, bytes_max: int) -> None:
-        self._bytes_max = bytes_max
-        self._by_connection: dict[HttpConnection, int] = {}
-        self._bytes = 0
-
-    def add(self, connection: "HttpConnection", size: int) -> None:
-        own = self._by_connection[connection] = self._by_connection.get(connection, 0) + size
-        self._bytes += size
-        if own > self._bytes_max // 4:
-            self._close(connection)
-        while self._bytes > self._bytes_max:
-            self._close(max(self._by_connection, key=self._by_connection.__getitem__))
-
-    def remove(self, connection: "HttpConnection", size: int) -> None:
-        own = self._by_connection.pop(connection, 0)
-        self._bytes -= own
-        if own - size > FRAMING_BYTES_MAX:
-            self._by_connection[connection] = own - size
-            self._bytes += own - size
-
-    def _close(self, connection: "HttpConnection") -> None:
-        self.remove(connection, sys.maxsize)
-        connection.abort()
-
-
 class HttpConnection(web.RequestHandler):
     """aiohttp's protocol with time limits. It answers requests in order, and reads at most 32 of them ahead."""
 
@@ -104,6 +72,7 @@ class HttpConnection(web.RequestHandler):
             read_bufsize=BODY_BUFFER_BYTES,
         )
         self.has_requests = False
+        self.opened_at = asyncio.get_running_loop().time()
         self._unchecked = unchecked
         self._has_own_limit: Callable[[], bool] = lambda: False
         """Whether what arrives now is limited elsewhere: a body by the REST API, a WebSocket by its `OpeningLimit`."""
@@ -113,7 +82,7 @@ class HttpConnection(web.RequestHandler):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._socket = cast("asyncio.Transport", transport)
-        self._abort_after(FIRST_REQUEST_S_MAX)
+        self._abort_after(self.opened_at + FIRST_REQUEST_S_MAX - asyncio.get_running_loop().time())
         super().connection_made(transport)
 
     def begin_requests(self, path: str) -> None:
@@ -189,6 +158,41 @@ class HttpConnection(web.RequestHandler):
         return response
 
 
+class UndecidedConnection(asyncio.Protocol):
+    """Becomes a direct connection if it begins with the preamble, and otherwise one for HTTP."""
+
+    _transport: asyncio.Transport
+    _timer: asyncio.TimerHandle
+
+    def __init__(self, *, server: web.Server, direct: DirectFront, unchecked: UncheckedBytes) -> None:
+        self._server = server
+        self._direct = direct
+        self._unchecked = unchecked
+        self._received = b""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+        self._timer = asyncio.get_running_loop().call_later(FIRST_REQUEST_S_MAX, self._transport.abort)
+
+    def data_received(self, data: bytes) -> None:
+        received = self._received = self._received + data
+        protocol: asyncio.Protocol
+        if received.startswith(PREAMBLE) and self._direct.is_accepting:
+            protocol, received = self._direct.connection(self._unchecked), received[len(PREAMBLE) :]
+        elif len(received) < len(PREAMBLE) and PREAMBLE.startswith(received):
+            return
+        else:
+            protocol = HttpConnection(self._server, self._unchecked)
+            protocol.opened_at = self._timer.when() - FIRST_REQUEST_S_MAX
+        self._timer.cancel()
+        self._transport.set_protocol(protocol)
+        protocol.connection_made(self._transport)
+        protocol.data_received(received)
+
+    def connection_lost(self, _error: Exception | None) -> None:
+        self._timer.cancel()
+
+
 @asynccontextmanager
 async def serving_http(
     application: web.Application,
@@ -196,6 +200,7 @@ async def serving_http(
     listeners: Sequence[socket.socket],
     context: ssl.SSLContext | None,
     memory: MemoryBudget | None = None,
+    direct: DirectFront | None = None,
 ) -> AsyncIterator[None]:
     """Accept connections during the block. `rest` gets the requests of the REST API, and `application` all others.
 
@@ -216,11 +221,16 @@ async def serving_http(
             connection.exempt_body(request, path)
             return rest(request) if is_rest(path) else others(request)
 
+        def accept() -> asyncio.Protocol:
+            if direct is None:
+                return HttpConnection(server, unchecked)
+            return UndecidedConnection(server=server, direct=direct, unchecked=unchecked)
+
         server.request_handler = dispatch
         timeout = None if context is None else HANDSHAKE_S_MAX
         for listener in listeners:
             accepting = await asyncio.get_running_loop().create_server(
-                lambda: HttpConnection(server, unchecked), sock=listener, ssl=context, ssl_handshake_timeout=timeout
+                accept, sock=listener, ssl=context, ssl_handshake_timeout=timeout
             )
             stack.callback(accepting.close)
         yield

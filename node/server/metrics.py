@@ -58,6 +58,7 @@ class NodeCollector(Collector):
         limited = "Requests refused by a limit of the user's roles."
         yield counter("ringhold_requests_rate_limited", limited, self._rate_limited, labels=["user", "rate"])
         yield gauge("ringhold_requests_in_flight", "Client requests being processed.", self._calls.in_flight)
+        yield gauge("ringhold_direct_connections", "Direct connections of clients.", self._calls.direct_connections)
         watches = self._node.gateway.watches
         yield gauge("ringhold_watchers", "Watches of all streams.", watches.count)
         yield gauge("ringhold_watch_streams", "Streams that carry watches.", len(watches.streams))

@@ -29,11 +29,11 @@ Outcome: TypeAlias = tuple[Any, ...]
 
 @pytest.fixture
 async def coalescing(shared_three: Sequence[NodeProcess]) -> AsyncIterator[AsyncClient]:
-    """A client with shared calls.
+    """A client with shared calls, which only gRPC has.
 
     Its attempts have long timeouts, so that a busy machine causes no unknown outcomes.
     """
-    config = ClientConfig(attempt_timeout_s=TIMEOUT_S)
+    config = ClientConfig(attempt_timeout_s=TIMEOUT_S, direct=False)
     async with AsyncClient([node.grpc for node in shared_three], timeout=TIMEOUT_S, config=config) as client:
         yield client
 

@@ -93,7 +93,9 @@ class AsyncBaseClient:
         self._core = ClientCore(
             endpoints=endpoints, token=token, timeout=timeout, config=config, rng=random.SystemRandom()
         )
-        self._connections = AsyncConnections(config=self._core.config, tls=ClientTls.load(tls), tokens=tokens)
+        self._connections = AsyncConnections(
+            config=self._core.config, routing=self._core.routing, tls=ClientTls.load(tls), tokens=tokens
+        )
 
     def __repr__(self) -> str:
         return f"<AsyncClient of {', '.join(self._core.endpoints)}: {self._connections}>"

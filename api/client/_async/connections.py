@@ -1,4 +1,4 @@
-"""The I/O of AsyncClient on grpc.aio. _blocking/connections.py has the same methods for Client."""
+"""The I/O of AsyncClient on grpc.aio and direct connections. _blocking/connections.py has the same for Client."""
 
 import asyncio
 import os
@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from math import inf
 from typing import Any, TypeVar, cast
-from weakref import WeakSet
+from weakref import WeakSet, finalize
 
 import grpc
 
@@ -18,14 +18,16 @@ from ...channels import ChannelTls, open_async_channel
 from ...proto.ringhold.v1.kv_pb2 import BatchRequest, WatchRequest
 from .._core.calls import AttemptFailed, Call, Effect, Event, ResponseReceived, SendRequest
 from .._core.config import ClientConfig
-from .._core.routing import Metadata
+from .._core.routing import Metadata, Routing
 from .._core.watch_stream import WatchMultiplexer, silent_stream
 from .._transport.channel_pool import ChannelPool
 from .._transport.channels import Stubs, channel_options, now_s, stubs_on
+from .._transport.direct_pool import DirectPool
 from .._transport.lifetime import CANCELLATION_S, ENDING, FORKS, check_same_process
 from .._transport.tls import ClientTls
 from .._transport.tokens import TokenSupply
 from ..operations import OPERATION_KINDS
+from .direct_calls import DirectLinks
 from .shared_calls import Coalescer
 
 Result = TypeVar("Result")
@@ -49,8 +51,11 @@ class Connection:
 class AsyncConnections:
     """The connections of one AsyncClient. Each event loop has its own; a lock guards the state that all calls share."""
 
-    def __init__(self, *, config: ClientConfig, tls: ClientTls | None, tokens: TokenSupply | None) -> None:
+    def __init__(
+        self, *, config: ClientConfig, routing: Routing, tls: ClientTls | None, tokens: TokenSupply | None
+    ) -> None:
         self._config = config
+        self._routing = routing
         self._tls = tls
         self._tokens = tokens
         self._is_closed = False
@@ -90,7 +95,7 @@ class AsyncConnections:
             self.check_usable()
             with self._lock:
                 self._by_loop = {other: each for other, each in self._by_loop.items() if not other.is_closed()}
-                self._by_loop[loop] = LoopConnections(self._config, self._tls)
+                self._by_loop[loop] = LoopConnections(config=self._config, routing=self._routing, tls=self._tls)
         return self._by_loop[loop]
 
     async def close(self) -> None:
@@ -141,8 +146,10 @@ class AsyncConnections:
 class LoopConnections:
     """The connections of a client on the running event loop. Concurrent requests to a node can share a gRPC call."""
 
-    def __init__(self, config: ClientConfig, tls: ClientTls | None) -> None:
+    def __init__(self, *, config: ClientConfig, routing: Routing, tls: ClientTls | None) -> None:
         self._config = config
+        self._direct = DirectLinks(DirectPool(config=config, routing=routing, tls=tls), config)
+        finalize(self, self._direct.end_from_any_thread).atexit = False  # the loop would keep them open
         self._pool = ChannelPool(tls, self._connect)
         self._metadata: Metadata = ()
         self._converted_metadata = grpc.aio.Metadata()
@@ -167,6 +174,7 @@ class LoopConnections:
     async def aclose(self) -> None:
         """The loop ends. Running calls continue, because the program's own generators may be cleaning up."""
         self._pool.take_all()
+        self._direct.end()
         FORKS.has_garbage = True
         await self._let_cancelled_calls_end()
 
@@ -175,10 +183,12 @@ class LoopConnections:
         self._is_closed = FORKS.has_garbage = True
         self.watches.end_all(ValueError("the client is closed"))
         self._pool.take_all()
+        self._direct.end()
 
     async def close(self) -> None:
         connections = self._pool.take_all()
         self.end()
+        self._direct.close()
         for connection in connections:
             await connection.close()
         if self.background is not None:
@@ -220,6 +230,8 @@ class LoopConnections:
             self._calls.discard(call)
 
     def send(self, send: SendRequest) -> Awaitable[Event]:
+        if (answer := self._direct.send(send)) is not None:
+            return answer
         if send.may_coalesce and self._config.coalesce and type(send.request) in OPERATION_KINDS:
             return (self._pool.opened.get(send.address) or self._pool.open(send.address)).coalescer.send(send)
         return self._run_stream(send) if type(send.request) is WatchRequest else self._send_alone(send)

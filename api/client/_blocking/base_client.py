@@ -94,7 +94,9 @@ class BaseClient:
         self._core = ClientCore(
             endpoints=endpoints, token=token, timeout=timeout, config=config, rng=random.SystemRandom()
         )
-        self._connections = BlockingConnections(config=self._core.config, tls=ClientTls.load(tls), tokens=tokens)
+        self._connections = BlockingConnections(
+            config=self._core.config, routing=self._core.routing, tls=ClientTls.load(tls), tokens=tokens
+        )
 
     def __repr__(self) -> str:
         return f"<Client of {', '.join(self._core.endpoints)}: {self._connections}>"

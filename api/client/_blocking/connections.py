@@ -1,4 +1,4 @@
-"""The I/O of Client on blocking gRPC channels. _async/connections.py has the same methods for AsyncClient.
+"""The I/O of Client on gRPC channels and direct connections. _async/connections.py has the same for AsyncClient.
 
 A signal handler may call the client while the thread that it has interrupted holds a lock, of this module or of gRPC.
 So the locks are reentrant, and such a handler never waits for another thread, which may need them.
@@ -24,13 +24,16 @@ from ...proto.ringhold.v1.kv_pb2 import WatchRequest
 from ...system import WAIT_S_MAX
 from .._core.calls import AttemptFailed, Call, Effect, Event, ResponseReceived, SendRequest
 from .._core.config import ClientConfig
+from .._core.routing import Routing
 from .._core.watch_stream import WatchMultiplexer, silent_stream
 from .._transport.channel_pool import ChannelPool
 from .._transport.channels import Stubs, channel_options, now_s, stubs_on
+from .._transport.direct_pool import DirectPool
 from .._transport.lifetime import ATTEMPT_PATIENCE_S, ENDING, FORKS, check_same_process
 from .._transport.tls import ClientTls
 from .._transport.tokens import TokenSupply
 from . import greenlets
+from .direct_calls import SIGNAL_DELAY_S_MAX, call_directly
 
 Result = TypeVar("Result")
 Outcome = TypeVar("Outcome")
@@ -41,10 +44,6 @@ HOLDING_LOCKS = (
 )
 """The functions in which a thread may hold a lock."""
 
-SIGNAL_DELAY_S_MAX = 0.5
-"""A signal that one of gRPC's threads receives, or that comes just before a wait, does not end the main thread's wait.
-Its handler runs only after it."""
-
 
 class BlockingChannel(NamedTuple):
     channel: grpc.Channel
@@ -54,8 +53,11 @@ class BlockingChannel(NamedTuple):
 class BlockingConnections:
     """The connections of one Client. A lock guards them, and the state that the calls of all threads share."""
 
-    def __init__(self, *, config: ClientConfig, tls: ClientTls | None, tokens: TokenSupply | None) -> None:
+    def __init__(
+        self, *, config: ClientConfig, routing: Routing, tls: ClientTls | None, tokens: TokenSupply | None
+    ) -> None:
         self._config = config
+        self._routing = routing
         self._tokens = tokens
         self._is_closed = False
         self._locks_by_pid: dict[int, threading.RLock] = {}
@@ -65,6 +67,7 @@ class BlockingConnections:
         """Sets all that a forked process can't share with its parent."""
         self._lock = self._locks_by_pid.setdefault(os.getpid(), threading.RLock())
         self._pool = ChannelPool(tls, partial(connect, self._config))
+        self._direct = DirectPool(config=self._config, routing=self._routing, tls=tls)
         self._watches = WatchMultiplexer()
         self._background: BlockingRepeater | None = None
         self._stream_thread: int | None = None
@@ -104,6 +107,7 @@ class BlockingConnections:
         if sys.is_finalizing():
             return
         self.watches.end_all(ValueError("the client is closed"))
+        self._direct.close()
         if interrupts_a_call():
             self._pool.take_all()  # they close when that call has ended, and the stream ends at its next message
             return
@@ -161,6 +165,8 @@ class BlockingConnections:
         return outcome
 
     def _attempt(self, send: SendRequest) -> Event:
+        if self._pid == os.getpid() and (event := call_directly(self._direct, send, self._config)) is not None:
+            return event
         if type(send.request) is WatchRequest:
             run, attempt = self._run_stream, (threading.get_ident(), 0.0, self._cancel_stream)
         else:

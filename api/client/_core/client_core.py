@@ -65,10 +65,10 @@ class ClientCore:
         if not isinstance(config, ClientConfig | None):
             raise wrong_type("config", "a ClientConfig", config)
         self.config = config or ClientConfig()
-        routing = Routing(
+        self.routing = Routing(
             endpoints=self.endpoints, config=self.config, rng=rng, credentials=credentials(check_token(token))
         )
-        self._context = CallContext(routing, self.config, rng)
+        self._context = CallContext(self.routing, self.config, rng)
 
     def get(self, key: Text, timeout: Duration | None, consistency: Consistency = "linearizable") -> Call[Record]:
         key, level = to_bytes("key", key), consistency_of(consistency)

@@ -69,8 +69,8 @@ class ClientConfig:
     """The largest size of the headers of a response. They carry the details of errors."""
 
     coalesce: bool = True
-    """Whether concurrent get, set and delete operations of an AsyncClient share calls to a node. If false, each is a
-    call of its own: it costs several times the CPU, and is never delayed by a slow operation in the same call."""
+    """Whether concurrent get, set and delete operations of an AsyncClient share gRPC calls to a node. If false, each
+    is a call of its own: it costs several times the CPU, and is never delayed by a slow operation in the same call."""
 
     coalesced_operations_max: int = 256
     """Operations in one shared call. Nodes accept 1,000. Raising it: less CPU per operation, but all of them wait for
@@ -93,6 +93,10 @@ class ClientConfig:
     connect_timeout_s: float = 5.0
     """How long a new connection may take, which is three round trips with TLS. Raising it: a machine that dropped all
     packets is noticed later when it returns. Lowering it: distant nodes can't be reached."""
+
+    direct: bool = True
+    """Whether calls use direct connections to the HTTP ports of the nodes where they work, which need far less CPU than
+    gRPC. `use_proxy` and the environment variable RINGHOLD_DIRECT=false also turn them off."""
 
     def __post_init__(self) -> None:
         """Raises TypeError for a value of the wrong type and InvalidRequest for a negative one."""

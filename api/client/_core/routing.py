@@ -4,7 +4,7 @@ Every node answers for every key, so outdated information costs an extra hop and
 """
 
 import random
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from math import inf
 from typing import TypeAlias
@@ -50,6 +50,15 @@ class PartitionState:
     is_failing: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class KnownNode:
+    """What a direct connection needs to find a node, and to recognise it."""
+
+    cluster_id: str
+    node_id: str
+    http_address: str
+
+
 Metadata: TypeAlias = Sequence[tuple[str, str]]
 """The metadata of a gRPC call: names and values."""
 
@@ -76,6 +85,8 @@ class Routing:
         self._without_quorum_until: dict[str, float] = {}
         self._unresponsive: set[str] = set()
         self._partitions: list[PartitionState] = []
+        self.nodes: Mapping[str, KnownNode] = {}
+        """The serving nodes by their gRPC addresses."""
         self.cluster_id = ""
         self.metadata = credentials
         self.mixed_endpoints_error: ClusterMismatch | None = None
@@ -169,6 +180,10 @@ class Routing:
         # The dictionaries are copied before a loop, because a call in a signal handler may change them.
         if is_current:
             self._addresses = tuple(dict.fromkeys((*self._endpoints, *serving.values())))
+            self.nodes = {
+                address: KnownNode(self.cluster_id, topology.nodes[at].id, topology.nodes[at].http_address)
+                for at, address in serving.items()
+            }
             self._backoffs = {at: backoff for at, backoff in self._backoffs.copy().items() if at in self._addresses}
             self._unresponsive = {node.grpc_address for node in topology.nodes if node.liveness in UNRESPONSIVE}
         # A log time shows that `source` has just reached the leader.

@@ -43,12 +43,18 @@ class AsyncCalls(Protocol):
         """Cancels the open calls, which try again after the fork. Returns whether there were any."""
 
 
+class Closable(Protocol):
+    def close(self) -> None: ...
+
+
 class ForkGuard:
     """What the clients of this process have to know of each other when it forks."""
 
     def __init__(self) -> None:
         self.pid = os.getpid()
         self.channels: WeakSet[object] = WeakSet()
+        self.sockets: WeakSet[Closable] = WeakSet()
+        """Those of direct connections. A child closes its copies, so that it takes no response from its parent."""
         self.loops: WeakSet[AsyncCalls] = WeakSet()
         self.loop_threads: set[int] = set()
         """The threads in which an AsyncClient has been used."""
@@ -111,6 +117,8 @@ class ForkGuard:
             return
         for channel in list(self.channels):
             ctypes.pythonapi.Py_IncRef(ctypes.py_object(channel))  # not even the end of the interpreter frees it
+        for each in list(self.sockets):
+            each.close()
         if self._other_attempts() and not self._is_idle:
             self._problem = "another thread was in a call of a client during the fork. Fork before threads use clients"
         if self._has_used_grpc and os.environ.get("GRPC_ENABLE_FORK_SUPPORT", "").lower() in {"0", "false", "no"}:

@@ -46,6 +46,7 @@ class ClientTls:
     files: Tls
     contents: Contents = field(repr=False)
     channel: ChannelTls
+    context: ssl.SSLContext
 
     @classmethod
     def load(cls, tls: Tls | bool) -> Self | None:
@@ -61,8 +62,8 @@ class ClientTls:
             if error.errno not in (errno.EFBIG, errno.EILSEQ):
                 make_context(files)  # its errors say what the file is for
             raise unusable(f"{error.filename} can't be used: {error.strerror}") from error
-        make_context(files)
-        return cls(files, contents, ChannelTls(grpc.ssl_channel_credentials(*contents)))
+        context = make_context(files)
+        return cls(files, contents, ChannelTls(grpc.ssl_channel_credentials(*contents)), context)
 
     def changed(self) -> "ClientTls | None":
         """The present contents of the files. None if they are the same, or can't be used."""

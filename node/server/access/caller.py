@@ -9,7 +9,7 @@ from ...tls.subject import Subject
 
 
 class Caller(msgspec.Struct):
-    """A front makes one for each request. What most requests don't need, and costs time to find out, is a function."""
+    """A front makes one for each request or connection. What is rarely needed, and costs time, is a function."""
 
     headers: Iterable[tuple[str, str | bytes]]
     """Their names are in lower case."""
@@ -29,3 +29,13 @@ class Caller(msgspec.Struct):
     def name(self) -> str:
         """Who shares limits: a user, or all clients at a host if there are no users."""
         return self.address().rpartition(":")[0] if self.permissions is None else self.permissions.user
+
+
+def peer_address(host: str, port: int) -> str:
+    """The other end of a socket, in gRPC's notation.
+
+    >>> peer_address("::ffff:10.0.0.1", 81), peer_address("::1", 81)
+    ('ipv4:10.0.0.1:81', 'ipv6:%5B::1%5D:81')
+    """
+    host = host.removeprefix("::ffff:")
+    return f"ipv6:%5B{host}%5D:{port}" if ":" in host else f"ipv4:{host}:{port}"

@@ -12,7 +12,7 @@ from ....api.limits import Limits
 from ....api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
 from ...tls.credentials import uris_in
 from ...tls.subject import Subject
-from ..access.caller import Caller
+from ..access.caller import Caller, peer_address
 from ..dispatcher import Dispatcher, Release
 from ..methods import Method
 from ..unread_answers import SMALL_ANSWER_BYTES_MAX
@@ -23,9 +23,7 @@ JSON_TYPE: Final = "application/json"
 
 def http_caller(request: web.BaseRequest, headers: Iterable[tuple[str, str]]) -> Caller:
     def address() -> str:
-        host = (request.remote or "").removeprefix("::ffff:")
-        port = (request.protocol.peername or ("", 0))[1]
-        return f"ipv6:%5B{host}%5D:{port}" if ":" in host else f"ipv4:{host}:{port}"
+        return peer_address(request.remote or "", int((request.protocol.peername or ("", 0))[1]))
 
     return Caller(
         headers,

@@ -109,6 +109,7 @@ def test_every_setting_has_a_variable(tmp_path: Path, monkeypatch: pytest.Monkey
         "scrub_bytes_per_s": "0",
         "seeds": "s:1",
         "snapshot_bytes_per_s_max": "0",
+        "direct": "true",
         "insecure": "true",
         "require_users": "true",
         "tls_client_auth": "true",

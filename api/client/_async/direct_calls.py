@@ -1,0 +1,299 @@
+"""The calls of AsyncClient over direct connections: one to each node, which all tasks of an event loop share.
+
+A call is a future and a frame. The frames of one iteration of the loop share a write, and a connection has one timer.
+"""
+
+import asyncio
+import os
+from collections import deque
+from contextlib import suppress
+from math import inf
+from typing import Any, TypeAlias
+
+from ...errors import Reason, error_for
+from ...frames import CANCEL, ERROR, GOODBYE, PING, PONG, RESPONSE, InvalidFrame, encode_frame
+from ...limits import KIB
+from ...system import IS_POSIX
+from .._core.calls import ATTEMPT_S_MIN, AttemptFailed, Event, SendRequest
+from .._core.config import ClientConfig
+from .._core.routing import Metadata
+from .._transport.channels import now_s
+from .._transport.direct_pool import KEPT_AGE_S_MAX, KEPT_IDLE_S_MAX, DirectPool
+from .._transport.direct_socket import DirectSocket, connection_lost, no_answer, not_accepted
+
+CHECK_INTERVAL_S = 0.05
+"""How often a connection with calls looks for those that were cancelled. It also does at the earliest deadline."""
+
+CHECK_S_PER_CALL = 5e-6
+"""A check visits every call, so the next one waits at least this long for each of them."""
+
+WRITE_BYTES = 64 * KIB
+"""Further requests wait unsent until the socket has taken this much, so they can still expire without an effect."""
+
+READS_PER_TURN_MAX = 16
+
+DirectCall: TypeAlias = tuple["asyncio.Future[Event]", float, tuple[int, Any], bytes, Metadata]
+"""The future of the caller, the deadline, the row of `DirectSocket.methods`, the request, and its headers."""
+
+
+class DirectLink:
+    """A connection in use. Once it `is_ending` it takes no more calls, and closes after the last one."""
+
+    def __init__(self, *, pool: DirectPool, address: str, taken: DirectSocket, config: ClientConfig) -> None:
+        self.is_ending = False
+        self.is_closed = False
+        self._pool = pool
+        self._address = address
+        self._socket = taken
+        self._config = config
+        self._loop = asyncio.get_running_loop()
+        self._waiting: deque[DirectCall] = deque()
+        self._sent: dict[int, DirectCall] = {}
+        self._control: list[bytes] = []
+        self._unsent = b""
+        self._will_write = self._has_goodbye = False
+        self._received_at = self._silent_since = now_s()
+        self._last_before_receipt = 0
+        """The number of the last call that was sent before anything arrived."""
+        self._pinged_at = inf
+        self._check_at = self._received_at + KEPT_IDLE_S_MAX
+        self._timer = self._loop.call_later(KEPT_IDLE_S_MAX, self._check)
+        self._loop.add_reader(taken.descriptor, self._read)
+
+    def send(self, send: SendRequest) -> "asyncio.Future[Event] | None":
+        """The response or the error, within `send.timeout_s`. None if the request must use gRPC."""
+        taken, request = self._socket, send.request
+        method = taken.methods.get(type(request))
+        if method is None or len(body := request.SerializeToString()) > taken.request_bytes_max:
+            return None
+        now, timeout_s = now_s(), send.timeout_s
+        is_alone = not self._sent and not self._waiting
+        if is_alone:
+            self._silent_since = now
+            if now - self._received_at > CHECK_INTERVAL_S:  # the loop may not have run since the node has closed it
+                self._read()
+                if self.is_ending:
+                    return None
+        future: asyncio.Future[Event] = self._loop.create_future()
+        self._waiting.append((future, now + timeout_s, method, body, send.metadata))
+        if now + CHECK_INTERVAL_S < self._check_at or now + timeout_s < self._check_at:
+            self._check_later(now, min(CHECK_INTERVAL_S, timeout_s))
+        if not self._will_write:
+            self._will_write = True
+            self._loop.call_soon(self._write)
+        return future
+
+    def _write(self) -> None:
+        if self.is_closed:
+            return
+        was_blocked = bool(self._unsent)
+        try:
+            while unsent := self._unsent or self._next_frames():
+                self._unsent = self._socket.write(unsent)
+                if self._unsent:
+                    if not was_blocked:
+                        self._loop.add_writer(self._socket.descriptor, self._write)
+                    return
+        except OSError as error:
+            self._read()  # the node may have said which requests it has accepted
+            self._fail(error)
+            return
+        self._will_write = False
+        if was_blocked:
+            self._loop.remove_writer(self._socket.descriptor)
+
+    def _next_frames(self) -> bytes:
+        taken, waiting, sent = self._socket, self._waiting, self._sent
+        if not waiting and not self._control:
+            return b""
+        frames, self._control, size, now = self._control, [], 0, now_s()
+        while waiting and size < WRITE_BYTES and len(sent) < taken.calls_max:
+            future, deadline, method, body, metadata = call = waiting.popleft()
+            if future.done():
+                continue
+            if deadline <= now:
+                future.set_result(never_sent())
+                continue
+            frames.append(taken.request_frame(method[0], body, deadline - now, metadata))
+            sent[taken.last_number] = call
+            size += len(body)
+        return b"".join(frames)
+
+    def _write_soon(self) -> None:
+        if not self._will_write:
+            self._will_write = True
+            self._loop.call_soon(self._write)
+
+    def _read(self) -> None:
+        if self.is_closed:
+            return
+        taken = self._socket
+        try:
+            for _ in range(READS_PER_TURN_MAX):
+                if not taken.read():
+                    break
+                self._handle_frames()
+                if not taken.reader.unread_bytes:
+                    break
+        except (OSError, InvalidFrame) as error:
+            self._fail(error)
+            return
+        if self._waiting:
+            self._write_soon()
+        elif self.is_ending and not self._sent:
+            self.close()
+
+    def _handle_frames(self) -> None:
+        """Raises InvalidFrame."""
+        taken, sent, take = self._socket, self._sent, self._socket.reader.take
+        self._received_at = self._silent_since = now_s()
+        self._pinged_at, self._last_before_receipt = inf, taken.last_number
+        while (frame := take()) is not None:
+            number, kind, _, _, body = frame
+            if kind not in (RESPONSE, ERROR):
+                self._handle_control(kind, number)
+            elif (call := sent.get(number)) is not None:
+                event = taken.event_of(kind, body, call[2][1])
+                del sent[number]
+                if not call[0].done():
+                    call[0].set_result(event)
+
+    def _handle_control(self, kind: int, number: int) -> None:
+        """Raises InvalidFrame."""
+        if kind == GOODBYE:
+            self.is_ending = self._has_goodbye = True  # the node answers no PING from now on
+            refused = [self._sent.pop(later) for later in list(self._sent) if later > number]
+            for call in (*refused, *self._waiting):
+                complete(call, not_accepted("the node is closing it"))
+            self._waiting.clear()
+        elif kind != PONG:
+            raise InvalidFrame(f"a node sends no frame of kind {kind}")
+
+    def _check_later(self, now: float, seconds: float) -> None:
+        self._timer.cancel()
+        self._check_at, self._timer = now + seconds, self._loop.call_later(seconds, self._check)
+
+    def _check(self) -> None:
+        """Ends the calls that were cancelled or are late, and the connection if it is silent, idle or old."""
+        self._read()  # if this loop is behind, the responses have arrived in time
+        if self.is_closed:
+            return
+        now, config = now_s(), self._config
+        earliest = self._end_late_calls(now)
+        self.is_ending = self.is_ending or now - self._socket.opened_at > KEPT_AGE_S_MAX
+        if not self._sent and not self._waiting:
+            idle_s = now - self._silent_since
+            if self.is_ending or idle_s >= KEPT_IDLE_S_MAX:
+                self.close()
+            else:
+                self._check_later(now, KEPT_IDLE_S_MAX - idle_s)
+        elif now - self._pinged_at >= config.keepalive_timeout_s:
+            self._fail(ConnectionAbortedError("the node does not respond"))
+        else:
+            if now - self._silent_since >= config.keepalive_s and self._pinged_at == inf and not self._has_goodbye:
+                self._pinged_at = now
+                self._control.append(encode_frame(PING))
+            shortest_s = ATTEMPT_S_MIN + CHECK_S_PER_CALL * (len(self._sent) + len(self._waiting))
+            self._check_later(now, max(shortest_s, min(CHECK_INTERVAL_S, earliest - now)))
+        if self._control or self._waiting:
+            self._write_soon()
+
+    def _end_late_calls(self, now: float) -> float:
+        """Returns the earliest deadline of the others."""
+        earliest, is_silent = inf, False
+        for number, call in list(self._sent.items()):
+            if call[0].done() or call[1] <= now:
+                is_silent = is_silent or (not call[0].done() and number > self._last_before_receipt)
+                complete(self._sent.pop(number), no_answer())
+                self._control.append(encode_frame(CANCEL, number))
+            elif call[1] < earliest:
+                earliest = call[1]
+        if is_silent and not self.is_ending:  # a node that runs answers before the deadline, if only with an error
+            self.is_ending = True
+            self._pool.record_failure(self._address, self._socket)
+        for _ in range(len(self._waiting)):
+            call = self._waiting.popleft()
+            if call[1] <= now:
+                complete(call, never_sent())
+            elif not call[0].done():
+                self._waiting.append(call)
+                earliest = min(earliest, call[1])
+        return earliest
+
+    def _fail(self, error: Exception) -> None:
+        if not self.is_closed:
+            self._pool.record_failure(self._address, self._socket)
+            self.close(error)
+
+    def end(self) -> None:
+        self.is_ending = True
+        if not self._sent and not self._waiting:
+            self.close()
+
+    def close(self, cause: object = "the client is closed") -> None:
+        if self.is_closed:
+            return
+        self.is_closed = self.is_ending = True
+        self._timer.cancel()
+        self._loop.remove_reader(self._socket.descriptor)
+        self._loop.remove_writer(self._socket.descriptor)
+        self._socket.close()
+        for call in self._sent.values():
+            complete(call, connection_lost(cause))
+        for call in self._waiting:
+            complete(call, not_accepted(cause))
+        self._sent.clear()
+        self._waiting.clear()
+
+
+class DirectLinks:
+    """The direct connections of a client on the running event loop."""
+
+    def __init__(self, pool: DirectPool, config: ClientConfig) -> None:
+        self._pool = pool
+        self._config = config
+        self._loop = asyncio.get_running_loop()
+        self._pid = os.getpid()
+        self._by_address: dict[str, DirectLink] = {}
+        self._links: list[DirectLink] = []
+        """Also those that are ending."""
+        if not IS_POSIX and not isinstance(self._loop, asyncio.SelectorEventLoop):  # it can't watch a socket
+            pool.end()
+
+    def send(self, send: SendRequest) -> "asyncio.Future[Event] | None":
+        """The response or the error, within `send.timeout_s`. None if the request must use gRPC."""
+        link = self._by_address.get(send.address)
+        if link is None or link.is_ending:
+            if (taken := self._pool.take(send.address, now_s())) is None:
+                return None
+            link = DirectLink(pool=self._pool, address=send.address, taken=taken, config=self._config)
+            self._links = [link, *(each for each in self._links if not each.is_closed)]
+            self._by_address = {address: each for address, each in self._by_address.items() if not each.is_ending}
+            self._by_address[send.address] = link
+        return link.send(send)
+
+    def end(self) -> None:
+        """The connections close after their last calls."""
+        self._pool.end()
+        for link in self._links:
+            link.end()
+
+    def end_from_any_thread(self) -> None:
+        self._pool.end()
+        if self._pid == os.getpid():  # a child shares the loop's selector with its parent
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self.end)
+
+    def close(self) -> None:
+        self._pool.end()
+        for link in self._links:
+            link.close()
+
+
+def complete(call: DirectCall, event: Event) -> None:
+    if not call[0].done():
+        call[0].set_result(event)
+
+
+def never_sent() -> AttemptFailed:
+    return AttemptFailed(error_for(Reason.TIMED_OUT, "the deadline passed before the request was sent"))

@@ -1,0 +1,209 @@
+"""The client's end of a direct connection: how it is opened, and its reads and writes, none of which blocks.
+
+See docs/internals/network.md, "Direct connections".
+"""
+
+import select
+import socket
+import ssl
+from collections.abc import Mapping
+from contextlib import suppress
+from math import ceil
+from typing import Any
+from weakref import finalize
+
+from google.protobuf.message import DecodeError
+from google.rpc.status_pb2 import Status
+
+from ...addresses import Address
+from ...errors import Reason, error_for
+from ...frames import (
+    HEAD,
+    PREAMBLE,
+    REQUEST,
+    RESPONSE,
+    TIMEOUT_MS_MAX,
+    Frame,
+    FrameReader,
+    InvalidFrame,
+    NodeHello,
+    decode_hello,
+    encode_headers,
+)
+from ...limits import KIB, MIB
+from ...status import from_status
+from .._core.calls import AttemptFailed, Event, ResponseReceived
+from .._core.routing import KnownNode, Metadata
+from .channels import METHODS, now_s
+from .lifetime import FORKS
+
+READ_BYTES = 64 * KIB
+"""More than a record of TLS, so that OpenSSL keeps nothing that a poll of the socket would miss."""
+
+HELLO_BYTES_MAX = 64 * KIB
+RESPONSE_BYTES_MAX = 64 * MIB
+"""A larger frame ends the connection, unless the configuration allows such messages."""
+
+WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+
+
+class DirectSocket:
+    """A connection to a node. One thread uses it at a time; `interrupt` is for the others."""
+
+    def __init__(self, connected: socket.socket, message_bytes_max: int) -> None:
+        connected.setblocking(False)
+        self.descriptor = connected.fileno()
+        self.reader = FrameReader(HELLO_BYTES_MAX)
+        self.methods: Mapping[type, tuple[int, Any]] = {}
+        """By the type of a request: the number of its method, and what parses its response."""
+        self.request_bytes_max = self.calls_max = 0
+        self.last_number = 0
+        self.has_answered = self.is_closed = False
+        self.opened_at = self.used_at = now_s()
+        self._socket = connected
+        self._message_bytes_max = message_bytes_max
+        self._metadata: Metadata = ()
+        self._closer = finalize(self, connected.close)
+        self._poll = select.poll() if hasattr(select, "poll") else None  # `select` fails for descriptors above 1,023
+        if self._poll is not None:
+            self._poll.register(self.descriptor, select.POLLIN)
+        FORKS.sockets.add(self)
+
+    def accept_hello(self, hello: NodeHello) -> None:
+        numbers = {f"/{name}": number for number, name in enumerate(hello.methods)}
+        self.methods = {
+            request: (numbers[method.path], method.response.FromString)
+            for request, method in METHODS.items()
+            if method.path in numbers and not method.is_stream
+        }
+        self.request_bytes_max = min(hello.body_bytes_max, self._message_bytes_max)
+        self.calls_max = hello.calls_max
+        self.reader.body_bytes_max = max(RESPONSE_BYTES_MAX, self._message_bytes_max)
+
+    def request_frame(self, method: int, body: bytes, timeout_s: float, metadata: Metadata) -> bytes:
+        """The frame of the call with the next number, after that of its headers if they have changed."""
+        self.last_number += 1
+        timeout_ms = ceil(timeout_s * 1000) if timeout_s < TIMEOUT_MS_MAX // 1000 else TIMEOUT_MS_MAX
+        frame = HEAD.pack(len(body), self.last_number, REQUEST, method, timeout_ms) + body
+        if metadata is self._metadata:
+            return frame
+        previous, self._metadata = self._metadata, metadata
+        return frame if metadata == previous else encode_headers(metadata) + frame
+
+    def event_of(self, kind: int, body: bytes, parse: Any) -> Event:
+        """What a RESPONSE or an ERROR says. Raises InvalidFrame."""
+        try:
+            if kind != RESPONSE:
+                error = from_status(Status.FromString(body))
+            elif len(body) <= self._message_bytes_max:
+                self.has_answered = True
+                return ResponseReceived(parse(body))
+            else:
+                sizes = f"the response has {len(body)} bytes, the client accepts {self._message_bytes_max}"
+                error = error_for(Reason.MESSAGE_TOO_LARGE, f"the message is too large: {sizes}")
+        except DecodeError as failure:
+            raise InvalidFrame(f"a response can't be read: {failure}") from failure
+        if error is None:
+            raise InvalidFrame("an error has no reason")
+        self.has_answered = True
+        return AttemptFailed(error)
+
+    def write(self, unsent: bytes) -> bytes:
+        """Returns what was not written. TLS needs exactly that in the next call. Raises OSError."""
+        try:
+            return unsent[self._socket.send(unsent) :]
+        except WOULD_BLOCK:
+            return unsent
+
+    def read(self) -> bool:
+        """Passes what has arrived to `reader`. Returns whether there was anything. Raises OSError, also at the end."""
+        try:
+            received = self._socket.recv(READ_BYTES)
+        except WOULD_BLOCK:
+            return False
+        if not received:
+            raise ConnectionResetError("the node has closed it")
+        self.reader.feed(received)
+        return True
+
+    def wait_readable(self, seconds: float) -> bool:
+        """Returns False after `seconds`. Raises OSError."""
+        if self._poll is None:
+            return bool(select.select([self.descriptor], [], [], seconds)[0])
+        return bool(self._poll.poll(seconds * 1000))
+
+    def wait_writable(self, seconds: float) -> None:
+        """Raises OSError."""
+        if self._poll is None:
+            select.select([], [self.descriptor], [], seconds)
+        else:
+            poll = select.poll()
+            poll.register(self.descriptor, select.POLLOUT)
+            poll.poll(seconds * 1000)
+
+    def interrupt(self) -> None:
+        """Ends the connection, and so the wait of the thread that uses it. That thread closes it."""
+        with suppress(OSError):
+            socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # that of SSLSocket would go on without TLS
+
+    def close(self) -> None:
+        self.is_closed = True
+        self._closer.detach()
+        self._socket.close()
+
+
+def open_direct(
+    address: Address, node: KnownNode, tls: tuple[ssl.SSLContext, str] | None, timeout_s: float, message_bytes_max: int
+) -> DirectSocket:
+    """Connects to `node`, and blocks meanwhile. `tls` has the host for which its certificate must be valid.
+
+    The other end learns nothing, and must name the cluster and the node by itself. Raises OSError and InvalidFrame.
+    """
+    deadline = now_s() + timeout_s
+    connected = socket.create_connection(address, timeout_s)
+    try:
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls is not None:
+            connected = tls[0].wrap_socket(connected, server_hostname=tls[1])
+        connected.sendall(PREAMBLE)
+    except OSError:
+        connected.close()
+        raise
+    opened = DirectSocket(connected, message_bytes_max)
+    try:
+        hello = decode_hello(first_frame(opened, deadline))
+        if (hello.cluster_id, hello.node_id) != (node.cluster_id, node.node_id):
+            raise InvalidFrame("another node has this address")
+    except (OSError, InvalidFrame):
+        opened.close()
+        raise
+    opened.accept_hello(hello)
+    return opened
+
+
+def first_frame(opened: DirectSocket, deadline: float) -> Frame:
+    """Raises OSError and InvalidFrame."""
+    while (frame := opened.reader.take()) is None:
+        if (left_s := deadline - now_s()) <= 0:
+            raise TimeoutError("no hello came in time")
+        if opened.wait_readable(left_s):
+            opened.read()
+    return frame
+
+
+def no_answer() -> AttemptFailed:
+    return AttemptFailed(error_for(Reason.NO_ANSWER, "no answer came in time"))
+
+
+def connection_lost(cause: object) -> AttemptFailed:
+    """For a request that the node may have received."""
+    return AttemptFailed(
+        error_for(Reason.CONNECTION_LOST, f"the connection was lost before the answer arrived: {cause}")
+    )
+
+
+def not_accepted(cause: object) -> AttemptFailed:
+    """For a request that the node has certainly not processed."""
+    return AttemptFailed(
+        error_for(Reason.NO_ENDPOINT, f"the connection ended before the node took the request: {cause}")
+    )
