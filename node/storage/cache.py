@@ -62,6 +62,13 @@ class CachedEngine:
             self._rows.clear()
             raise
 
+    def try_sync(self, wait_s: float) -> bool:
+        try:
+            return self._engine.try_sync(wait_s)
+        except EngineFailed:
+            self._rows.clear()
+            raise
+
     def close(self) -> None:
         self._rows.clear()
         self._engine.close()

@@ -119,7 +119,7 @@ class EngineView(Reader, Protocol):
 class Engine(Reader, Protocol):
     """Reads return the result of every earlier `write`. After a failure, every call raises EngineFailed.
 
-    All methods but `sync` and `checkpoint` are called on the event loop's thread and take microseconds per row. `sync`,
+    All methods but `sync` and `checkpoint` are called on the event loop's thread and take microseconds per row. Syncs,
     checkpoints and compactions run in other threads. Opening, `stats` and `close` access the file system.
     """
 
@@ -134,6 +134,12 @@ class Engine(Reader, Protocol):
         """Return when every batch written before the call survives a power loss. A failed sync is never retried.
 
         Cancelling the call does not stop the sync.
+        """
+
+    def try_sync(self, wait_s: float) -> bool:
+        """Start a sync, and block for at most `wait_s`. Returns whether it has ended, as `sync` would have.
+
+        If not, it continues in its thread, and `sync` waits for the rest of it.
         """
 
     def snapshot(self) -> EngineView:

@@ -101,7 +101,8 @@ class MemoryEngine:
 
     `before_sync` is awaited by every sync, so that a simulation can make it take virtual time. If `fail_next_read`,
     `fail_next_write` or `fail_next_sync` is set, the next such call raises that failure, and so does every later call.
-    Reads of views count as reads. `backlog` is what `compaction_backlog` returns.
+    Reads of views count as reads. `backlog` is what `compaction_backlog` returns. `ends_sync_within` decides what
+    `try_sync` returns; without it, no sync is that fast.
     """
 
     def __init__(self, *, before_sync: Callable[[], Awaitable[None]] | None = None, rows: Rows | None = None) -> None:
@@ -109,6 +110,7 @@ class MemoryEngine:
         self.fail_next_write: EngineFailed | None = None
         self.fail_next_sync: EngineFailed | None = None
         self.backlog = 0.0
+        self.ends_sync_within: Callable[[float], bool] | None = None
         self.checkpoints: dict[Path, MemoryEngine] = {}
         self._before_sync = before_sync
         self._rows = rows or Rows({}, [])
@@ -152,6 +154,14 @@ class MemoryEngine:
         self._failure.check()
         self._fail_if(self.fail_next_sync)
         self._mark_synced(wanted)
+
+    def try_sync(self, wait_s: float) -> bool:
+        self._failure.check()
+        if self.ends_sync_within is None or not self.ends_sync_within(wait_s):
+            return False
+        self._fail_if(self.fail_next_sync)
+        self._mark_synced(self._written)
+        return True
 
     def snapshot(self) -> MemoryView:
         self._failure.check()

@@ -117,6 +117,9 @@ class RocksdbEngine:
     async def sync(self) -> None:
         await self._syncs.sync()
 
+    def try_sync(self, wait_s: float) -> bool:
+        return self._syncs.try_sync(wait_s)
+
     def snapshot(self) -> RocksdbView:
         with self._guard:
             if len(self._views) >= self._config.views_max:

@@ -121,6 +121,15 @@ class SequencedEngine:
         """Sync, then record the position that the engine had when the sync started."""
         position, encoded = self._position, self._encoded
         await self._engine.sync()
+        self._record_synced(position, encoded)
+
+    def try_sync(self, wait_s: float) -> bool:
+        is_synced = self._engine.try_sync(wait_s)
+        if is_synced:
+            self._record_synced(self._position, self._encoded)
+        return is_synced
+
+    def _record_synced(self, position: EnginePosition, encoded: bytes) -> None:
         if position > self.synced:
             self._store.record(encoded)
             self.synced = position

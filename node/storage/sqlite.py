@@ -78,6 +78,10 @@ class SqliteEngine:
         self._file.failure.check()
         await self._syncs.sync()
 
+    def try_sync(self, wait_s: float) -> bool:
+        self._file.failure.check()
+        return self._syncs.try_sync(wait_s)
+
     def snapshot(self) -> SqliteView:
         return self._file.snapshot()
 

@@ -281,6 +281,16 @@ async def test_concurrent_syncs_and_writes(engine: Engine) -> None:
     assert engine.stats().batches_synced == 50
 
 
+def test_a_sync_that_is_waited_for(engine: Engine) -> None:
+    """It covers all earlier writes."""
+    if isinstance(engine, MemoryEngine):
+        engine.ends_sync_within = lambda wait_s: True
+    for count in (1, 2):
+        engine.write(batch_of((b"k", b"v")))
+        assert engine.try_sync(600)
+        assert engine.stats().batches_synced == count
+
+
 async def test_checkpoint_is_independent(bench: Bench, tmp_path: Path) -> None:
     """It can be opened and has the rows of its moment. Later writes to one engine do not affect the other."""
     bench.engine.write(batch_of(*((b"%04d" % number, bytes(100)) for number in range(1_000))))
@@ -308,6 +318,7 @@ CALLS: list[Callable[[Engine], object]] = [
     lambda engine: engine.scan(b"", b"z", limit=1),
     lambda engine: engine.write(batch_of((b"a", b""))),
     lambda engine: engine.snapshot(),
+    lambda engine: engine.try_sync(600),
 ]
 
 
