@@ -100,6 +100,8 @@ class Log:
 
     def term(self, index: int) -> int | None:
         """The term of the entry; None if it is compacted or does not exist yet. The term at index 0 is 0."""
+        if self._term_starts[-1] <= index <= self.last_index:
+            return self.last_term
         if not self._term_starts[0] <= index <= self.last_index:
             return None
         return self._terms[bisect_right(self._term_starts, index) - 1]
@@ -180,6 +182,8 @@ class Log:
 
         Raises EntryUnavailable. The caller should then compact the applied entries.
         """
+        if first == last == self.last_index and self._tail:
+            return self._tail[-1:]
         found: list[Entry] = []
         size = 0
         for entry in self._between(first, min(last, self.last_index), bytes_max):

@@ -84,12 +84,14 @@ class Progress:
     def maybe_update(self, index: int) -> bool:
         """Records that the logs match up to `index`. False if that was already known."""
         is_new = index > self.match
-        self.match = max(self.match, index)
+        if is_new:
+            self.match = index
         if self.is_probing:
             self.is_probing = self.is_paused = False
             self.next = self.match + 1
             self._clear_in_flight()
-        self.next = max(self.next, self.match + 1)
+        elif self.next <= self.match:
+            self.next = self.match + 1
         while self._in_flight and self._in_flight[0][0] <= self.match:
             self._bytes_in_flight -= self._in_flight.popleft()[1]
         return is_new

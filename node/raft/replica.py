@@ -11,7 +11,8 @@ sync are in the `Ready` of `persisted`, so they can't be sent earlier.
 from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field
 from math import inf
-from typing import Any, Generic, TypeVar
+from operator import attrgetter
+from typing import Generic, TypeVar
 
 import msgspec
 
@@ -84,6 +85,7 @@ SNAPSHOT_TIMEOUT_S = 30.0
 """The log is not kept any longer for a snapshot without progress for this time."""
 
 ALL = 1 << 62
+IS_LOST = attrgetter("is_lost")
 
 Pending = TypeVar("Pending")
 """What the caller needs to complete a command or a read, such as a future. The core only hands it back."""
@@ -321,17 +323,19 @@ class Replica(Generic[Pending]):
         return self._take_ready()
 
     def _append_queued(self, now: float, weight_max: int, bytes_max: int) -> None:
-        count = weight = size = 0
+        commands: list[bytes] = []
+        pending: list[Pending] = []
+        weight = size = 0
         for each in self._queued:
             weight += each.weight
             size += len(each.command)
-            if count and (weight > weight_max or size > bytes_max):
+            if commands and (weight > weight_max or size > bytes_max):
                 break
-            count += 1
-        queued = self._queued[:count]
-        del self._queued[:count]
-        self._appended[self.log.last_index + 1] = [each.pending for each in queued]
-        self._append_new(LogEntry(commands=[each.command for each in queued]), now)
+            commands.append(each.command)
+            pending.append(each.pending)
+        del self._queued[: len(commands)]
+        self._appended[self.log.last_index + 1] = pending
+        self._append_new(LogEntry(commands=commands), now)
 
     def persisted(self, writes: Writes, now: float) -> Ready[Pending] | None:
         """These writes are synced. The result has the messages that waited for it."""
@@ -342,9 +346,16 @@ class Replica(Generic[Pending]):
             self._votes[self.node_id] = True
             self._campaign_at = now + self._election_timeout_s()
             self._become_leader_if_won(now)
-        if self.leader_state is not None:
+        if self.leader_state is not None and self._may_commit_by_own_copy(self.leader_state):
             self._advance_commit(self.leader_state, now)
         return self._take_ready()
+
+    def _may_commit_by_own_copy(self, state: LeaderState[Pending]) -> bool:
+        """False in the usual case: the leader's sync ends first, and a majority needs another member."""
+        for progress in state.progress.values():
+            if progress.match > self.commit_index:
+                return True
+        return self.configurations.newest.quorum == 1
 
     def take_committed(self) -> list[CommittedEntry[Pending]]:
         """The next committed entries, to be applied in this order.
@@ -839,10 +850,12 @@ class Replica(Generic[Pending]):
             if entry.index > commit_index:
                 self._accept_entry(entry)
         self.replicated_index = max(self.replicated_index, message.replicated_index)
-        # After the last entry of the message the logs may differ (figure 2, AppendEntries, rule 5).
-        self.commit_index = max(commit_index, min(message.commit, last_new))
-        if sent_after is not None and not message.without_lease and message.commit <= last_new:
-            self.staleness_bound.record(message.commit, sent_after)
+        leader_commit = message.commit
+        if leader_commit > commit_index:
+            # After the last entry of the message the logs may differ (figure 2, AppendEntries, rule 5).
+            self.commit_index = max(commit_index, min(leader_commit, last_new))
+        if sent_after is not None and leader_commit <= last_new and not message.without_lease:
+            self.staleness_bound.record(leader_commit, sent_after)
         if not message.commit_only:
             self._reply(source, message, APPEND_RESPONSE, index=max(last_new, self.commit_index))
 
@@ -860,7 +873,8 @@ class Replica(Generic[Pending]):
         log, previous = self.log, message.index
         if log.term(previous) not in (None, message.log_term):
             return True
-        return any(log.term(entry.index) not in (None, entry.term) for entry in entries[: self.commit_index - previous])
+        committed = entries[: self.commit_index - previous]
+        return bool(committed) and any(log.term(entry.index) not in (None, entry.term) for entry in committed)
 
     def _reject_append(self, source: str, message: RaftMessage) -> None:
         hint = self.log.find_conflict_by_term(message.index, message.log_term)
@@ -960,7 +974,8 @@ class Replica(Generic[Pending]):
         full_disks = self.support.full_disks
         can_spare_full_disks = full_disks and self.group != SYSTEM_GROUP and self.has_quorum_with_disk_space(now)
         for node, progress in state.progress.items():
-            progress.clear_pending_snapshot(now)
+            if progress.pending_snapshot_index is not None:
+                progress.clear_pending_snapshot(now)
             progress.is_disk_full = bool(can_spare_full_disks) and node in full_disks
             self._tick_member(state, node, progress, now)
         self._advance_membership(state, now)
@@ -1066,9 +1081,10 @@ class Replica(Generic[Pending]):
             )
 
     def _send_append(self, node: str, progress: Progress, append: tuple[RaftMessage, int, int], now: float) -> None:
+        """The message was made in this event, so it has the present commit index and replicated index."""
         message, last_index, size = append
-        progress.sent_entries(last_index, size, message.commit, now)
-        progress.sent_replicated_index = message.replicated_index
+        progress.sent_entries(last_index, size, self.commit_index, now)
+        progress.sent_replicated_index = self.replicated_index
         self._ready.messages.append(Outbound(node, message))
 
     def _make_append(self, progress: Progress, now: float) -> tuple[RaftMessage, int, int] | None:
@@ -1087,25 +1103,21 @@ class Replica(Generic[Pending]):
         encoded = [entry.encoded for entry in entries]
         message = self._make_empty_append(progress, now)
         message.entries.extend(encoded)
-        message.last_index = last = entries[-1].index if entries else previous
+        message.last_index = last = previous + len(encoded)
         return message, last, sum(map(len, encoded))
 
     def _make_empty_append(self, progress: Progress, now: float) -> RaftMessage:
         previous = progress.next - 1
         term = self.log.term(previous)
         assert term is not None, "an APPEND for a member that needs a snapshot"
-        return RaftMessage(
-            kind=APPEND,
-            group=self.group,
-            term=self.term,
-            source_replica=self.replica_id,
-            target_replica=progress.replica_id,
-            index=previous,
-            log_term=term,
-            commit=self.commit_index,
-            replicated_index=self.replicated_index,
-            without_lease=not self.has_current_commit_index(now),
-        )
+        message = self._new_message(APPEND, progress.replica_id)
+        message.index = previous
+        message.log_term = term
+        message.commit = self.commit_index
+        message.replicated_index = self.replicated_index
+        if not self.has_current_commit_index(now):
+            message.without_lease = True
+        return message
 
     def _tick_member(self, state: LeaderState[Pending], node: str, progress: Progress, now: float) -> None:
         """Repeats lost messages, and sends the commit index if no entry has carried it."""
@@ -1130,16 +1142,16 @@ class Replica(Generic[Pending]):
 
     def _handle_append_response(self, node: str, message: RaftMessage, now: float) -> None:
         """Handles the response to an APPEND or SNAPSHOT_OFFER of this term."""
-        state, progress = self.leader_state, self._progress_of(node)
-        if state is None or progress is None:
+        state, index = self.leader_state, message.index
+        if state is None or (progress := state.progress.get(node)) is None:
             return
-        if message.index > progress.sent_index and message.index > max(self.commit_index, state.term_start_index - 1):
-            raise InvalidMessage(f"entry {message.index} is acknowledged, but it was neither sent nor committed")
+        if index > progress.sent_index and index > max(self.commit_index, state.term_start_index - 1):
+            raise InvalidMessage(f"entry {index} is acknowledged, but it was neither sent nor committed")
         progress.support_epoch = message.support_epoch
         progress.needs_snapshot = message.needs_snapshot
         if message.rejected:
             self._handle_rejection(node, progress, message, now)
-        elif progress.maybe_update(message.index) and progress.match > self.commit_index:
+        elif progress.maybe_update(index) and progress.match > self.commit_index:
             self._advance_commit(state, now)
         if self.leader_state is not state:
             return  # a configuration without this leader was committed
@@ -1157,7 +1169,7 @@ class Replica(Generic[Pending]):
 
     def _advance_commit(self, state: LeaderState[Pending], now: float) -> None:
         """Commits the entries that a majority has durably, if the last one is of this term (section 3.6.2)."""
-        configuration, configuration_index = self.configuration, self.configuration_index
+        configuration, configuration_index = self.configurations.newest, self.configurations.newest_index
         index = int(quorum_value([self.match_index(node) for node in configuration.voting_nodes], configuration.quorum))
         if index <= self.commit_index or self.log.term(index) != self.term:
             return
@@ -1264,6 +1276,8 @@ class Replica(Generic[Pending]):
         """
         if self.commit_index < self.configuration_index:
             return
+        if not self.configuration.learners and not any(map(IS_LOST, state.progress.values())):
+            return
         for node, progress in sorted(state.progress.items(), key=lambda each: not each[1].is_lost):
             change = self._change_for(state, self.configuration.members[node], progress, now)
             if change is not None:
@@ -1368,24 +1382,31 @@ class Replica(Generic[Pending]):
 
     def _reply(self, target: str, request: RaftMessage, kind: RaftKind, **fields: int) -> None:
         """Sends a response after the next sync, with the present support epoch."""
-        message = self._make_message(target, kind, **fields)
-        message.target_replica = request.source_replica  # may be newer than this replica's configuration
+        message = self._new_message(kind, request.source_replica)  # it may be newer than this replica's configuration
+        for name, value in fields.items():
+            setattr(message, name, value)
         if kind in (APPEND_RESPONSE, CONFIRM_LEADER_RESPONSE):
             message.support_epoch = self.support.epoch_for(target)
-        if kind == APPEND_RESPONSE:
-            message.needs_snapshot = self.needs_snapshot
+        if kind == APPEND_RESPONSE and self.needs_snapshot:
+            message.needs_snapshot = True
         self._messages_after_sync.append(Outbound(target, message))
 
-    def _make_message(self, target: str, kind: RaftKind, *, term: int | None = None, **fields: Any) -> RaftMessage:
-        """A message of this replica, in its term if no other is given."""
-        return RaftMessage(
-            kind=kind,
-            group=self.group,
-            term=self.term if term is None else term,
-            source_replica=self.replica_id,
-            target_replica=self.configurations.newest.replica_ids.get(target, 0),
-            **fields,
-        )
+    def _make_message(self, target: str, kind: RaftKind, **fields: int) -> RaftMessage:
+        """A message to a member of the newest configuration, in this replica's term if `fields` has no other."""
+        message = self._new_message(kind, self.configurations.newest.replica_ids.get(target, 0))
+        for name, value in fields.items():
+            setattr(message, name, value)
+        return message
+
+    def _new_message(self, kind: RaftKind, target_replica: int) -> RaftMessage:
+        """The fields that all messages have. Assigning them costs less than passing them to the constructor."""
+        message = RaftMessage()
+        message.kind = kind
+        message.group = self.group
+        message.term = self.term
+        if self.replica_id or target_replica:
+            message.source_replica, message.target_replica = self.replica_id, target_replica
+        return message
 
     def _take_ready(self) -> Ready[Pending] | None:
         """What the event has caused, and whether there is something to write or to apply. None if there is nothing."""
@@ -1397,7 +1418,7 @@ class Replica(Generic[Pending]):
             or log.written_index < log.last_index
             or (self._queued and state is not None and state.transfer is None)
         )
-        if self.is_healthy:
+        if self.commit_index > self._taken_index and self.is_healthy:
             ready.unapplied_count = max(0, min(self.commit_index, log.written_index) - self._taken_index)
         if self._reported_leader != (self.leader, self.term):
             self._reported_leader = (self.leader, self.term)

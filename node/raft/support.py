@@ -157,7 +157,7 @@ class Support:
 
     def epoch_for(self, peer: str) -> int:
         """The epoch of this node's support for the peer."""
-        return self._support_for_peer(peer).epoch
+        return (self._support_for.get(peer) or self._support_for_peer(peer)).epoch
 
     def support_for_until(self, peer: str, epoch: int) -> float:
         """Until when this node supports the peer in this epoch; -inf if it does not."""
