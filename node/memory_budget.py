@@ -124,6 +124,7 @@ def cgroup_limits(root: Path) -> Iterator[int]:
 def resident_bytes() -> int | None:
     """The memory that this process uses now (RSS). None if the system does not say."""
     try:
-        return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+        with open("/proc/self/statm", "rb", buffering=0) as file:
+            return int(file.read(256).split()[1]) * os.sysconf("SC_PAGE_SIZE")
     except OSError:
         return None
