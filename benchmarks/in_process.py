@@ -11,6 +11,7 @@ import random
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Generic, NoReturn, TypeAlias
@@ -51,6 +52,7 @@ from ringhold.node.storage.engine import Engine
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.opening import open_engine
 from ringhold.node.storage.sequenced import SequencedEngine
+from ringhold.node.storage.sync_thread import SyncThread
 from ringhold.node.storage.synced_position import EnginePosition, MemoryPositionStore
 from ringhold.ring.access import AccessRules
 from ringhold.ring.hashing import partition_of
@@ -87,9 +89,16 @@ class MemorySession(Generic[FrameKind]):
     def peer_id(self) -> str:
         return self._peer_id
 
-    async def send(self, frame: FrameKind, /) -> None:
+    @property
+    def is_writable(self) -> bool:
+        return True
+
+    def send_now(self, frame: FrameKind, /) -> None:
         self._network.frames += 1
         asyncio.get_running_loop().call_later(LATENCY_S, self._deliver, frame.SerializeToString())
+
+    async def send(self, frame: FrameKind, /) -> None:
+        self.send_now(frame)
         await asyncio.sleep(LATENCY_S)
 
     def close(self) -> None:
@@ -329,15 +338,23 @@ class InProcessCluster:
         return answer
 
 
+def sync_without_thread(syncs: SyncThread, wanted: int, report_end: Callable[[], None]) -> None:
+    """Virtual time does not wait for a thread."""
+    syncs._sync(wanted)  # noqa: SLF001
+    report_end()
+
+
 def engine_of(kind: str, folder: Path) -> SequencedEngine:
     """An engine as a node opens it, except that its synced position is kept in memory."""
     clock = LoopClock()
     if kind == MEMORY:
-        engine: Engine = MemoryEngine(before_sync=lambda: clock.sleep(THREAD_S))
+        engine: Any = MemoryEngine(before_sync=lambda: clock.sleep(THREAD_S))
+        engine.ends_sync_within = lambda wait_s: wait_s >= THREAD_S
     else:
         folder.mkdir()
         open_engine(kind, folder).close()  # most nodes run on a store that they have reopened
         engine = open_engine(kind, folder)
+        engine._syncs._request = partial(sync_without_thread, engine._syncs)  # noqa: SLF001
     return SequencedEngine(engine, MemoryPositionStore(EnginePosition(1, 0), clock.now))
 
 
@@ -356,6 +373,7 @@ def settings_of(node_id: str, size: ClusterSize, engine: str, limits: Limits) ->
         disk_reserve_bytes=0,
         snapshot_bytes_per_s_max=0,
         reads="lease",
+        sync_wait_s_max=THREAD_S,
         limits=limits,
         gossip=local(),
     )

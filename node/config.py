@@ -250,6 +250,11 @@ class NodeConfig(BaseModel):
 
     With `lease`, a leader answers reads without contacting other replicas. With `quorum`, every read contacts a
     majority. Use it if the clock of a machine can stop, for example when a hypervisor pauses it."""
+    sync_wait_ms_max: Annotated[float, Field(ge=0, le=5), Help(STORAGE)] = 2.0
+    """How long the node may pause its other work to wait for a sync. 0 means never.
+
+    This makes writes cheaper on a fast disk, and delays reads by at most this time. A node whose syncs mostly take
+    longer stops waiting by itself. Writes are equally durable with any value."""
     memory_bytes: Annotated[
         int | None,
         Field(ge=BUDGET_BYTES_MIN, le=TIB),

@@ -4,8 +4,8 @@ They have a connection of their own, because they are the most frequent messages
 of every write (docs/internals/reasons.md).
 """
 
-from collections import deque
-from collections.abc import Sequence
+from collections import defaultdict, deque
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -22,7 +22,7 @@ class RaftReceiver(Protocol):
     """Receives the Raft messages and heartbeats of peers.
 
     Sessions with one peer do not overlap, and messages arrive only within a session. Heartbeats are independent of
-    sessions. `RaftExchange.post` calls `last_received_heartbeat`, and nothing else of this interface.
+    sessions. Sending calls `last_received_heartbeat`, and nothing else of this interface.
     """
 
     def session_began(self, peer_id: str) -> None:
@@ -110,12 +110,22 @@ class RaftQueue(SendQueue[RaftFrame]):
         budget = FrameBudget(self._config.frame_messages_max, self._config.frame_bytes_max)
         taken = [self._messages.popleft() for _ in range(budget.fit(queued.size for queued in self._messages))]
         self.unsent_bytes -= sum(queued.size for queued in taken)
+        return self._frame_of([queued.message for queued in taken], taken[0].last_received_heartbeat)
+
+    def try_send(self, messages: Sequence[RaftMessage], last_received_heartbeat: int) -> bool:
+        """Send the messages as one frame, without the sender's task. False if they must wait in the queue."""
+        if not self.is_flushed or len(messages) > self._config.frame_messages_max or not self.session.is_writable:
+            return False
+        frame = self._frame_of(messages, last_received_heartbeat)
+        if frame.ByteSize() > self._config.frame_bytes_max:
+            self.numbers.sent -= 1
+            return False
+        self.session.send_now(frame)
+        return True
+
+    def _frame_of(self, messages: Sequence[RaftMessage], last_received_heartbeat: int) -> RaftFrame:
         self.numbers.sent += 1
-        return RaftFrame(
-            messages=[queued.message for queued in taken],
-            last_received_heartbeat=taken[0].last_received_heartbeat,
-            number=self.numbers.sent,
-        )
+        return RaftFrame(messages=messages, last_received_heartbeat=last_received_heartbeat, number=self.numbers.sent)
 
 
 class RaftExchange:
@@ -168,6 +178,19 @@ class RaftExchange:
             self.queues.disconnect_slow_peer(queue)
             return
         queue.put(QueuedMessage(message, size, self._receiver.last_received_heartbeat(peer_id)))
+
+    def send_all(self, messages: Iterable[tuple[str, RaftMessage]]) -> None:
+        """As `post` for each peer and message. But if a session has room, its frame leaves before this returns."""
+        by_peer: defaultdict[str, list[RaftMessage]] = defaultdict(list)
+        for peer_id, message in messages:
+            by_peer[peer_id].append(message)
+        for peer_id, to_peer in by_peer.items():
+            queue = self.queues.get_open(peer_id)
+            if queue is not None and queue.try_send(to_peer, self._receiver.last_received_heartbeat(peer_id)):
+                self.queues.frames_sent += 1
+                continue
+            for message in to_peer:
+                self.post(peer_id, message)
 
     def send_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
         """As `Transport.send_heartbeat`."""

@@ -72,8 +72,8 @@ class OpeningLimit:
 class AcceptedWebSocket(web.WebSocketResponse):
     """A WebSocket on which a caller can send only OPENING_BYTES_MAX until `remove_opening_limit` is called.
 
-    The only class that uses private attributes of aiohttp, which has no interface for this. So setup.cfg allows only
-    the minor version that is tested.
+    Only this class and `RaftWebSocket.write_now` use private attributes of aiohttp, which has no interface for what
+    they do. So setup.cfg allows only the minor version that is tested.
     """
 
     async def prepare(self, request: web.BaseRequest) -> Any:
@@ -97,6 +97,7 @@ class RaftWebSocket:
     def __init__(self, socket: ClientWebSocketResponse | web.WebSocketResponse, peer: str) -> None:
         self._socket = socket
         self._peer = peer
+        self._writer: Any = socket._writer  # noqa: SLF001
 
     def peer(self) -> str:
         return self._peer
@@ -111,6 +112,16 @@ class RaftWebSocket:
 
     async def write(self, message: bytes, /) -> None:
         await self._socket.send_bytes(message)
+
+    @property
+    def is_writable(self) -> bool:
+        """Whether the WebSocket is open, and the system has taken all that was written before."""
+        transport = self._writer.transport
+        return not (self._socket.closed or transport.is_closing() or transport.get_write_buffer_size())
+
+    def write_now(self, message: bytes, /) -> None:
+        """What `write` does before it waits for room, since no end asks for compression. Requires `is_writable`."""
+        self._writer._write_websocket_frame(message, WSMsgType.BINARY, 0)  # noqa: SLF001
 
     async def read(self) -> bytes | None:
         """The next message; None at the end. Raises WebSocketFailed if the peer has refused the stream."""

@@ -33,6 +33,11 @@ class SendQueue(ABC, Generic[FrameKind]):
         """Whether more messages are likely to follow soon, so that it pays to wait for them before a frame is sent."""
         return False
 
+    @property
+    def is_flushed(self) -> bool:
+        """Whether no message waits, and no frame is being sent."""
+        return self._is_flushed.is_set()
+
     @abstractmethod
     def unsent(self) -> int:
         """The number of messages in the queue."""

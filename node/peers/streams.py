@@ -15,6 +15,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, RaftFra
 from ...gossip.cluster_secrets import NotAuthenticated
 from ..own_records.starts import ProcessIncarnation
 from ..raft.validation import InvalidMessage
+from .raft_websocket import RaftWebSocket
 from .transport import FrameKind, SessionEnded
 
 STREAM_ERRORS = (grpc.RpcError, grpc.aio.BaseError, asyncio.InvalidStateError, ConnectionError)
@@ -61,6 +62,8 @@ class MessageStream(Generic[Message]):
     def __init__(self, stream: ByteStream, kind: type[Message]) -> None:
         self._stream = stream
         self._kind: type[Message] = kind
+        self.socket = stream if isinstance(stream, RaftWebSocket) else None
+        """Only a WebSocket can be written to without waiting."""
 
     async def write(self, message: Message, /) -> None:
         await self._stream.write(message.SerializeToString())
@@ -87,6 +90,7 @@ class StreamSession(Generic[FrameKind]):
 
     def __init__(self, stream: PeerStream[FrameKind]) -> None:
         self._stream: PeerStream[FrameKind] = stream
+        self._socket = stream.stream.socket if isinstance(stream.stream, MessageStream) else None
 
     @property
     def peer_id(self) -> str:
@@ -97,6 +101,14 @@ class StreamSession(Generic[FrameKind]):
             await self._stream.stream.write(frame)
         except STREAM_ERRORS as error:
             raise SessionEnded(str(error)) from error
+
+    @property
+    def is_writable(self) -> bool:
+        return self._socket is not None and self._socket.is_writable
+
+    def send_now(self, frame: FrameKind, /) -> None:
+        assert self._socket is not None
+        self._socket.write_now(frame.SerializeToString())
 
     def close(self) -> None:
         self._stream.ended.set()

@@ -75,6 +75,13 @@ class Session(Protocol[FrameKind_contra]):
     async def send(self, frame: FrameKind_contra, /) -> None:
         """Return when the transport has accepted the frame (flow control). Raises SessionEnded."""
 
+    @property
+    def is_writable(self) -> bool:
+        """Whether the transport accepts a frame without waiting. It may always say no."""
+
+    def send_now(self, frame: FrameKind_contra, /) -> None:
+        """As `send`. Only right after `is_writable`, and while no `send` is in progress."""
+
     def close(self) -> None:
         """End the session. Its handler is notified soon after this call, not within it."""
 

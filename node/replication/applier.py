@@ -35,6 +35,7 @@ class ApplierConfig:
       causes more work in each write cycle.
     * `delete_entries_max`, `delete_bytes_max`: log entries that one write cycle deletes from the engine. It may always
       delete as many bytes as it stores.
+    * `sync_wait_s_max`: how long the event loop may wait for the sync of stored entries (sync_wait.py).
     """
 
     reads_max: int = 192
@@ -46,6 +47,7 @@ class ApplierConfig:
     compact_bytes_min: int = 256 * KIB
     delete_entries_max: int = 1_024
     delete_bytes_max: int = 512 * KIB
+    sync_wait_s_max: float = 0.0
 
 
 class EntryToApply(msgspec.Struct, frozen=True):
@@ -129,7 +131,9 @@ class Applier:
 
     def is_behind(self, replica: Replica[PendingCommand]) -> bool:
         """Whether a replica must store nothing more for now, because entries stay in memory until they are applied."""
-        backlog = self.backlog.get(replica.group, ())
+        backlog = self.backlog.get(replica.group)
+        if backlog is None:
+            return False
         return sum(len(each.committed.entry.encoded) for each in backlog) >= self.config.backlog_bytes_max
 
     def apply(self, slice_: Sequence[EntryToApply], batch: WriteBatch) -> tuple[list[AppliedEntry], list[FailedGroup]]:

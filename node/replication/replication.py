@@ -44,6 +44,9 @@ from .write_loop import RaftTransport, WriteLoop
 
 TICK_INTERVAL_S = 0.05
 
+LOG_CHECK_INTERVAL_S = 0.25
+"""How often ticks look for logs to compact, while they find none. A group that writes compacts its log anyway."""
+
 REPLICAS_PER_SLICE = 256
 """Replicas that are ticked before other tasks get a turn (P8)."""
 
@@ -80,6 +83,7 @@ class GroupsConfig:
             log_cache_bytes=settings.memory.log_cache_bytes,
             replica=ReplicaConfig(uses_leases=settings.reads == "lease"),
             timeout_factor=settings.timeout_factor,
+            applier=ApplierConfig(sync_wait_s_max=settings.sync_wait_s_max),
         )
 
 
@@ -205,19 +209,23 @@ class Replication:
 
     async def run_ticks(self) -> None:
         """Tick the timers of all replicas, check for a stuck sync, and start leadership transfers, until cancelled."""
+        look_at_logs_at = -inf
         while True:
             due_at = self._clock.now() + TICK_INTERVAL_S
             await self._clock.sleep(TICK_INTERVAL_S)
             now = self._clock.now()
             self._support.patience.record_delay(now - due_at, now)
             cache_bytes = self._config.log_cache_bytes // max(1, len(self._replicas))
+            if looks_at_logs := now >= look_at_logs_at:
+                look_at_logs_at = now + LOG_CHECK_INTERVAL_S
             for count, replica in enumerate(list(self._replicas.values()), 1):
                 if cache_bytes < BYTES_IN_MEMORY_MAX:
                     replica.log.evict(replica.applied_index, cache_bytes)
                 if (ready := replica.tick(now)) is not None:
                     self.write_loop.carry_out(replica, ready)
-                if self._applier.has_log_to_compact(replica):
+                if looks_at_logs and self._applier.has_log_to_compact(replica):
                     self.write_loop.schedule(replica.group)  # an idle group has no other reason for a write cycle
+                    look_at_logs_at = now
                 if count % REPLICAS_PER_SLICE == 0:
                     await asyncio.sleep(0)
                     now = self._clock.now()

@@ -5,8 +5,8 @@ A command passes through these steps. Each step handles all groups that have wor
 1. **Append.** A leader puts the queued commands of its group into one log entry, and sends it to the followers at once,
    in parallel with its own disk write (Ongaro's dissertation, section 10.2.1).
 2. **One engine write** stores the new entries and votes of all groups atomically.
-3. **One sync** makes them durable. After it, the leader counts its own copy towards the majority, and followers send
-   their acknowledgements and votes.
+3. **One sync** makes them durable (sync_wait.py). After it, the leader counts its own copy towards the majority, and
+   followers send their acknowledgements and votes.
 4. **Apply.** An entry that a majority has synced is committed. The next engine write also contains what committed
    commands change: records, index entries and outcomes.
 5. **Answer.** After that engine write, the callers get the outcomes of their commands.
@@ -28,6 +28,7 @@ from typing import Protocol
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ..raft.configuration import Configuration
+from ..raft.messages import Outbound
 from ..raft.replica import Replica
 from ..raft.states import Ready, Writes
 from ..runtime.batching import coalesce
@@ -37,20 +38,26 @@ from .applier import AppliedEntry, Applier, EntryToApply
 from .events import ApplyingFailed, ConfigurationApplied, LeaderChanged, SnapshotOffered, WriteLoopEvent
 from .pending import Applied, CommandAdmission, LeadershipLost, NotLeader, PendingCommand
 from .raft_storage import put_writes
+from .sync_wait import SyncWait
 
 DEFERRED_ENTRIES_MAX = 64
 """Committed entries that a follower collects before it applies them. No caller waits for them, and applying many at
 once costs less (docs/internals/consensus.md)."""
 
-CYCLE_S_PER_COMMAND = 0.0002
+CYCLE_S_PER_COMMAND = 0.00005
 """The minimum interval between two write cycles, for each pending command.
 
-It is about the CPU time that a command needs, so on average no command waits longer than it would wait for the
+It is well below the CPU time that a command needs, so on average no command waits longer than it would wait for the
 processor. Commands that arrive in this interval share one write, one sync and one frame for each node
 (docs/internals/reasons.md).
 """
 CYCLE_S_MAX = 0.01
 """The upper limit of that interval."""
+PAUSE_S_MIN = 0.0005
+"""A shorter rest of the interval is skipped, because the event loop rounds each pause up to a millisecond."""
+
+IDLE_ITERATIONS = 2
+"""A cycle begins after this many iterations of the event loop without new work. A frame needs two to be handled."""
 
 BACKLOG_ADMITTED_MAX = 0.5
 """With a higher backlog of compactions (`Engine.compaction_backlog`), leaders refuse new commands. Raising it: more of
@@ -68,6 +75,9 @@ class RaftTransport(Protocol):
 
     def post(self, peer_id: str, message: RaftMessage) -> None:
         """Send a message with the next frame. It is dropped if there is no session with the peer."""
+
+    def send_all(self, messages: Iterable[tuple[str, RaftMessage]]) -> None:
+        """As `post` for each peer and message, when no further ones follow soon: the frames may leave at once."""
 
     def send_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
         """Send a heartbeat at once. It may be lost."""
@@ -94,6 +104,9 @@ class WriteLoop:
         self._applier = applier
         self._admission = admission
         self._transport = transport
+        self._sync_wait = SyncWait(applier.config.sync_wait_s_max)
+        self._outbox: list[Outbound] | None = None
+        """The messages of a step of the cycle, which leave together. None between the steps."""
         self.has_applied = asyncio.Event()
         """Set after each cycle that has applied entries. A task clears it before it waits."""
         self._wake = asyncio.Event()
@@ -153,17 +166,22 @@ class WriteLoop:
                     await self._clock.sleep(BACKLOG_CHECK_S)
                     self._finish_sync()
                 if self._admission.pending_commands > 1 or len(self._to_write) > 1 or len(self._to_apply) > 1:
-                    await coalesce(lambda: self._admission.pending_commands + len(self._to_write) + len(self._to_apply))
+                    await coalesce(self._count_work, IDLE_ITERATIONS)
                     await self._wait_for_pace(last_cycle_at)
                     self._finish_sync()
                 last_cycle_at = self._clock.now()
                 self._wake.clear()
                 if self._to_write or self._to_apply or self._next_sync_callbacks or self._applier.backlog:
                     await self._run_cycle()
+                    if self._wake.is_set():
+                        await asyncio.sleep(0)  # waiting for a set event would give no other task a turn (P8)
         finally:
             if self._sync_task is not None:
                 self._sync_task.cancel()
             self._admission.abandon()
+
+    def _count_work(self) -> int:
+        return self._admission.pending_commands + len(self._to_write) + len(self._to_apply)
 
     async def _wait_for_pace(self, last_cycle_at: float) -> None:
         """Wait for the rest of the minimum interval between two cycles. See `CYCLE_S_PER_COMMAND`."""
@@ -172,7 +190,7 @@ class WriteLoop:
             return
         interval_s = min(CYCLE_S_MAX, commands * CYCLE_S_PER_COMMAND)
         rest_s = interval_s - (self._clock.now() - last_cycle_at)
-        if rest_s > CYCLE_S_PER_COMMAND:
+        if rest_s > PAUSE_S_MIN:
             await self._clock.sleep(rest_s)
 
     async def _run_cycle(self) -> None:
@@ -185,12 +203,12 @@ class WriteLoop:
         if self._applier.backlog:
             await self._apply_backlog()
         groups, self._to_apply = self._to_apply, {}
-        *slices, last_slice = self._applier.take_slices(self._replicas_of(groups))
+        *slices, last_slice = self._applier.take_slices(self._replicas_of(groups)) if groups else [[]]
         for slice_ in slices:
             self._write(slice_, ())
             await asyncio.sleep(0)
         to_store: Sequence[Replica[PendingCommand]] = ()
-        if self._sync_task is None:
+        if self._sync_task is None and self._to_write:
             groups, self._to_write = self._to_write, {}
             to_store = self._replicas_of(groups)
         if last_slice or to_store or self._next_sync_callbacks:
@@ -215,14 +233,16 @@ class WriteLoop:
         `to_apply` are committed entries. `to_store` are the replicas that may append and store new entries.
         """
         batch = WriteBatch()
-        applied, failed = self._applier.apply(to_apply, batch)
+        applied, failed = self._applier.apply(to_apply, batch) if to_apply else ((), ())
+        self._outbox = []
         stored, stored_bytes = self._stage_writes(to_store, batch)
+        self._send_outbox()  # now, so that the followers work in parallel with this write
         self._applier.compact_logs(to_store, batch, stored_bytes)
         assert self._sync_task is None or not stored, "the running sync would not make these entries durable"
         if batch:
             self._engine.write(batch)
-        self._complete(applied)
         if applied:
+            self._complete(applied)
             self.has_applied.set()
         for group, failure, pending in failed:
             for command in pending:  # it is committed, so other replicas apply it: the outcome is unknown here
@@ -230,11 +250,7 @@ class WriteLoop:
             if failure is not None and group in self._replicas:
                 self.publish(ApplyingFailed(group, failure.reason, is_damage=failure.is_damage))
         if self._sync_task is None and (stored or self._next_sync_callbacks):
-            self._syncing = stored
-            self._sync_callbacks, self._next_sync_callbacks = self._next_sync_callbacks, []
-            self._sync_started_at = self._clock.now()
-            self._sync_task = asyncio.get_running_loop().create_task(self._engine.sync())
-            self._sync_task.add_done_callback(lambda _: self._wake.set())
+            self._start_sync(stored)
 
     def _stage_writes(
         self, replicas: Sequence[Replica[PendingCommand]], batch: WriteBatch
@@ -268,11 +284,12 @@ class WriteLoop:
         for each in applied:
             replica, committed = self._replicas[each.group], each.committed
             self.carry_out(replica, replica.applied(committed.entry.index, now))
-            log_time_ms = committed.entry.content.log_time_ms
-            for command, outcome in zip(committed.pending, each.outcomes, strict=bool(committed.pending)):
-                self._admission.complete(command, Applied(outcome, replica.term, log_time_ms))
-                self._admission.record_applied(command, now)
-        for group in dict.fromkeys(each.group for each in applied):
+            if committed.pending:
+                log_time_ms = committed.entry.content.log_time_ms
+                for command, outcome in zip(committed.pending, each.outcomes, strict=True):
+                    self._admission.complete(command, Applied(outcome, replica.term, log_time_ms))
+                    self._admission.record_applied(command, now)
+        for group in {each.group: None for each in applied}:
             state_machine = self._applier.state_machines[group]
             assert state_machine.state.applied_index == self._replicas[group].applied_index, "rows and log disagree"
             state_machine.after_write()
@@ -284,22 +301,37 @@ class WriteLoop:
 
     # The sync
 
-    def _finish_sync(self) -> None:
-        """If the running sync has returned, send the messages that had to wait for it.
+    def _start_sync(self, stored: Sequence[tuple[Replica[PendingCommand], Writes]]) -> None:
+        """Sync what was just written. While the disk is fast, wait for it here (sync_wait.py). Raises EngineFailed."""
+        self._syncing = stored
+        self._sync_callbacks, self._next_sync_callbacks = self._next_sync_callbacks, []
+        self._sync_started_at = now = self._clock.now()
+        if self._sync_wait.try_sync(self._engine, now):
+            self._handle_synced()
+        else:
+            self._sync_task = asyncio.get_running_loop().create_task(self._engine.sync())
+            self._sync_task.add_done_callback(lambda _: self._wake.set())
 
-        These are the acknowledgements and votes of followers. Leaders count their own copy from now on. Raises
-        EngineFailed if the sync failed.
+    def _finish_sync(self) -> None:
+        """Continue after a sync that was not waited for, if it has returned. Raises EngineFailed if it has failed."""
+        if self._sync_task is not None and self._sync_task.done():
+            finished, self._sync_task = self._sync_task, None
+            finished.result()
+            self._handle_synced()
+
+    def _handle_synced(self) -> None:
+        """Send the messages that had to wait for the sync: the acknowledgements and votes of followers.
+
+        Leaders count their own copy from now on.
         """
-        if self._sync_task is None or not self._sync_task.done():
-            return
-        self._sync_s_max = self.sync_s_max
-        finished, self._sync_task = self._sync_task, None
-        finished.result()
         now = self._clock.now()
+        self._sync_s_max = max(self._sync_s_max, now - self._sync_started_at)
+        self._outbox = []
         for replica, writes in self._syncing:
             if self._replicas.get(replica.group) is not replica:
                 continue  # a replica that was destroyed during the sync must not send anything
             self.carry_out(replica, replica.persisted(writes, now))
+        self._send_outbox()
         callbacks, self._sync_callbacks = self._sync_callbacks, ()
         for callback in callbacks:
             callback()
@@ -319,8 +351,10 @@ class WriteLoop:
         """
         if ready is None:
             return
-        for target, message in ready.messages:
-            self._transport.post(target, message)
+        if self._outbox is not None:
+            self._outbox += ready.messages
+        else:
+            self._post(ready.messages)
         if ready.confirmed_reads or ready.rejected_reads:
             self._answer_reads(replica, ready)
         if ready.rejected_commands or ready.unknown_commands:
@@ -352,6 +386,16 @@ class WriteLoop:
     def send(self, peer_id: str, message: RaftMessage) -> None:
         """Send a message on behalf of a replica that does not exist here."""
         self._transport.post(peer_id, message)
+
+    def _post(self, messages: Iterable[Outbound]) -> None:
+        for target, message in messages:
+            self._transport.post(target, message)
+
+    def _send_outbox(self) -> None:
+        """Called in the same callback that has made the messages: no heartbeat or new session has come since."""
+        messages, self._outbox = self._outbox, None
+        if messages:
+            self._transport.send_all(messages)
 
     def _answer_reads(self, replica: Replica[PendingCommand], ready: Ready[PendingCommand]) -> None:
         for read in ready.confirmed_reads:

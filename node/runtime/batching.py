@@ -15,7 +15,7 @@ ITERATIONS_MAX = 32
 """The longest wait, in iterations of the event loop."""
 
 
-async def coalesce(count: Callable[[], int]) -> None:
+async def coalesce(count: Callable[[], int], idle_iterations: int = IDLE_ITERATIONS) -> None:
     """Return when `count`, the number of operations for the next batch, has stopped increasing."""
     before = count()
     quiet = 0
@@ -23,6 +23,6 @@ async def coalesce(count: Callable[[], int]) -> None:
         await asyncio.sleep(0)
         now = count()
         quiet = quiet + 1 if now <= before else 0
-        if quiet == IDLE_ITERATIONS:
+        if quiet == idle_iterations:
             return
         before = now

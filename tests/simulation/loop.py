@@ -45,6 +45,8 @@ class Process:
     has_exited: bool = False
     paused_callbacks: "list[asyncio.Handle] | None" = None
     """Callbacks that are held while the process is paused; None while it runs."""
+    blocked_callbacks: "list[asyncio.Handle] | None" = None
+    """Callbacks that are held while an earlier one blocks the event loop of the process; otherwise None."""
     countdown: int | None = None
     """The number of callbacks to run before `on_countdown` is called; None if no countdown is set."""
     on_countdown: Callable[[], None] = lambda: None
@@ -63,6 +65,9 @@ class Process:
 
     def may_run(self, handle: asyncio.Handle) -> bool:
         """Whether the loop may run this callback now. Also advances the countdown."""
+        if self.blocked_callbacks is not None:
+            self.blocked_callbacks.append(handle)
+            return False
         if self.countdown is not None and self.paused_callbacks is None:
             self.countdown -= 1
             if self.countdown <= 0:
@@ -131,6 +136,16 @@ class SimulationLoop(asyncio.BaseEventLoop):
         """Continue a paused process."""
         self._ready.extend(process.paused_callbacks or ())
         process.paused_callbacks = None
+
+    def block(self, process: Process, seconds: float) -> None:
+        """Let the running callback of a process take this long: no other one of the process runs meanwhile."""
+        if process.blocked_callbacks is None:
+            process.blocked_callbacks = []
+            self.call_later(seconds, self._unblock, process, context=Context())
+
+    def _unblock(self, process: Process) -> None:
+        self._ready.extendleft(reversed(process.blocked_callbacks or ()))
+        process.blocked_callbacks = None
 
     def suspend(self, process: Process, seconds: float) -> None:
         """Pause a process as if its machine were suspended: all its timers are delayed by `seconds`."""

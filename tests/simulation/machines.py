@@ -44,6 +44,8 @@ from .transport import PeerNetwork, SimulatedTransport
 
 PARTITIONS = 8
 SYNC_S = (0.0001, 0.002)
+SYNC_WAIT_S_MAX = 0.0014
+"""Two thirds of the syncs end within it, so that nodes often begin and cease to wait for them."""
 DRAIN_TIMEOUT_S = 4.0
 DISK_RESERVE_BYTES = 1_000_000
 
@@ -111,6 +113,8 @@ class Machine:
     sync_s: tuple[float, float] = SYNC_S
     stuck_sync_s: float = 0.0
     """How long the next sync takes; 0 means as long as usual."""
+    rest_of_sync_s: float = 0.0
+    """How much longer the sync takes that the node has waited for in vain."""
     timeout_factor: float = 1.0
     """That of the next process."""
     generation: int = 0
@@ -270,6 +274,7 @@ class Machine:
 
     def _assemble(self, process: Process) -> RunningNode:
         environment = self.environment
+        self.engine.ends_sync_within, self.rest_of_sync_s = self._block_for_sync, 0.0
         engine = SequencedEngine(self.engine, self.mark)
         rng = random.Random(self.rng.getrandbits(64))
 
@@ -338,6 +343,7 @@ class Machine:
             limits=self.environment.limits,
             gossip=local().with_timeout_factor(self.timeout_factor),
             timeout_factor=self.timeout_factor,
+            sync_wait_s_max=SYNC_WAIT_S_MAX,
             feature_level_max=self.environment.releases.choose(self),
         )
 
@@ -353,7 +359,19 @@ class Machine:
 
     async def _sync_disk(self) -> None:
         stuck_s, self.stuck_sync_s = self.stuck_sync_s, 0.0
-        await self.clock.sleep(stuck_s or self.rng.uniform(*self.sync_s))
+        rest_s, self.rest_of_sync_s = self.rest_of_sync_s, 0.0
+        await self.clock.sleep(stuck_s or rest_s or self.rng.uniform(*self.sync_s))
+
+    def _block_for_sync(self, wait_s: float) -> bool:
+        """The event loop of the node waits for a sync. Returns whether the sync has ended in time."""
+        loop = asyncio.get_running_loop()
+        assert isinstance(loop, SimulationLoop)
+        assert self.process is not None
+        sync_s = self.stuck_sync_s or self.rng.uniform(*self.sync_s)
+        loop.block(self.process, min(sync_s, wait_s))
+        self.rest_of_sync_s = max(0.0, sync_s - wait_s)
+        self.environment.trace.count("sync outlasted the wait" if self.rest_of_sync_s else "sync waited for")
+        return not self.rest_of_sync_s
 
     def _disconnect(self, process: Process, *, silently: bool) -> None:
         self.environment.peer_network.process_exited(process, silently=silently)

@@ -78,7 +78,7 @@ def sync_skipped() -> Iterator[None]:
 
         return sync
 
-    with patched(seams.MEMORY_ENGINE_SYNC, make):
+    with patched(seams.MEMORY_ENGINE_SYNC, make), patched(seams.MEMORY_ENGINE_TRY_SYNC, lambda _: lambda *_: True):
         yield
 
 

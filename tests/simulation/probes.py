@@ -63,6 +63,8 @@ RARE_PATHS = (
     "stale response without bound",
     "node stopped by disk failure",
     "support lapsed",
+    "sync outlasted the wait",
+    "sync waited for",
     "leadership transfer",
     "vote refused after a restart",
     "vote refused because of support",

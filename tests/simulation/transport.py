@@ -142,11 +142,19 @@ class Session:
     async def send(self, frame: AnyFrame, /) -> None:
         if self._is_lost:
             raise SessionEnded("the session has ended")
+        self.send_now(frame)
+        await asyncio.sleep(self._network.delay_s() / 4)
+
+    @property
+    def is_writable(self) -> bool:
+        """A blocked process is ahead of the virtual time, so its frames wait until the block is over."""
+        return not self._is_lost and self.transport.process.blocked_callbacks is None
+
+    def send_now(self, frame: AnyFrame, /) -> None:
         encoded = frame.SerializeToString(deterministic=True)
         if isinstance(frame, RaftFrame):
             self._connection.peer_network.on_raft_frame(self.transport, self.peer_id, frame)
         self._transmit(encoded)
-        await asyncio.sleep(self._network.delay_s() / 4)
 
     def close(self) -> None:
         self._connection.sever((0.0, NOTICE_S_MAX))

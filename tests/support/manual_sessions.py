@@ -61,6 +61,13 @@ class ManualSession(Generic[FrameKind]):
             raise SessionEnded("cut")
         self.sent.append(frame)
 
+    @property
+    def is_writable(self) -> bool:
+        return self.accepts_frames.is_set() and not (self.is_broken or self.is_closed)
+
+    def send_now(self, frame: FrameKind, /) -> None:
+        self.sent.append(frame)
+
     def close(self) -> None:
         self.is_closed = True
 

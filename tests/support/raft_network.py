@@ -186,6 +186,10 @@ class NodeTransport:
     def post(self, peer_id: str, message: RaftMessage) -> None:
         self._network.post(self._node_id, peer_id, message)
 
+    def send_all(self, messages: Iterable[tuple[str, RaftMessage]]) -> None:
+        for peer_id, message in messages:
+            self.post(peer_id, message)
+
     def send_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
         self._network.send_heartbeat(self._node_id, peer_id, heartbeat)
 

@@ -181,3 +181,32 @@ async def test_raft_messages_arrive_in_order_without_gaps(seed: int) -> None:
             assert all(newest <= posted_at[term][1] for newest, term in firsts)
         own = [term for term, (where, _) in posted_at.items() if where is sessions[-1]]
         assert [term for terms in sessions[-1].terms for term in terms] == own
+
+
+@virtual_time
+async def test_the_messages_of_a_write_cycle_leave_at_once() -> None:
+    """Each peer with a session gets one frame before any other task runs."""
+    async with running_peers() as peers:
+        first, second = peers.connect_raft("b"), peers.connect_raft("c")
+        peers.consensus.newest_heartbeat = 7
+        peers.raft.send_all([("b", message(1)), ("c", message(2)), ("d", message(3)), ("b", message(4))])
+        assert (first.terms, second.terms) == ([[1, 4]], [[2]])
+        assert (first.sent[0].number, first.sent[0].last_received_heartbeat) == (1, 7)
+
+
+@virtual_time
+async def test_the_messages_of_a_write_cycle_keep_order_and_limits() -> None:
+    """They wait behind posted messages and for a session without room, and are divided if they exceed a frame."""
+    async with running_peers(raft_config=RaftExchangeConfig(frame_messages_max=3, frame_bytes_max=1_000)) as peers:
+        session = peers.connect_raft()
+        peers.post(1)
+        for terms, size in (([2], 0), ([3, 4, 5, 6], 0), ([7, 8], 5_000)):
+            peers.raft.send_all([("b", message(term, size)) for term in terms])
+            await run_ready_tasks()
+        session.accepts_frames.clear()
+        peers.raft.send_all([("b", message(9))])
+        await run_ready_tasks()
+        assert session.terms == [[1, 2], [3, 4, 5], [6], [7], [8]]
+        session.accepts_frames.set()
+        await eventually(lambda: session.terms[-1] == [9])
+        assert [frame.number for frame in session.sent] == [1, 2, 3, 4, 5, 6]

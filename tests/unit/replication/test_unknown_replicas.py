@@ -1,7 +1,7 @@
 """Messages to a replica that the node does not have: an earlier one, a lost one, or a new one."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from random import Random
 
@@ -36,6 +36,10 @@ class RecordingTransport:
     def post(self, peer_id: str, message: RaftMessage) -> None:
         assert peer_id == "leader"
         self.messages.append(message)
+
+    def send_all(self, messages: Iterable[tuple[str, RaftMessage]]) -> None:
+        for peer_id, message in messages:
+            self.post(peer_id, message)
 
     def send_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
         raise AssertionError("no heartbeats are expected")
