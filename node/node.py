@@ -25,6 +25,7 @@ from .datadir.folder import format_of_level
 from .gateway.gateway import Gateway, GatewayHost
 from .gateway.peer_service import PeerHandler, PeerService, at_once, in_task
 from .gateway.routing.retries import RetryConfig
+from .indexes.service import IndexService
 from .membership.cluster_membership import ClusterMembership
 from .membership.feature_levels import PinLevel
 from .membership.topology_contact import TopologyContact
@@ -209,6 +210,7 @@ class RunningNode:
         self.administration = Administration(
             context=context, members=members, router=router, rebalancing=rebalancing, describe=self.describe
         )
+        self.indexes = IndexService(context=context, replication=replication, router=router)
         access = self.administration.access_commands
         self.topology_contact = TopologyContact(committed_epoch=access.committed_epoch, clock=context.clock)
         placements, changes = rebalancing.placements, rebalancing.topology_changes
@@ -217,6 +219,7 @@ class RunningNode:
             "propose": leader.propose,
             "query": in_task(leader.query),
             "history": in_task(leader.history),
+            "catalog": in_task(self.indexes.catalogs.serve),
             "relay": in_task(router.relay),
             "describe": at_once(lambda _: Reply(describe=self.describe())),
             "epoch": at_once(lambda _: Reply(epoch=EpochReply(epoch=changes.committed_epoch()))),
@@ -357,8 +360,10 @@ class RunningNode:
             case LeaderChanged(group, leader, term):
                 self.gateway.leader_cache.update_from_replica(group, leader, term, self._clock.now())
                 self._leadership_log.record(group, is_leader=leader == self.settings.node.id)
+                self.indexes.builder.wake(group)
                 if group == SYSTEM_GROUP:
                     self.rebalancing.wake()
+                    self.indexes.coordinator.wake()
             case LinkChanged(peer_id=peer_id, state=state, hold_down_s=hold_down_s):
                 self.replication.liveness.set_link_state(peer_id, state)
                 if hold_down_s and self.is_ready:  # not the links of nodes that are starting or stopping
@@ -380,6 +385,7 @@ class RunningNode:
                 )
                 self.replication.set_disk_full(is_short)
             case TopologyWritten():
+                self.indexes.coordinator.wake()
                 self.rebalancing.wake()
 
     def _apply_topology(self, topology: Topology) -> None:

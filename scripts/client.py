@@ -39,6 +39,7 @@ CLASSES = (
     "Client",
     "Counter",
     "Election",
+    "IndexMethods",
     "Iterator",
     "Lock",
     "Matches",

@@ -54,6 +54,7 @@ from ._core.cluster_operations import (
     UncordonNode,
 )
 from ._core.config import ClientConfig
+from ._core.declared_indexes import DeclaredIndex, IndexState
 from ._core.retry_groups import OperationResult
 from ._core.value_codecs import Codec
 from ._transport.tls import Tls
@@ -128,6 +129,7 @@ __all__ = [
     "CordonNode",
     "Counter",
     "DataLoss",
+    "DeclaredIndex",
     "DecommissionNode",
     "Delete",
     "DeleteAllUsers",
@@ -143,6 +145,7 @@ __all__ = [
     "Incomplete",
     "Increment",
     "IndexSize",
+    "IndexState",
     "InvalidRequest",
     "KeyNotFound",
     "Lock",

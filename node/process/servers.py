@@ -112,6 +112,7 @@ def backends_of(node: RunningNode, checks: ClusterChecks) -> Backends:
         explainer=node.administration.key_explainer,
         admin=node.rebalancing.admin_commands,
         access=node.administration.access_commands,
+        indexes=node.indexes,
         scrubs=scrubs,
         secrets=checks.secrets,
     )

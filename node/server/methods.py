@@ -14,7 +14,7 @@ from ...api.access import grant_messages
 from ...api.errors import Reason
 from ...api.limits import Limits
 from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
-from ...api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
+from ...api.proto.ringhold.v1 import auth_pb2, cluster_pb2, indexes_pb2, kv_pb2
 from ...gossip.cluster_secrets import ClusterSecrets
 from ...ring.access import Grant, Permissions, Right
 from ..admin.access_commands import AccessCommands
@@ -25,6 +25,7 @@ from ..gateway.batches import check_batch
 from ..gateway.gateway import Gateway
 from ..gateway.queries.index_query import filters_of
 from ..gateway.transactions import check_transaction_size
+from ..indexes.service import IndexService
 from ..rebalance.admin_commands import AdminCommands
 from . import deprecated
 from .access import rights
@@ -36,8 +37,9 @@ from .request_limits import check_access_change, check_cluster_change
 KV = "ringhold.v1.KV"
 CLUSTER = "ringhold.v1.Cluster"
 AUTH = "ringhold.v1.Auth"
+INDEXES = "ringhold.v1.Indexes"
 LEGACY = "api.DistributedStorageEngine"
-SERVICES = (KV, CLUSTER, AUTH, LEGACY)
+SERVICES = (KV, CLUSTER, AUTH, INDEXES, LEGACY)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,6 +51,7 @@ class Backends:
     explainer: KeyExplainer
     admin: AdminCommands
     access: AccessCommands
+    indexes: IndexService
     scrubs: ScrubReports
     secrets: ClusterSecrets
 
@@ -164,6 +167,15 @@ METHODS: Final = {method.name: method for method in (
     administration(f"{AUTH}/ChangeAccess", auth_pb2.ChangeAccessRequest, lambda node: node.access.change_access,
                    kind="change", check=needs(Right.ADMIN), can_create_users=True,
                    check_lists=check_access_change, long_list_reason=Reason.CHANGE_INVALID),
+
+    Method(f"{INDEXES}/Create", indexes_pb2.CreateIndexRequest, lambda node: node.indexes.create,
+           kind="change", check=rights.check_index_creation, lane="queries",
+           long_list_reason=Reason.INDEX_DEFINITION_INVALID),
+    Method(f"{INDEXES}/List", indexes_pb2.ListDefinitionsRequest, lambda node: node.indexes.list_definitions,
+           check=anybody, takes_user=True, lane="queries"),
+    # The handler checks the right to read, because the prefix is in the catalog.
+    Method(f"{INDEXES}/Drop", indexes_pb2.DropIndexRequest, lambda node: node.indexes.drop, kind="change",
+           check=lambda user, request: rights.require(user, Right.INDEX, request.name.encode()), lane="queries"),
 
     Method(f"{LEGACY}/Get", legacy_pb2.GetRequest, lambda node: LegacyService(node.gateway).get, check=READS),
     mutation(f"{LEGACY}/Set", legacy_pb2.SetRequest, lambda node: LegacyService(node.gateway).set, check=WRITES),

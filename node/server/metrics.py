@@ -95,6 +95,8 @@ class NodeCollector(Collector):
         described, replication = self._node.describe(), self._node.replication
         pending = replication.admission
         led = sum(1 for group in described.led_groups if group.group)
+        passed = "Records that builds and drops of declared indexes have passed on this node."
+        yield counter("ringhold_index_build_records", passed, self._node.indexes.builder.records)
         yield gauge("ringhold_ready", "1 if the node serves requests, else 0.", int(self._node.is_ready))
         if described.HasField("certificate_expires_in_s"):
             expiry = "Time until the certificate of this node expires."

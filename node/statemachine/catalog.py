@@ -63,6 +63,17 @@ def decode_catalog(payload: bytes) -> GroupCatalog:
     return stored
 
 
+def parse_catalog(encoded: bytes) -> Catalog:
+    """Raises ValueError if no node makes such a catalog."""
+    try:
+        catalog = Catalog.FromString(encoded)
+    except DecodeError as error:
+        raise ValueError("it is not a catalog") from error
+    catalog.DiscardUnknownFields()
+    check_catalog(catalog)
+    return catalog
+
+
 def check_catalog(catalog: Catalog) -> None:
     """Raises ValueError if no node makes such a catalog."""
     entries = catalog.entries
@@ -72,7 +83,7 @@ def check_catalog(catalog: Catalog) -> None:
         raise ValueError("the catalog has a name or an id twice")
     for entry in entries:
         definition_of(entry)
-        if not 0 < entry.id <= catalog.version:
+        if not 0 < entry.id <= catalog.version or entry.attempt > catalog.version:
             raise ValueError("an index has an invalid id")
 
 

@@ -18,6 +18,7 @@ from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.admin.access_commands import AccessCommands
 from ringhold.node.admin.explanation import KeyExplainer
 from ringhold.node.gateway.watch.streams import Watches
+from ringhold.node.indexes.service import IndexService
 from ringhold.node.membership.feature_levels import FeatureLevels
 from ringhold.node.rebalance.admin_commands import AdminCommands
 from ringhold.node.rebalance.cluster_upgrade import ClusterUpgrade
@@ -139,7 +140,12 @@ def services_of(cluster: SmallCluster, rules: AccessRules, errors: list[BaseExce
     node, clock, limits = cluster.nodes["a"], cluster.clock, Limits()
     changes: Any = LocalChanges(replace(cluster.topology, access=rules))
     confirming: Any = [SimpleNamespace(node=each, topology_epoch=2**63) for each in cluster.topology.nodes]
+    store = SimpleNamespace(current=None)  # feature level 1: requests are checked, and then rejected
+    context: Any = SimpleNamespace(topology_store=store)
+    replication: Any = SimpleNamespace(groups=None, replica_set=None)
+    indexes = IndexService(context=context, replication=replication, router=node.gateway.router)
     backends = Backends(
+        indexes=indexes,
         gateway=node.gateway,
         status=cast("Any", None),
         explainer=KeyExplainer(

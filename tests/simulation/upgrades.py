@@ -17,7 +17,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.api.proto.ringhold.v1.kv_pb2 import IncrementRequest, ResolveRequest, SetRequest
 from ringhold.node.gateway.gateway import Gateway
-from ringhold.node.statemachine.operations import CONDITIONAL, KEEP_HISTORY, parse_command
+from ringhold.node.statemachine.operations import CONDITIONAL, KEEP_HISTORY, LEADER_KINDS, parse_command
 from ringhold.node.statemachine.topology import decode_change
 from ringhold.node.storage.engine import EngineFailed
 from ringhold.ring.access import permissions_of
@@ -165,6 +165,8 @@ class MixedReleases:
 
 
 def needed_level(group: int, command: bytes) -> int:
+    if command[:1] in LEADER_KINDS:
+        return FEATURE_LEVEL
     if group == SYSTEM_GROUP:
         return decode_change(command).feature_level or OLD_LEVEL
     parsed = parse_command(command)

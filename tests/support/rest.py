@@ -44,7 +44,7 @@ class RestNode:
         self.refusal: Exception | None = None
         self.audit: list[tuple[str, Mapping[str, object]]] = []
         self.port = 0
-        others = dict.fromkeys(("status", "explainer", "admin", "access", "scrubs"), cast("Any", Unused()))
+        others = dict.fromkeys(("status", "explainer", "admin", "access", "indexes", "scrubs"), cast("Any", Unused()))
         backends = Backends(gateway=cluster.nodes["a"].gateway, secrets=ClusterSecrets([b"secret"]), **others)
         self.calls = dispatcher_of(
             handlers_of(backends),

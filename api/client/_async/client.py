@@ -5,13 +5,13 @@ from typing import Any, overload
 from ...arguments import Duration, Text, to_bytes
 from .._core.value_codecs import CODECS, Codec, CodecName, Decoded
 from .admin import AsyncAdmin
-from .base_client import AsyncBaseClient
 from .deprecated import AsyncOldAdminMethods
+from .indexes import AsyncIndexMethods
 from .recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
 from .view import AsyncView
 
 
-class AsyncClient(AsyncBaseClient, AsyncOldAdminMethods):
+class AsyncClient(AsyncIndexMethods, AsyncOldAdminMethods):
     """A client for asyncio. The tasks of an event loop can share one client, and should keep it while they run.
 
     `endpoints` are the gRPC addresses (host:port) of two or more nodes. The client learns the others from the cluster.

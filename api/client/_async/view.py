@@ -8,6 +8,7 @@ from typing import Any, Generic, Self, TypeVar, Unpack, cast, overload
 from ...arguments import Duration, NoDefault, Text, check_keys, check_updated, selector, to_bytes
 from ...errors import InvalidRequest, Reason, RingholdError, format_key
 from ...keys import prefix_end
+from .._core.declared_indexes import DeclaredIndex
 from .._core.value_codecs import Codec, CodecName, Decoded, codec_of
 from .._core.wire import delete_range_request
 from ..operations import (
@@ -33,7 +34,8 @@ from ..operations import (
     WatchOptions,
 )
 from ..results import Change, Match, Record, TransactionResult
-from .base_client import AsyncBaseClient, AsyncMatches, AsyncResults
+from .base_client import AsyncMatches, AsyncResults
+from .indexes import AsyncIndexMethods
 from .watch import AsyncWatch
 
 Other = TypeVar("Other")
@@ -45,7 +47,7 @@ class AsyncView(Generic[Decoded]):
     Keys in arguments and results are without the prefix. Errors have the whole key, which `resolve` needs.
     """
 
-    def __init__(self, *, client: AsyncBaseClient, prefix: bytes, codec: Codec[Decoded]) -> None:
+    def __init__(self, *, client: AsyncIndexMethods, prefix: bytes, codec: Codec[Decoded]) -> None:
         self.client = client
         self.prefix = prefix
         self.codec = codec
@@ -81,6 +83,37 @@ class AsyncView(Generic[Decoded]):
         """Returns the record of `key` with its decoded value. Without one, returns `default` or raises KeyNotFound."""
         found = await self.client.get(self.key(key), default=default, **options)
         return default if found is default else self._record(found)
+
+    async def create_index(
+        self,
+        name: str,
+        *,
+        fields: Iterable[str],
+        prefix: Text = b"",
+        wait: bool = True,
+        timeout: Duration | None = None,
+    ) -> DeclaredIndex:
+        """Declares an index on the records of the view under `prefix`. Its name is that of the whole cluster."""
+        whole = self.key(prefix)
+        return self._index(
+            await self.client.create_index(name, fields=fields, prefix=whole, wait=wait, timeout=timeout)
+        )
+
+    async def drop_index(self, name: str, *, wait: bool = True, timeout: Duration | None = None) -> bool:
+        """Drops a declared index if its prefix is within the view, and returns whether there was such an index."""
+        indexes = await self.index_definitions(timeout=timeout)
+        return any(each.name == name for each in indexes) and await self.client.drop_index(
+            name, wait=wait, timeout=timeout
+        )
+
+    async def index_definitions(self, *, timeout: Duration | None = None) -> list[DeclaredIndex]:
+        """Returns the declared indexes whose prefixes are within the view."""
+        indexes = await self.client.index_definitions(timeout=timeout)
+        return [self._index(each) for each in indexes if each.prefix.startswith(self.prefix)]
+
+    def _index(self, index: DeclaredIndex) -> DeclaredIndex:
+        failures = {key.removeprefix(self.prefix): reason for key, reason in index.failures.items()}
+        return replace(index, prefix=index.prefix.removeprefix(self.prefix), failures=failures)
 
     async def exists(self, key: Text, **options: Unpack[ReadOptions]) -> bool:
         """Returns whether `key` has a record in the view."""

@@ -6,14 +6,14 @@ from typing import Any, overload
 from ...arguments import Duration, Text, to_bytes
 from .._core.value_codecs import CODECS, Codec, CodecName, Decoded
 from .admin import Admin
-from .base_client import BaseClient
 from .deprecated import OldAdminMethods
+from .indexes import IndexMethods
 from .mapping import RecordMapping
 from .recipes import Counter, Election, Lock, RateLimiter
 from .view import View
 
 
-class Client(BaseClient, OldAdminMethods):
+class Client(IndexMethods, OldAdminMethods):
     """A client for programs with threads. Threads can share one client, and should keep it while they run.
 
     `endpoints` are the gRPC addresses (host:port) of two or more nodes. The client learns the others from the cluster.

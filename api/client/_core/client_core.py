@@ -159,6 +159,14 @@ class ClientCore:
             retries=ChangeRetryState(),
         )
 
+    def change_indexes(self, request: Any, timeout: Duration | None) -> Call[Any]:
+        """Create or drop a declared index, which can be repeated without harm."""
+        timeout_s, attempt_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
+        retries = ChangeRetryState()
+        return ReadCall(
+            self._context, None, timeout_s, request, lambda answer: answer, attempt_timeout_s=attempt_s, retries=retries
+        )
+
     def call_timeout_s(self, timeout: Duration | None) -> float:
         """The timeout of a call: `timeout`, or the client's default if it is None."""
         return self._timeout_s if timeout is None else check_seconds("timeout", timeout)

@@ -114,7 +114,9 @@ class AccessControl:
             outcome = {"outcome": "unknown" if isinstance(error, Unavailable) else "refused", "reason": str(error)}
             raise
         else:
-            outcome = {"outcome": "planned" if getattr(request, "dry_run", False) else "made", "epoch": response.epoch}
+            outcome = {"outcome": "planned" if getattr(request, "dry_run", False) else "made"}
+            if hasattr(response, "epoch"):  # changes of indexes are not in the topology
+                outcome["epoch"] = response.epoch
             return response
         finally:
             self._audit("change_ended", method=method.name, user=author.user, number=number, **outcome)

@@ -10,7 +10,7 @@ from dataclasses import KW_ONLY, dataclass
 from typing import Any, TypeAlias
 
 from ....api.errors import Reason, RingholdError, error_for, format_key
-from ....api.proto.ringhold.v1 import kv_pb2
+from ....api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ....api.transactions import keys_of_transaction
 from ....ring.access import Permissions, Right
 from ...gateway.queries.scan import RangeRequest, selected_keys
@@ -91,6 +91,12 @@ def check_query(permissions: Permissions, request: kv_pb2.GetByIndexRequest) -> 
         require(permissions, Right.QUERY, name.encode())
     if request.count_only:
         needs_for_range(Right.READ)(permissions, kv_pb2.ScanRequest(prefix=b""))
+
+
+def check_index_creation(permissions: Permissions, request: indexes_pb2.CreateIndexRequest) -> None:
+    """A build tells something about all records under the prefix."""
+    require(permissions, Right.INDEX, request.definition.name.encode())
+    require(permissions, Right.READ, request.definition.prefix)
 
 
 def check_watch(permissions: Permissions, request: kv_pb2.WatchRequest) -> None:

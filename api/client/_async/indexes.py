@@ -1,0 +1,64 @@
+"""The methods of a client for declared indexes."""
+
+import asyncio
+from collections.abc import Iterable
+
+from ...arguments import Duration, Text
+from ...proto.ringhold.v1.indexes_pb2 import DropIndexRequest, ListDefinitionsRequest
+from .._core.declared_indexes import (
+    DeclaredIndex,
+    IndexState,
+    checked_name,
+    create_request,
+    declared_index_of,
+    not_built,
+)
+from .base_client import AsyncBaseClient
+
+PAUSE_S = 0.1
+
+
+class AsyncIndexMethods(AsyncBaseClient):
+    """A part of `AsyncClient`. `timeout` is that of each call to the cluster; waiting for a build has no limit."""
+
+    async def create_index(
+        self,
+        name: str,
+        *,
+        fields: Iterable[str],
+        prefix: Text = b"",
+        wait: bool = True,
+        timeout: Duration | None = None,
+    ) -> DeclaredIndex:
+        """Declares an index on 1 to 4 `fields` of the JSON records under `prefix`, such as "created:datetime".
+
+        With `wait` it returns when existing records are indexed, and raises Conflict if some can't be. The same
+        definition can be created again, which repeats a failed build. Raises ChangeRefused if the name is in use.
+        """
+        request = create_request(name, prefix, fields)
+        response = await self._run(self._core.change_indexes(request, timeout))
+        index: DeclaredIndex | None = declared_index_of(response.index)
+        while wait and index is not None and index.state is IndexState.BUILDING:
+            index = await self._index_after_pause(name, timeout)
+        if index is None or (wait and index.state is not IndexState.READY):
+            raise not_built(name, index)
+        return index
+
+    async def drop_index(self, name: str, *, wait: bool = True, timeout: Duration | None = None) -> bool:
+        """Drops a declared index, and returns whether it existed. With `wait` it returns when the name is free."""
+        response = await self._run(self._core.change_indexes(DropIndexRequest(name=checked_name(name)), timeout))
+        while wait and response.existed:
+            index = await self._index_after_pause(name, timeout)
+            if index is None or index.state is not IndexState.DROPPING:
+                break
+        return bool(response.existed)
+
+    async def index_definitions(self, *, timeout: Duration | None = None) -> list[DeclaredIndex]:
+        """Returns the declared indexes that the user may query or manage, with their state and progress."""
+        response = await self._run(self._core.bulk_read(ListDefinitionsRequest(), timeout))
+        return [declared_index_of(each) for each in response.indexes]
+
+    async def _index_after_pause(self, name: str, timeout: Duration | None) -> DeclaredIndex | None:
+        await asyncio.sleep(PAUSE_S)
+        indexes = await self.index_definitions(timeout=timeout)
+        return next((each for each in indexes if each.name == name), None)

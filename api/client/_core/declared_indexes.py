@@ -1,0 +1,70 @@
+"""The requests and results of declared indexes."""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+
+from ...arguments import Text, to_bytes, wrong_type
+from ...errors import Conflict, Reason, format_key
+from ...index_definitions import IndexDefinition, IndexField
+from ...proto.ringhold.v1 import indexes_pb2
+
+
+class IndexState(StrEnum):
+    """The state of a declared index. Only one that is `READY` can be queried."""
+
+    BUILDING = "BUILDING"
+    READY = "READY"
+    FAILED = "FAILED"
+    DROPPING = "DROPPING"
+
+
+@dataclass(frozen=True, slots=True)
+class DeclaredIndex:
+    """A declared index with its state.
+
+    A build or a drop has passed `records_done` of at most about `records_total` records. `failures` has the keys of the
+    first records that the build could not index, with the reasons, as far as the user may read them.
+    """
+
+    name: str
+    prefix: bytes
+    fields: tuple[str, ...]
+    state: IndexState
+    records_done: int
+    records_total: int
+    records_failed: int
+    failures: Mapping[bytes, str]
+
+
+def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:
+    definition = message.definition
+    state = IndexState(indexes_pb2.IndexState.Name(message.state).removeprefix("INDEX_STATE_"))
+    counts = message.records_done, message.records_total, message.records_failed
+    failures = {each.key: each.reason for each in message.failures}
+    return DeclaredIndex(definition.name, definition.prefix, tuple(definition.fields), state, *counts, failures)
+
+
+def checked_name(name: str) -> str:
+    if not isinstance(name, str):
+        raise wrong_type("name", "a str", name)
+    return IndexDefinition(name, b"", (IndexField("any"),)).name
+
+
+def create_request(name: str, prefix: Text, fields: Iterable[str]) -> indexes_pb2.CreateIndexRequest:
+    """Raises InvalidRequest and TypeError."""
+    texts = [fields] if isinstance(fields, str) else list(fields)
+    for text in texts:
+        if not isinstance(text, str):
+            raise wrong_type("a field", "a str", text)
+    checked = IndexDefinition.parse(checked_name(name), to_bytes("prefix", prefix), texts)
+    definition = indexes_pb2.IndexDefinition(name=name, prefix=checked.prefix, fields=texts)
+    return indexes_pb2.CreateIndexRequest(definition=definition)
+
+
+def not_built(name: str, index: DeclaredIndex | None) -> Conflict:
+    """The error for a build that has ended without a ready index."""
+    if index is None or index.state is IndexState.DROPPING:
+        return Conflict(Reason.INDEX_NOT_READY, f"index {name!r} was dropped during its build")
+    first = "".join(f"; {format_key(key)}: {reason}" for key, reason in list(index.failures.items())[:3])
+    return Conflict(Reason.INDEX_NOT_READY, f"index {name!r} can't take {index.records_failed} of the records{first}")

@@ -1,0 +1,127 @@
+"""Reads and replaces the catalogs of groups through their leaders, and serves this for the groups of this node."""
+
+import asyncio
+from collections.abc import Iterable
+
+from ...api.errors import Reason, RingholdError, error_for
+from ...api.proto.ringhold.internal.v1.peer_pb2 import CatalogReply, CatalogRequest, Reply, Request
+from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, GroupCatalog, IndexCommand
+from ..context import NodeContext
+from ..gateway.records import unreadable
+from ..gateway.routing.router import Router
+from ..peers.exchange import RequestLost
+from ..replication.pending import LeadershipLost, only_copy_damaged
+from ..replication.replicas import ReplicaSet
+from ..statemachine.catalog import decode_catalog, encode_index_command, load_catalog, parse_catalog
+from ..statemachine.levels import INDEXES_LEVEL, not_enabled
+from ..storage.checksums import Damaged
+from ..storage.keyspace import Bounds, index_range
+from .builder import IndexBuilder
+
+GROUPS_AT_ONCE = 32
+
+
+class Catalogs:
+    """The catalogs of all groups. Its methods raise RingholdError."""
+
+    def __init__(self, *, context: NodeContext, router: Router, replica_set: ReplicaSet, builder: IndexBuilder) -> None:
+        self._context = context
+        self._router = router
+        self._replica_set = replica_set
+        self._builder = builder
+
+    def check_enabled(self) -> None:
+        topology = self._context.topology_store.current
+        if (level := topology.feature_level if topology else 1) < INDEXES_LEVEL:
+            raise not_enabled(INDEXES_LEVEL, level)
+
+    async def read(self, groups: Iterable[int], deadline: float) -> dict[int, GroupCatalog]:
+        return await self._catalogs(groups, CatalogRequest(), deadline)
+
+    async def offer(
+        self, groups: Iterable[int], catalog: Catalog, deadline: float, expected_version: int = 0
+    ) -> dict[int, GroupCatalog]:
+        """Have the groups log a catalog. Returns what they have after that."""
+        request = CatalogRequest(catalog=catalog.SerializeToString(), expected_version=expected_version)
+        return await self._catalogs(groups, request, deadline)
+
+    async def has_entries(self, groups: Iterable[int], name: str, deadline: float) -> bool:
+        replies = await self._ask_all(groups, CatalogRequest(name=name), deadline)
+        return any(reply.has_entries for reply in replies.values())
+
+    async def _catalogs(self, groups: Iterable[int], request: CatalogRequest, by: float) -> dict[int, GroupCatalog]:
+        replies = await self._ask_all(groups, request, by)
+        try:
+            return {group: decode_catalog(reply.catalog) for group, reply in replies.items()}
+        except ValueError as error:
+            raise unreadable("the catalog of indexes", error) from error
+
+    async def _ask_all(self, groups: Iterable[int], request: CatalogRequest, by: float) -> dict[int, CatalogReply]:
+        """All groups are asked even if one fails, so that it does not hold up the others."""
+        asked, replies, errors = list(groups), {}, []
+        for start in range(0, len(asked), GROUPS_AT_ONCE):
+            some = asked[start : start + GROUPS_AT_ONCE]
+            found = await asyncio.gather(*(self._ask(group, request, by) for group in some), return_exceptions=True)
+            for group, reply in zip(some, found, strict=True):
+                if isinstance(reply, BaseException):
+                    errors.append(reply)
+                else:
+                    replies[group] = reply
+        if errors:
+            raise errors[0]
+        return replies
+
+    async def _ask(self, group: int, template: CatalogRequest, deadline: float) -> CatalogReply:
+        router, request = self._router, CatalogRequest(group=group)
+        request.MergeFrom(template)
+
+        async def remote(leader: str, _: float) -> CatalogReply:
+            timeout_s = router.retry_policy.timeout_s(deadline)
+            reply = await router.request(leader, group, Request(catalog=request), timeout_s)
+            if not reply.HasField("catalog"):
+                raise RequestLost("the reply has no catalog")
+            return reply.catalog
+
+        return await router.call_leader(
+            group, deadline, lambda: self._answer(request, router.retry_policy.timeout_s(deadline)), remote
+        )
+
+    async def serve(self, request: Request) -> Reply:
+        """Answer another node."""
+        return Reply(catalog=await self._answer(request.catalog, request.timeout_ms / 1000))
+
+    async def _answer(self, request: CatalogRequest, timeout_s: float) -> CatalogReply:
+        groups, group, engine = self._router.groups, request.group, self._context.engine
+        if not groups.is_leader(group):
+            raise self._replica_set.not_leader(group)
+        try:
+            async with asyncio.timeout(timeout_s):
+                if request.HasField("catalog"):
+                    await self._router.proposals.propose(group, self._command(request), groups.log_time_ms(group))
+                if not groups.has_read_lease(group):
+                    await groups.confirm_leadership(group)
+        except (TimeoutError, LeadershipLost) as error:
+            raise RequestLost("no majority has answered in time") from error
+        if not groups.is_leader(group):
+            raise self._replica_set.not_leader(group)
+        try:
+            stored = load_catalog(engine, group)
+        except Damaged as error:
+            if self._replica_set.rebuild_from_peers(group, str(error)):
+                raise self._replica_set.not_leader(group) from error
+            raise only_copy_damaged(group, error) from error
+        self._builder.wake(group)
+        found = request.name and engine.scan(*index_range(group, request.name, Bounds(b"", b"")), limit=1)
+        return CatalogReply(catalog=stored.SerializeToString(), has_entries=bool(found))
+
+    def _command(self, request: CatalogRequest) -> bytes:
+        """A command that a replica can't read would stop it (P11)."""
+        try:
+            self.check_enabled()
+        except RingholdError as error:  # the sender has learned of the level first, and tries again
+            raise error_for(Reason.NOT_READY, error.message) from error
+        try:
+            catalog = parse_catalog(request.catalog)
+        except ValueError as error:
+            raise RingholdError("UNKNOWN_REQUEST", f"the catalog is invalid: {error}") from error
+        return encode_index_command(IndexCommand(catalog=catalog, expected_version=request.expected_version))

@@ -1,0 +1,94 @@
+"""Brings the catalog of the system group to all partitions, and removes the definitions that all of them have dropped.
+
+The leader of the system group does this until nothing is left to do. Each step is a compare-and-set or idempotent, so
+gateways may do the same at any time.
+"""
+
+from collections.abc import Iterable, Sequence
+
+from ...api.errors import RingholdError
+from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupCatalog
+from ...ring.topology import SYSTEM_GROUP
+from ..context import NodeContext
+from ..replication.groups import Groups
+from ..statemachine.catalog import BUILDING, DROPPED, DROPPING
+from .catalogs import Catalogs
+
+ROUND_S_MAX = 5.0
+INTERVAL_S = 0.5
+SETTLED_INTERVAL_S = 30.0
+"""While there are definitions, partitions are still checked, because `ringhold recover` may have set one back."""
+
+
+class CatalogCoordinator:
+    """Has a task only on the leader of the system group, and only if an index was ever declared."""
+
+    def __init__(self, *, context: NodeContext, groups: Groups, catalogs: Catalogs) -> None:
+        self._context = context
+        self._groups = groups
+        self._catalogs = catalogs
+        self._is_running = False
+
+    @property
+    def partitions(self) -> list[int]:
+        """The groups of all partitions."""
+        return [group for group in self._context.topology_store.topology.groups if group != SYSTEM_GROUP]
+
+    def wake(self) -> None:
+        """The leader or the state of the system group has changed."""
+        if not self._is_running and self._catalogs_adopted():
+            self._is_running = True
+            self._context.supervisor.spawn("catalog_coordinator", self._run())
+
+    def _catalogs_adopted(self) -> int:
+        """0 unless this node leads the system group."""
+        groups = self._groups
+        return groups.state_machine(SYSTEM_GROUP).state.catalogs_adopted if groups.is_leader(SYSTEM_GROUP) else 0
+
+    async def _run(self) -> None:
+        clock, checked, due_at = self._context.clock, 0, 0.0
+        while adopted := self._catalogs_adopted():
+            if adopted != checked or clock.now() >= due_at:
+                checked = 0
+                try:
+                    catalog, copies = await self.reconcile(clock.now() + ROUND_S_MAX)
+                except RingholdError as error:
+                    self._context.warn("catalog_not_spread", reason=error.message)
+                    await clock.sleep(ROUND_S_MAX)
+                else:
+                    if not any(index.state in (BUILDING, DROPPING) for copy in copies for index in copy.indexes):
+                        checked, due_at = adopted, clock.now() + SETTLED_INTERVAL_S
+                        if not catalog.entries and adopted == self._catalogs_adopted():
+                            break
+            await clock.sleep(INTERVAL_S)
+        self._is_running = False
+
+    async def replace(self, before: Catalog, entries: Iterable[CatalogEntry], deadline: float) -> bool:
+        """Give the system group the next version of a catalog. False if it has another one now."""
+        after = Catalog(version=before.version + 1, entries=entries)
+        found = await self._catalogs.offer([SYSTEM_GROUP], after, deadline, before.version)
+        return found[SYSTEM_GROUP].catalog == after
+
+    async def reconcile(self, deadline: float) -> tuple[Catalog, Sequence[GroupCatalog]]:
+        """Return the catalog and the copy of each partition, once all have it. Raises RingholdError."""
+        catalogs = self._catalogs
+        while True:
+            copies = await catalogs.read(self.partitions, deadline)
+            catalog = (await catalogs.read([SYSTEM_GROUP], deadline))[SYSTEM_GROUP].catalog
+            newest = max((copy.catalog for copy in copies.values()), key=lambda each: each.version)
+            if newest.version > catalog.version:  # it was read earlier, so the system group has been set back
+                await catalogs.offer([SYSTEM_GROUP], newest, deadline, catalog.version)
+                continue
+            behind = [group for group, copy in copies.items() if is_behind(copy, catalog)]
+            copies |= await catalogs.offer(behind, catalog, deadline)
+            left = {index.entry.id for copy in copies.values() for index in copy.indexes if index.state != DROPPED}
+            kept = [entry for entry in catalog.entries if not entry.is_dropped or entry.id in left]
+            if len(kept) == len(catalog.entries):
+                return catalog, list(copies.values())
+            await self.replace(catalog, kept, deadline)
+
+
+def is_behind(copy: GroupCatalog, catalog: Catalog) -> bool:
+    """Whether a partition has another catalog, or has finished dropping an index that is no longer in it."""
+    ids = {entry.id for entry in catalog.entries}
+    return copy.catalog != catalog or any(each.state == DROPPED and each.entry.id not in ids for each in copy.indexes)

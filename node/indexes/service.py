@@ -1,0 +1,124 @@
+"""The service Indexes: creates, lists and drops declared indexes. Any gateway serves it."""
+
+from collections.abc import Sequence
+
+from ...api.errors import Reason, error_for
+from ...api.index_definitions import DEFINITIONS_MAX, IndexDefinition
+from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
+from ...api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog
+from ...api.proto.ringhold.v1 import indexes_pb2 as pb2
+from ...ring.access import Permissions, Right, permissions_of
+from ..context import NodeContext
+from ..gateway.routing.router import Router
+from ..replication.replication import Replication
+from ..statemachine.catalog import BUILDING, DROPPING, FAILED, NAME_TAKEN, definition_of
+from .builder import IndexBuilder
+from .catalogs import Catalogs
+from .coordinator import CatalogCoordinator
+
+FAILURES_SHOWN_MAX = 10
+
+
+class IndexService:
+    """Builds the parts of this package, and has the handlers. They raise RingholdError."""
+
+    def __init__(self, *, context: NodeContext, replication: Replication, router: Router) -> None:
+        self._context = context
+        self.builder = builder = IndexBuilder(context, replication)
+        self.catalogs = Catalogs(context=context, router=router, replica_set=replication.replica_set, builder=builder)
+        self.coordinator = CatalogCoordinator(context=context, groups=replication.groups, catalogs=self.catalogs)
+
+    async def create(
+        self, request: pb2.CreateIndexRequest, deadline: float, author: Author | None = None
+    ) -> pb2.CreateIndexResponse:
+        wanted = IndexDefinition.parse(
+            name := request.definition.name, request.definition.prefix, request.definition.fields
+        )
+        self.catalogs.check_enabled()
+        coordinator, may_retry = self.coordinator, True
+        while True:
+            catalog, copies = await coordinator.reconcile(deadline)
+            entry = next((each for each in catalog.entries if each.name == name), None)
+            if entry is None:
+                if len(catalog.entries) >= DEFINITIONS_MAX:
+                    raise error_for(Reason.CHANGE_REFUSED, f"a cluster has at most {DEFINITIONS_MAX} declared indexes")
+                if await self.catalogs.has_entries(coordinator.partitions, name, deadline):
+                    if (await coordinator.reconcile(deadline))[0] != catalog:
+                        continue  # they may be those of the same index, which another caller has just created
+                    raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} has explicit entries: choose another name")
+                fields = request.definition.fields
+                entry = CatalogEntry(id=catalog.version + 1, name=name, prefix=wanted.prefix, fields=fields)
+                if await coordinator.replace(catalog, [*catalog.entries, entry], deadline):
+                    self._context.log("index_created", index=name)
+                    may_retry = False
+                continue
+            if entry.is_dropped:
+                raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} is still being dropped")
+            if definition_of(entry) != wanted:
+                raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} has another definition: drop it first")
+            index = describe(entry, copies, self._permissions(author))
+            if not may_retry or index.state != pb2.INDEX_STATE_FAILED:
+                return pb2.CreateIndexResponse(index=index)
+            entry.attempt += 1
+            may_retry = not await coordinator.replace(catalog, catalog.entries, deadline)
+
+    async def drop(
+        self, request: pb2.DropIndexRequest, deadline: float, author: Author | None = None
+    ) -> pb2.DropIndexResponse:
+        self.catalogs.check_enabled()
+        dropped_id = 0
+        while True:
+            catalog, _ = await self.coordinator.reconcile(deadline)
+            entry = next((each for each in catalog.entries if each.name == request.name), None)
+            if entry is None or entry.is_dropped or dropped_id not in (0, entry.id):
+                return pb2.DropIndexResponse(existed=bool(dropped_id) or entry is not None)
+            if (user := self._permissions(author)) is not None and not user.allows(Right.READ, entry.prefix):
+                message = f"user {user.user} does not have the right {Right.READ} for all keys of the index"
+                raise error_for(Reason.PERMISSION_DENIED, message, {"right": Right.READ})
+            entry.is_dropped, dropped_id = True, entry.id
+            if await self.coordinator.replace(catalog, catalog.entries, deadline):
+                self._context.log("index_dropped", index=entry.name)
+
+    async def list_definitions(
+        self, _request: pb2.ListDefinitionsRequest, deadline: float, user: Permissions | None = None
+    ) -> pb2.ListDefinitionsResponse:
+        self.catalogs.check_enabled()
+        catalog, copies = await self.coordinator.reconcile(deadline)
+        return pb2.ListDefinitionsResponse(
+            indexes=[
+                describe(entry, copies, user)
+                for entry in sorted(catalog.entries, key=lambda each: each.name)
+                if user is None or any(user.allows(right, entry.name.encode()) for right in (Right.QUERY, Right.INDEX))
+            ]
+        )
+
+    def _permissions(self, author: Author | None) -> Permissions | None:
+        if author is None or not author.user:
+            return None
+        return self._context.topology_store.topology.access.permissions().get(
+            author.user, permissions_of(author.user, ())
+        )
+
+
+def describe(entry: CatalogEntry, copies: Sequence[GroupCatalog], user: Permissions | None) -> pb2.DeclaredIndex:
+    """The state of an index in the whole cluster. It is FAILED only when all partitions have ended their builds."""
+    parts = [index for copy in copies for index in copy.indexes if index.entry.id == entry.id]
+    described = pb2.DeclaredIndex(
+        definition=pb2.IndexDefinition(name=entry.name, prefix=entry.prefix, fields=entry.fields)
+    )
+    if entry.is_dropped:
+        described.state = pb2.INDEX_STATE_DROPPING
+    elif len(parts) < len(copies) or any(part.state in (BUILDING, DROPPING) for part in parts):
+        described.state = pb2.INDEX_STATE_BUILDING
+    else:
+        has_failed = any(part.state in (FAILED, NAME_TAKEN) for part in parts)
+        described.state = pb2.INDEX_STATE_FAILED if has_failed else pb2.INDEX_STATE_READY
+    for part in parts:
+        total = part.records_total if part.state in (BUILDING, DROPPING) else 0
+        described.records_done += part.records_done
+        described.records_total += max(total, part.records_done)
+        described.records_failed += part.records_failed
+    failures = sorted((each.key, each.reason) for part in parts for each in part.failures)
+    readable = [(key, reason) for key, reason in failures if user is None or user.allows(Right.READ, key)]
+    described.failures.extend(pb2.IndexFailure(key=key, reason=reason) for key, reason in readable[:FAILURES_SHOWN_MAX])
+    return described
