@@ -100,7 +100,7 @@ def encode_derived(entries: Iterable[IndexEntry]) -> bytes:
 
 def with_derived(content: bytes, entries: bytes) -> bytes:
     """Add the result of `encode_derived` to a valid content."""
-    size = _read_size(content)[0]
+    size: int = _read_size(content)[0]
     end = SIZE_BYTES + size
     return (size + len(entries)).to_bytes(SIZE_BYTES, "big") + content[SIZE_BYTES:end] + entries + content[end:]
 
