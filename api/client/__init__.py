@@ -54,7 +54,7 @@ from ._core.cluster_operations import (
     UncordonNode,
 )
 from ._core.config import ClientConfig
-from ._core.declared_indexes import DeclaredIndex, IndexState
+from ._core.declared_indexes import DeclaredIndex, DeclaredIndexState
 from ._core.retry_groups import OperationResult
 from ._core.value_codecs import Codec
 from ._transport.tls import Tls
@@ -130,6 +130,7 @@ __all__ = [
     "Counter",
     "DataLoss",
     "DeclaredIndex",
+    "DeclaredIndexState",
     "DecommissionNode",
     "Delete",
     "DeleteAllUsers",
@@ -145,7 +146,6 @@ __all__ = [
     "Incomplete",
     "Increment",
     "IndexSize",
-    "IndexState",
     "InvalidRequest",
     "KeyNotFound",
     "Lock",

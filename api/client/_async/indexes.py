@@ -7,7 +7,7 @@ from ...arguments import Duration, Text
 from ...proto.ringhold.v1.indexes_pb2 import DropIndexRequest, ListDefinitionsRequest
 from .._core.declared_indexes import (
     DeclaredIndex,
-    IndexState,
+    DeclaredIndexState,
     checked_name,
     create_request,
     declared_index_of,
@@ -38,9 +38,9 @@ class AsyncIndexMethods(AsyncBaseClient):
         request = create_request(name, prefix, fields)
         response = await self._run(self._core.change_indexes(request, timeout))
         index: DeclaredIndex | None = declared_index_of(response.index)
-        while wait and index is not None and index.state is IndexState.BUILDING:
+        while wait and index is not None and index.state is DeclaredIndexState.BUILDING:
             index = await self._index_after_pause(name, timeout)
-        if index is None or (wait and index.state is not IndexState.READY):
+        if index is None or (wait and index.state is not DeclaredIndexState.READY):
             raise not_built(name, index)
         return index
 
@@ -49,7 +49,7 @@ class AsyncIndexMethods(AsyncBaseClient):
         response = await self._run(self._core.change_indexes(DropIndexRequest(name=checked_name(name)), timeout))
         while wait and response.existed:
             index = await self._index_after_pause(name, timeout)
-            if index is None or index.state is not IndexState.DROPPING:
+            if index is None or index.state is not DeclaredIndexState.DROPPING:
                 break
         return bool(response.existed)
 

@@ -10,7 +10,7 @@ from ...index_definitions import IndexDefinition, IndexField
 from ...proto.ringhold.v1 import indexes_pb2
 
 
-class IndexState(StrEnum):
+class DeclaredIndexState(StrEnum):
     """The state of a declared index. Only one that is `READY` can be queried."""
 
     BUILDING = "BUILDING"
@@ -30,7 +30,7 @@ class DeclaredIndex:
     name: str
     prefix: bytes
     fields: tuple[str, ...]
-    state: IndexState
+    state: DeclaredIndexState
     records_done: int
     records_total: int
     records_failed: int
@@ -39,7 +39,7 @@ class DeclaredIndex:
 
 def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:
     definition = message.definition
-    state = IndexState(indexes_pb2.IndexState.Name(message.state).removeprefix("INDEX_STATE_"))
+    state = DeclaredIndexState(indexes_pb2.IndexState.Name(message.state).removeprefix("INDEX_STATE_"))
     counts = message.records_done, message.records_total, message.records_failed
     failures = {each.key: each.reason for each in message.failures}
     return DeclaredIndex(definition.name, definition.prefix, tuple(definition.fields), state, *counts, failures)
@@ -64,7 +64,7 @@ def create_request(name: str, prefix: Text, fields: Iterable[str]) -> indexes_pb
 
 def not_built(name: str, index: DeclaredIndex | None) -> Conflict:
     """The error for a build that has ended without a ready index."""
-    if index is None or index.state is IndexState.DROPPING:
+    if index is None or index.state is DeclaredIndexState.DROPPING:
         return Conflict(Reason.INDEX_NOT_READY, f"index {name!r} was dropped during its build")
     first = "".join(f"; {format_key(key)}: {reason}" for key, reason in list(index.failures.items())[:3])
     return Conflict(Reason.INDEX_NOT_READY, f"index {name!r} can't take {index.records_failed} of the records{first}")
