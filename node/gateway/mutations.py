@@ -3,7 +3,7 @@
 Single calls, batches and transactions all use it, so a new mutation needs nothing else in the gateway.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 
@@ -63,9 +63,10 @@ class Mutation:
 def set_operation(request: kv_pb2.SetRequest, condition: Condition | None, limits: Limits) -> bytes:
     value, indexes, ttl_ms = request.value, request.indexes, request.ttl_ms
     limits.check_value(value)
-    if indexes:
-        limits.check_indexes((entry.name, entry.value) for entry in indexes)
-    entries = [(entry.name, entry.value) for entry in indexes] if indexes else ()
+    entries: Sequence[tuple[str, bytes]] = ()
+    if indexes:  # one more than the limit is enough to be refused
+        entries = [(entry.name, entry.value) for entry in indexes[: limits.index_entries_max + 1]]
+        limits.check_indexes(entries)
     if request.keep_ttl:
         require_wrapped(request, "keep_ttl")
         return encode_set_keeping_ttl(request.key, value, entries, condition, checked_ttl(ttl_ms))

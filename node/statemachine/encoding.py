@@ -76,17 +76,20 @@ def is_valid_derived(entries: bytes) -> bool:
 
 
 def _has_only(content: bytes, mark: int) -> bool:
-    start, first_byte = SIZE_BYTES, mark >> 24
+    """Every replica calls this for every record, so it checks what `split_indexes` does without collecting entries."""
     try:
-        for entry in split_indexes(content):
-            if content[start] & 0x80 != first_byte:
+        start, end = SIZE_BYTES, SIZE_BYTES + _read_size(content)[0]
+        while start < end:
+            entry_start = start + SIZE_BYTES
+            start = entry_start + (_read_size(content, start)[0] ^ mark)  # with the wrong mark, far beyond the end
+            entry = content[entry_start:start]
+            if entry.count(END) != 2 or entry[-2:] != END:
                 return False
-            start += SIZE_BYTES + len(entry)
             if not entry.isascii():
                 split_component(entry)[0].decode()
-    except ValueError:
+    except (ValueError, error):
         return False
-    return True
+    return start == end <= len(content)
 
 
 def encode_derived(entries: Iterable[IndexEntry]) -> bytes:
@@ -127,6 +130,16 @@ def encode_content(value: bytes, indexes: Iterable[IndexEntry] = ()) -> bytes:
 def value_of(content: bytes) -> bytes:
     """The value in a content that is valid."""
     return content[SIZE_BYTES + int.from_bytes(content[:SIZE_BYTES], "big") :]
+
+
+def split_valid_indexes(content: bytes) -> list[bytes]:
+    """As `split_indexes`, for a content that is known to be valid."""
+    start, end, entries = SIZE_BYTES, SIZE_BYTES + _read_size(content)[0], []
+    while start < end:
+        entry_start = start + SIZE_BYTES
+        start = entry_start + _read_size(content, start)[0] % DERIVED
+        entries.append(content[entry_start:start])
+    return entries
 
 
 def split_indexes(content: bytes) -> list[bytes]:

@@ -39,6 +39,7 @@ from .encoding import (
     lacks_rows,
     split_expiry,
     split_indexes,
+    split_valid_indexes,
     without_rows,
 )
 from .entry_progress import EntryProgress
@@ -354,10 +355,10 @@ class RecordStateMachine:
     def _replace_entries(self, key: bytes, old_content: bytes, new_content: bytes, staged: StagedBatch) -> None:
         """Delete the index entries that only the old content has, and add those that only the new one has."""
         try:
-            old = split_indexes(old_content)
+            old = () if old_content is NO_INDEXES else split_indexes(old_content)
         except ValueError as error:  # from a snapshot: the checksum is right, the content is not
             raise Damaged(f"the index entries of a row can't be read: {error}") from error
-        new = split_indexes(new_content)
+        new = split_valid_indexes(new_content)
         for entry in old:
             if entry not in new:
                 staged.changes[self._index_prefix + entry + key] = None
