@@ -5,8 +5,9 @@
 #
 # starts a single-node cluster. Its settings are in manifests/image.toml; environment variables and flags override them.
 # The base image can be any Debian or Ubuntu image with Python >= 3.11, pip and venv.
+# The default is the newest Python for which rocksdict and grpcio have wheels on amd64 and arm64.
 
-ARG BASE_IMAGE=python:3.13-slim
+ARG BASE_IMAGE=python:3.14-slim
 
 FROM ${BASE_IMAGE} AS builder
 WORKDIR /source

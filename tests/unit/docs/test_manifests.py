@@ -275,6 +275,6 @@ def test_image_contains_the_whole_package() -> None:
 def test_base_image_and_health_check() -> None:
     """The base image is a slim image of a supported Python and can be replaced. The health check is in the image."""
     bases = [rest.split()[0] for name, rest in instructions() if name == "FROM"]
-    assert (instruction("ARG"), bases) == ("BASE_IMAGE=python:3.13-slim", ["${BASE_IMAGE}", "${BASE_IMAGE}"])
+    assert (instruction("ARG"), bases) == ("BASE_IMAGE=python:3.14-slim", ["${BASE_IMAGE}", "${BASE_IMAGE}"])
     assert "/health/live" in instruction("HEALTHCHECK")
     assert instruction("VOLUME") == "/data"
