@@ -19,6 +19,8 @@ ROUNDS ?= 200
 RUNS ?= 5
 WORKERS ?= 3
 BENCH ?=
+STAGES ?=
+ETCD_VERSION ?= 3.7.5
 CHAOS ?=
 DEMO_SCALE ?=
 MUTANTS ?=
@@ -198,16 +200,30 @@ durability: installed ## Kill nodes under load and check every acknowledged writ
 chaos: installed ## Network faults and hostile connections, on a real cluster; needs root (make chaos CHAOS="--help").
 	cd tests && ../$(CHECKS)/python -m chaos $(CHAOS)
 
+# Debian has an old etcd and no MongoDB, and conda-forge an old etcd. Programs below .venv/ come first on the PATH.
+WITH_BENCH_TOOLS := PATH="$(CURDIR)/.venv/etcd/bin:$(CURDIR)/.venv/mongodb/programs:$$PATH"
+
+.PHONY: bench-tools
+bench-tools: ## Install MongoDB (needs micromamba) and etcd (needs Go) below .venv/, for the benchmarks.
+	@if [ -x .venv/mongodb/programs/mongod ]; then :; elif command -v micromamba >/dev/null; then \
+		micromamba create -y -q -p "$(CURDIR)/.venv/mongodb" --override-channels -c conda-forge mongodb && \
+		mkdir -p .venv/mongodb/programs && ln -sf ../bin/mongod .venv/mongodb/programs/mongod; \
+	else command -v mongod >/dev/null || echo "Without MongoDB: put micromamba or your own mongod on the PATH." >&2; fi
+	@if .venv/etcd/bin/etcd --version 2>/dev/null | grep -x "etcd Version: $(ETCD_VERSION)" >/dev/null; then :; \
+	elif rm -rf .venv/etcd && mkdir -p .venv/etcd && command -v go >/dev/null && (cd .venv/etcd && go mod init etcd && \
+		go get go.etcd.io/etcd/server/v3@v$(ETCD_VERSION) && go build -o bin/etcd go.etcd.io/etcd/server/v3); then :; \
+	else echo "etcd $(ETCD_VERSION) was not built: put a current Go on the PATH. Any etcd on the PATH is used." >&2; fi
+
 .PHONY: bench
-bench: .venv/bench/ready ## All tables of the benchmarks; or what BENCH says (make bench BENCH="unary --quick").
+bench: .venv/bench/ready bench-tools ## All tables of the benchmarks; or what BENCH says (make bench BENCH="unary --quick").
 	@command -v h2load >/dev/null || { echo "the benchmarks need h2load: run make system-tools" >&2; exit 1; }
 	$(call reinstall,bench)
-	.venv/bench/bin/python -m benchmarks $(BENCH)
+	$(WITH_BENCH_TOOLS) .venv/bench/bin/python -m benchmarks $(BENCH)
 
 .PHONY: performance
-performance: .venv/bench/ready ## Measure what the manual shows and rewrite its page: half an hour on an idle machine.
+performance: .venv/bench/ready bench-tools ## Measure what the manual shows and rewrite its page: an hour; or STAGES="comparison".
 	$(call reinstall,bench)
-	.venv/bench/bin/python -m benchmarks.manual
+	$(WITH_BENCH_TOOLS) .venv/bench/bin/python -m benchmarks.manual $(STAGES)
 
 .PHONY: proto
 proto: ## Write the generated protobuf and gRPC stubs.

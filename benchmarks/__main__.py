@@ -14,7 +14,6 @@ from rich.console import Console
 from . import (
     batches,
     bulk,
-    clients,
     expiry,
     failover,
     fairness,
@@ -32,6 +31,9 @@ from .load import require_h2load
 from .machine import describe_machine
 from .plan import Plan, Progress, quick
 from .report import Report, progress_printer, wide_console
+from .rounds import Pace
+from .versus import comparison, declared
+from .versus.records import PER_CITY
 
 RESULTS = Path(__file__).with_name("results")
 
@@ -46,12 +48,51 @@ TABLES: Mapping[str, RunTable] = {
     "watchers": watchers.run_table,
     "expiry": expiry.run_table,
     "openloop": openloop.run_table,
-    "clients": clients.run_table,
+    "comparison": comparison.run_table,
+    "declared": declared.run_table,
     "fairness": fairness.run_table,
     "revocation": revocation.run_table,
     "lifecycle": lifecycle.run_table,
     "failover": failover.run_table,
 }
+
+
+def add_shared_options(parser: argparse.ArgumentParser) -> None:
+    """The options that `benchmarks.manual` has too. `with_shared_options` applies them."""
+    add = parser.add_argument
+    add("--baseline", type=clone, metavar="CLONE", help="also measure another clone, in the same rounds")
+    add("--system", action="append", choices=comparison.SYSTEMS, help="compare only this system; may be repeated")
+    add("--records", type=record_count, help="records in the stores of comparison and declared")
+    add("--keep", type=Path, metavar="FOLDER", help="keep the loaded stores of comparison there, or use those in it")
+    add("--rounds", type=positive(int), help="number of rounds")
+    add("--seconds", type=positive(float), help="duration of each run")
+
+
+def positive(kind: Callable[[str], float]) -> Callable[[str], float]:
+    def positive_number(text: str) -> float:
+        if not 0 < kind(text) < float("inf"):
+            raise ValueError(text)
+        return kind(text)
+
+    return positive_number
+
+
+def record_count(text: str) -> int:
+    if not text.isdecimal() or not int(text) or int(text) % PER_CITY:
+        raise argparse.ArgumentTypeError(f"must be a positive multiple of {PER_CITY}")
+    return int(text)
+
+
+def clone(text: str) -> Path:
+    if not Path(text, "node").is_dir():
+        raise argparse.ArgumentTypeError(f"{text} is not a clone of Ringhold")
+    return Path(text)
+
+
+def with_shared_options(plan: Plan, found: argparse.Namespace) -> Plan:
+    pace = Pace(found.rounds or plan.pace.rounds, found.seconds or plan.pace.run_s)
+    systems, stored = tuple(found.system or plan.systems), found.records or plan.stored
+    return replace(plan, baseline=found.baseline, systems=systems, stored=stored, keep=found.keep, pace=pace)
 
 
 def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
@@ -61,14 +102,11 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument(
         "--engine", action="append", help="the nodes' storage engine; may be repeated (default: sqlite and rocksdb)"
     )
-    parser.add_argument("--ringhold-only", action="store_true", help="do not measure etcd and Redis")
+    parser.add_argument("--ringhold-only", action="store_true", help="do not measure etcd, MongoDB and Redis")
     parser.add_argument(
-        "--baseline", type=Path, metavar="CLONE", help="also measure the nodes of another clone, in the same rounds"
+        "--row", action="append", default=[], help="measure only this row (unary, openloop, comparison), e.g. get_32"
     )
-    parser.add_argument(
-        "--row", action="append", default=[], help="measure only this row (unary, openloop, clients), e.g. get_32"
-    )
-    parser.add_argument("--rounds", type=int, help="number of rounds")
+    add_shared_options(parser)
     found = parser.parse_args(arguments)
     if unknown := set(found.tables) - TABLES.keys():
         parser.error(f"no such table: {', '.join(sorted(unknown))}")
@@ -76,14 +114,12 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
 
 
 def plan_from(found: argparse.Namespace) -> Plan:
-    plan = Plan(baseline=found.baseline, ringhold_only=found.ringhold_only, rows=frozenset(found.row))
+    plan = Plan(ringhold_only=found.ringhold_only, rows=frozenset(found.row))
     if found.quick:
         plan = quick(plan)
     if found.engine:
         plan = replace(plan, engines=tuple(found.engine))
-    if found.rounds:
-        plan = replace(plan, pace=replace(plan.pace, rounds=found.rounds))
-    return plan
+    return with_shared_options(plan, found)
 
 
 def run_and_publish(table: str, plan: Plan, report: Report, console: Console) -> bool:

@@ -73,17 +73,17 @@ def transaction(keys: Sequence[bytes]) -> bytes:
 
 
 class EtcdServers(CountingServers):
-    """A new cluster of three members."""
+    """A cluster of three members, new unless the folder has one."""
 
-    def __init__(self, folder: Path) -> None:
-        ports = free_ports(2 * NODES)
+    def __init__(self, folder: Path, ports: Sequence[int] = (), options: Sequence[str] = ()) -> None:
+        ports = ports or free_ports(2 * NODES)
         clients = [f"{HOST}:{port}" for port in ports[:NODES]]
         peers = [f"http://{HOST}:{port}" for port in ports[NODES:]]
         members = ",".join(f"etcd-{number}={peer}" for number, peer in enumerate(peers))
         super().__init__(
             folder,
             [
-                (client, member_command(f"etcd-{number}", folder, f"http://{client}", peer, members))
+                (client, [*member_command(f"etcd-{number}", folder, f"http://{client}", peer, members), *options])
                 for number, (client, peer) in enumerate(zip(clients, peers, strict=True))
             ],
         )

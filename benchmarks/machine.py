@@ -12,8 +12,8 @@ from pathlib import Path
 from statistics import median
 
 SYNCS = 100
-TOOLS = ("h2load", "etcd", "redis-server", "valgrind")
-PACKAGES = ("ringhold", "grpcio", "protobuf", "aiohttp", "sqlitedict", "rocksdict", "aetcd", "redis")
+TOOLS = ("h2load", "etcd", "mongod", "redis-server", "valgrind")
+PACKAGES = ("ringhold", "grpcio", "protobuf", "aiohttp", "sqlitedict", "rocksdict", "aetcd", "pymongo")
 
 
 def describe_machine(folder: Path) -> dict[str, str]:

@@ -1,12 +1,13 @@
 """`python -m benchmarks.manual`: measures what docs/operate/performance.md shows, and rewrites its tables.
 
-The page is written only when everything was measured, so that all its figures are from one run.
+It works in stages. Each writes its tables as soon as it has measured them, with the date and the versions.
 """
 
+import argparse
 import re
 import sys
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -14,30 +15,25 @@ from ringhold.api.limits import MIB
 from ringhold.node.config import PARTITIONS_DEFAULT
 
 from . import instructions, memory, overload
-from .__main__ import RESULTS, run_and_publish
-from .clients import COALESCED, name_with
+from .__main__ import RESULTS, add_shared_options, run_and_publish, with_shared_options
 from .counted_program import OPERATIONS
 from .errors import BenchmarkFailed
-from .figures import Row, p50, p99, rate
+from .figures import Row, cpu, p50, p99, rate
 from .in_process import ClusterSize
 from .machine import describe_machine
 from .plan import Plan
 from .report import Report, wide_console
 from .rounds import Pace
-from .systems import ETCD, REDIS, name_of
+from .systems import BASELINE_SUFFIX, ETCD, MONGODB, name_of
+from .versus.comparison import SECURED, total_cpu
 
 PAGE = Path(__file__).parents[1] / "docs" / "operate" / "performance.md"
+README = Path(__file__).parents[1] / "README.md"
 PLAN = Plan(pace=Pace(rounds=3, run_s=1.0), idle_s=10.0, starts=3, kills=6)
 ENGINES = PLAN.engines
-PLANS = {
-    "unary": replace(PLAN, rows=frozenset(("get_1", "set_1", "get_128", "set_128", "get_other_128", "set_other_128"))),
-    "batches": PLAN,
-    "pages": PLAN,
-    "clients": replace(PLAN, rows=frozenset(("get_1", "set_1", "get_256", "set_256"))),
-    "bulk": replace(PLAN, pace=Pace(rounds=1, run_s=1.0)),
-    "lifecycle": PLAN,
-    "failover": PLAN,
-}
+UNARY_ROWS = frozenset(("get_1", "set_1", "get_128", "set_128", "get_other_128", "set_other_128"))
+OURS = name_of("rocksdb")
+LARGE_RECORDS = 2_000_000
 COUNTED = ("get", "set_1", "set_32", "batch", "page")
 CALLER_NAMES = {"grpc": "plain gRPC", "async": "`AsyncClient`", "blocking": "`Client`"}
 BUDGET_MIB = 512
@@ -76,16 +72,40 @@ def rates(reports: Mapping[str, Report]) -> str:
     return table(["", *(cell for each in ENGINES for cell in (f"{each}, per s", "p50 ms", "p99 ms"))], rows)
 
 
-def comparison(reports: Mapping[str, Report]) -> str:
-    def cells(title: str, row: Row, ours: Sequence[str], others: Sequence[str]) -> list[str]:
-        return [title, *(rounded(row.ratio(each, other, rate)) for other in others for each in ours)]
+def comparison(rows: Sequence[Row], systems: Sequence[str], ours: Sequence[str]) -> str:
+    """The rates of the systems that were measured, and the ratios of `ours` to the others."""
+    measured = [each for each in systems if any(each in row.runs for row in rows)]
+    pairs = [(each, other) for each in ours for other in (ETCD, MONGODB) if {each, other} <= {*measured}]
+    titles = {each: each.removeprefix("Ringhold, ").replace(BASELINE_SUFFIX, ", earlier version") for each in measured}
+    lines = [
+        [
+            row.title,
+            *(rounded(row.median(each, rate)) if each in row.runs else "" for each in measured),
+            *(rounded(row.ratio(*pair, rate)) if {*pair} <= row.runs.keys() else "" for pair in pairs),
+        ]
+        for row in rows
+    ]
+    header = [*(f"{title}, per s" for title in titles.values()), *(f"{titles[a]} ÷ {b}" for a, b in pairs)]
+    return table(["", *header], lines)
 
-    names = [name_of(each) for each in ENGINES]
-    loads = (row for name in ("unary", "batches", "bulk") for row in reports[name].rows if ETCD in row.runs)
-    rows = [cells(row.title, row, names, (ETCD, REDIS)) for row in loads]
-    in_python = [name_with(COALESCED, name) for name in names]
-    rows += [cells(f"Python: {row.title}", row, in_python, ("aetcd", "redis-py")) for row in reports["clients"].rows]
-    return table(["", *(f"{each} ÷ {other}" for other in ("etcd", "Redis") for each in ENGINES)], rows)
+
+def full_comparison(rows: Sequence[Row]) -> str:
+    engines = (OURS, name_of("sqlite"))
+    return comparison(rows, (*engines, OURS + BASELINE_SUFFIX, ETCD, MONGODB), engines)
+
+
+def secured(rows: Sequence[Row]) -> str:
+    lines = [
+        [row.title, *(f"{row.ratio(SECURED, OURS, measure):.2f}" for measure in (cpu, total_cpu))]
+        for row in rows
+        if {SECURED, OURS} <= row.runs.keys()
+    ]
+    return table(["CPU with TLS and a token ÷ without", "nodes", "nodes and client"], lines) if lines else ""
+
+
+def declared(report: Report) -> str:
+    figures = [[each.title, f"{each.value:.2f} {each.unit}"] for each in report.figures]
+    return table(["", "rocksdb"], [*figures, *report.facts.items()])
 
 
 def figure_rows(report: Report, titles: Mapping[str, str]) -> Iterator[list[str]]:
@@ -133,15 +153,16 @@ def instructions_table() -> str:
     return table(["", f"thousand instructions, {ENGINES[0]}"], rows)
 
 
-def machine_text(machine: Mapping[str, str]) -> str:
-    others = {
-        name: re.search(r"\d+(\.\d+)+", machine[tool])[0] for name, tool in (("etcd", ETCD), ("Redis", "redis-server"))
-    }
-    return (
-        f"Measured on {time.strftime('%Y-%m-%d')} with Ringhold {machine['ringhold']}: {machine['processor']}, "
-        f"{machine['memory']}; {machine['disk']}; {machine['python']}, grpcio {machine['grpcio']}, "
-        f"etcd {others['etcd']}, Redis {others['Redis']}."
-    )
+def origin(machine: Mapping[str, str], reports: Iterable[Report] = ()) -> str:
+    """When and on what a table was measured, with the versions of the other systems that are in it."""
+    versions = [machine["python"], f"grpcio {machine['grpcio']}"]
+    systems = {system for report in reports for row in report.rows for system in row.runs}
+    for name, tool, client in ((ETCD, "etcd", "aetcd"), (MONGODB, "mongod", "pymongo")):
+        if name in systems:
+            version = re.search(r"\d+(\.\d+)+", machine[tool])[0]
+            versions.append(f"{name} {version} with {client} {machine[client]}")
+    hardware = f"{machine['processor']}, {machine['memory']}; {machine['disk']}"
+    return f"Measured on {time.strftime('%Y-%m-%d')}: {hardware}; {', '.join(versions)}."
 
 
 def with_sections(page: str, sections: Mapping[str, str]) -> str:
@@ -159,39 +180,95 @@ def with_sections(page: str, sections: Mapping[str, str]) -> str:
     return page
 
 
-def measure() -> dict[str, str]:
-    """The text of each section. Raises BenchmarkFailed."""
-    machine, console = describe_machine(RESULTS), wide_console()
-    if missing := {"h2load", "etcd", "redis-server", "valgrind", "aetcd", "redis", "rocksdict"} - machine.keys():
-        raise BenchmarkFailed(
-            f"{', '.join(sorted(missing))} not installed: run make system-tools, then make performance"
-        )
-    reports = {name: Report(name, "python -m benchmarks.manual", machine) for name in PLANS}
-    for name, report in reports.items():
-        if not run_and_publish(name, PLANS[name], report, console):
-            raise BenchmarkFailed(f"the table {name} could not be measured")
-    return {
-        "machine": machine_text(machine),
-        "rates": rates(reports),
-        "comparison": comparison(reports),
-        "failover": failover(reports),
-        "overload": overload_table(overload.run(overload.parse_arguments([]))),
-        "memory": memory_table(reports),
-        "instructions": instructions_table(),
-    }
+def measure(name: str, plan: Plan, machine: Mapping[str, str]) -> Report:
+    """Raises BenchmarkFailed."""
+    report = Report(name, "python -m benchmarks.manual", machine)
+    if not run_and_publish(name, plan, report, wide_console()):
+        raise BenchmarkFailed(f"the table {name} could not be measured")
+    return report
 
 
-def main() -> int:
+def write(page: Path, sections: Mapping[str, str], footer: str = "") -> None:
+    """A section without text stays as it is. Raises BenchmarkFailed."""
+    texts = {name: f"{text}\n\n{footer}".rstrip() for name, text in sections.items() if text}
+    page.write_text(with_sections(page.read_text(), texts))
+    print(f"written to {page}: {', '.join(texts)}")
+
+
+def comparison_stage(plan: Plan, machine: Mapping[str, str]) -> None:
+    report = measure("comparison", plan, machine)
+    write(PAGE, {"comparison": full_comparison(report.rows)}, origin(machine, [report]))
+    write(PAGE, {"secured": secured(report.rows)}, origin(machine))
+    if {OURS, ETCD, MONGODB} <= report.rows[0].runs.keys():
+        table_text = comparison(report.rows, (OURS, ETCD, MONGODB), (OURS,)).replace("rocksdb", "Ringhold")
+        setting = "Three members of each system share a machine with the Python client. Ringhold runs on rocksdb."
+        write(README, {"headline": f"{setting}\n\n{table_text}"})
+
+
+def large_stage(plan: Plan, machine: Mapping[str, str]) -> None:
+    rows = frozenset(("get_1", "get_64", "set_1", "set_64", "page", "count"))
+    systems = plan.systems or ("rocksdb", "sqlite", "etcd", "mongodb")
+    large = replace(plan, stored=plan.stored or LARGE_RECORDS, rows=rows, systems=systems)
+    report = measure("comparison", large, machine)
+    write(PAGE, {"large": full_comparison(report.rows)}, origin(machine, [report]))
+
+
+def declared_stage(plan: Plan, machine: Mapping[str, str]) -> None:
+    write(PAGE, {"declared": declared(measure("declared", plan, machine))}, origin(machine))
+
+
+def rates_stage(plan: Plan, machine: Mapping[str, str]) -> None:
+    alone = replace(plan, ringhold_only=True, baseline=None)
+    plans = {"unary": replace(alone, rows=UNARY_ROWS), "batches": alone, "pages": alone}
+    plans["bulk"] = replace(alone, pace=Pace(rounds=1, run_s=1.0))
+    reports = {name: measure(name, each, machine) for name, each in plans.items()}
+    write(PAGE, {"rates": rates(reports)}, origin(machine))
+
+
+def lifecycle_stage(plan: Plan, machine: Mapping[str, str]) -> None:
+    reports = {name: measure(name, plan, machine) for name in ("lifecycle", "failover")}
+    write(PAGE, {"failover": failover(reports), "memory": memory_table(reports)}, origin(machine))
+
+
+def overload_stage(_: Plan, machine: Mapping[str, str]) -> None:
+    write(PAGE, {"overload": overload_table(overload.run(overload.parse_arguments([])))}, origin(machine))
+
+
+def instructions_stage(_: Plan, machine: Mapping[str, str]) -> None:
+    write(PAGE, {"instructions": instructions_table()}, origin(machine))
+
+
+STAGES: Mapping[str, tuple[Callable[[Plan, Mapping[str, str]], None], set[str]]] = {
+    "comparison": (comparison_stage, {"h2load", "rocksdict", "etcd", "aetcd", "mongod", "pymongo"}),
+    "declared": (declared_stage, {"rocksdict"}),
+    "large": (large_stage, {"rocksdict"}),
+    "rates": (rates_stage, {"h2load", "rocksdict"}),
+    "lifecycle": (lifecycle_stage, {"h2load", "rocksdict"}),
+    "overload": (overload_stage, set()),
+    "instructions": (instructions_stage, {"valgrind"}),
+}
+"""Each stage, with the programs and packages that it needs."""
+
+
+def main(arguments: Sequence[str]) -> int:
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.manual", description=__doc__)
+    parser.add_argument("stages", nargs="*", metavar="STAGE", help=f"any of {', '.join(STAGES)} (default: all)")
+    add_shared_options(parser)
+    found = parser.parse_args(arguments)
+    if unknown := set(found.stages) - STAGES.keys():
+        parser.error(f"no such stage: {', '.join(sorted(unknown))}")
     RESULTS.mkdir(exist_ok=True)
+    machine, stages = describe_machine(RESULTS), [STAGES[name] for name in found.stages or STAGES]
     try:
-        sections = measure()
-        PAGE.write_text(with_sections(PAGE.read_text(), sections))
+        if missing := {each for _, needs in stages for each in needs} - machine.keys():
+            raise BenchmarkFailed(f"{', '.join(sorted(missing))} not installed: run make system-tools bench-tools")
+        for stage, _ in stages:
+            stage(with_shared_options(PLAN, found), machine)
     except BenchmarkFailed as error:
         print(f"manual: {error}", file=sys.stderr)
         return 1
-    print(f"written to {PAGE}")
     return 0
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(sys.argv[1:]))

@@ -24,7 +24,16 @@ class Plan:
     """A clone of another version of Ringhold, measured in the same rounds."""
 
     ringhold_only: bool = False
-    """Leaves out etcd and Redis."""
+    """Leaves out etcd, MongoDB and Redis."""
+
+    systems: Sequence[str] = ()
+    """The systems of the comparison. If empty, the fields above decide."""
+
+    stored: int | None = None
+    """Records in the stores of the comparison and of the declared indexes. If None, each has its own default."""
+
+    keep: Path | None = None
+    """A folder in which the loaded stores of the comparison stay for later runs."""
 
     rows: frozenset[str] = frozenset()
     """The rows to measure. If empty, all rows are measured."""
@@ -47,4 +56,4 @@ class Plan:
 def quick(plan: Plan) -> Plan:
     """The plan with fewer, shorter rounds and less data. The figures are not reliable."""
     pace = Pace(rounds=2, run_s=0.7)
-    return replace(plan, pace=pace, records=5_000, matches=10_000, idle_s=5.0, starts=2, kills=3)
+    return replace(plan, pace=pace, stored=20_000, records=5_000, matches=10_000, idle_s=5.0, starts=2, kills=3)

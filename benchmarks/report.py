@@ -15,7 +15,7 @@ from rich.table import Table
 from .cases import ECHO
 from .figures import Durations, Figure, Footprint, Measure, Row, cpu, p50, p99, p999, rate
 from .plan import Progress
-from .systems import BASELINE_SUFFIX, ETCD
+from .systems import BASELINE_SUFFIX, ETCD, MONGODB
 
 MEGABYTE = 1_000_000
 MEASURES: Mapping[str, Measure] = {
@@ -26,7 +26,7 @@ MEASURES: Mapping[str, Measure] = {
     "server_cpu_s_per_1000": cpu,
 }
 
-WIDTH_MIN = 132
+WIDTH_MIN = 170
 """Width of the console that the widest table needs."""
 
 Cell: TypeAlias = Callable[[Row, str], str]
@@ -44,6 +44,8 @@ class Report:
     footprints: list[Footprint] = field(default_factory=list)
     durations: list[Durations] = field(default_factory=list)
     figures: list[Figure] = field(default_factory=list)
+    facts: dict[str, str] = field(default_factory=dict)
+    """Further results that have no target, by their titles."""
 
     def write(self, path: Path) -> None:
         found = {
@@ -54,6 +56,7 @@ class Report:
             "footprints": [asdict(footprint) for footprint in self.footprints],
             "duration": [asdict(duration) for duration in self.durations],
             "figures": [{**asdict(figure), "reached": figure.is_reached} for figure in self.figures],
+            "facts": self.facts,
         }
         path.write_text(json.dumps(found, indent=2) + "\n")
 
@@ -69,6 +72,8 @@ class Report:
             console.print(durations_table(self.durations))
         if self.figures:
             console.print(figure_table(self.figures))
+        for title, text in self.facts.items():
+            console.print(f"  {title}: {text}", highlight=False)
 
     def publish(self, console: Console, folder: Path, *more: Table) -> None:
         """Print the report and further tables, and write the report to a file in the folder, named by the time."""
@@ -126,7 +131,7 @@ def columns_of(rows: Sequence[Row]) -> Iterator[tuple[str, Cell]]:
     systems = {system for row in rows for system in row.runs}
     has_baseline = any(system.endswith(BASELINE_SUFFIX) for system in systems)
     yield "op/s", rate_cell
-    for reference in (ECHO, ETCD):
+    for reference in (ECHO, ETCD, MONGODB):
         if reference in systems:
             yield f"÷ {reference}", ratio_to(reference, rate)
     if has_baseline:

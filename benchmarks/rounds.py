@@ -55,6 +55,11 @@ def measure(comparisons: Sequence[Comparison], pace: Pace, progress: Callable[[s
     for comparison in comparisons:
         for case in comparison.cases:
             run_case(case, 0, WARM_UP_S, progress)
+    return measure_rounds(comparisons, pace, progress)
+
+
+def measure_rounds(comparisons: Sequence[Comparison], pace: Pace, progress: Callable[[str], None]) -> list[Row]:
+    """Like `measure`, for cases that warm up in each run. Raises InvalidRun."""
     runs: dict[str, dict[str, list[Run]]] = {
         comparison.name: {case.system: [] for case in comparison.cases} for comparison in comparisons
     }

@@ -174,7 +174,7 @@ class EchoServers(Servers):
 
 
 class Cluster(CountingServers):
-    """A new cluster of Ringhold. Each node is started by `ringhold serve`."""
+    """A cluster of Ringhold, new unless the folder has one. Each node is started by `ringhold serve`."""
 
     def __init__(
         self,
@@ -186,13 +186,15 @@ class Cluster(CountingServers):
         options: Sequence[str] = (),
         environment: Mapping[str, str] | None = None,
         certificates: Path | None = None,
+        ports: Sequence[int] = (),
     ) -> None:
         """`source` is a clone whose code the nodes run. If None, they run the code that is imported here.
 
-        With `certificates`, a folder with those of all nodes, the nodes use TLS.
+        With `certificates`, a folder with those of all nodes, the nodes use TLS. `ports` are those for gRPC and then
+        those for HTTP; by default they are free ones.
         """
         self._certificates = certificates
-        addresses = [f"{HOST}:{port}" for port in free_ports(2 * nodes)]
+        addresses = [f"{HOST}:{port}" for port in ports or free_ports(2 * nodes)]
         grpc, http = addresses[:nodes], addresses[nodes:]
         seeds = ["--seeds", ",".join(http), "--bootstrap-expect", str(nodes), "--engine", engine, *options]
         super().__init__(
@@ -266,14 +268,15 @@ def count_calls(calls: Iterable[tuple[str, str, float]]) -> Counter[tuple[str, s
 def create_package_folder(source: Path, folder: Path) -> Path:
     """Create a folder in which the clone `source` is importable as `ringhold`."""
     path = folder / "source"
-    path.mkdir(parents=True)
+    path.mkdir(parents=True, exist_ok=True)
+    (path / "ringhold").unlink(missing_ok=True)
     (path / "ringhold").symlink_to(source.resolve(), target_is_directory=True)
     return path
 
 
 def serve_command(folder: Path, number: int) -> list[str]:
     name = f"node-{number + 1}"
-    (folder / name).mkdir(parents=True)
+    (folder / name).mkdir(parents=True, exist_ok=True)
     create_cluster_secret(folder / SECRET_FILE)
     shutil.copy(folder / SECRET_FILE, folder / name / SECRET_FILE)  # without a flag, which earlier versions do not have
     command = [sys.executable, "-P", "-m", "ringhold", "serve", "--log-level", "warning"]

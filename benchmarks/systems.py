@@ -15,6 +15,7 @@ from .servers import Cluster, EchoServers, Servers
 from .workloads import Gateway, Workload, Workloads
 
 ETCD = "etcd"
+MONGODB = "MongoDB"
 REDIS = "Redis Cluster"
 BASELINE_SUFFIX = ", baseline"
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import bodies, clients, echo, etcd, figures, load, manual, redis_cluster, redis_load, workloads
+from benchmarks import bodies, echo, etcd, figures, load, manual, redis_cluster, redis_load, workloads
 from benchmarks.__main__ import parse_arguments as arguments_of
 from benchmarks.__main__ import plan_from
 from benchmarks.bodies import framed, keys_by_leader, leader_of
@@ -50,7 +50,7 @@ def topology(leaders: list[int]) -> cluster_pb2.TopologyResponse:
 
 def test_docstring_examples() -> None:
     """The examples in the docstrings are correct."""
-    for module in (bodies, clients, echo, etcd, figures, load, manual, redis_cluster, redis_load, workloads):
+    for module in (bodies, echo, etcd, figures, load, manual, redis_cluster, redis_load, workloads):
         assert doctest.testmod(module).failed == 0
 
 

@@ -1,0 +1,1 @@
+"""Measures Ringhold, etcd and MongoDB through their Python clients, on loaded stores and one system at a time."""

@@ -1,0 +1,188 @@
+"""A system's servers with the process of its client. The servers are suspended unless it is their turn.
+
+Three idle servers use up to a tenth of a core, and more while they compact, so the others would slow down the system
+that is measured. Suspended, each system does its background work in its own turns.
+"""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+
+from ringhold import Client, Grant, Right, Role
+from ringhold.node.tls.creation import CertificateAuthority, create_authority
+
+from ..errors import BenchmarkFailed
+from ..etcd import EtcdServers
+from ..figures import Percentiles, Run
+from ..mongodb import MongoDbServers
+from ..rounds import Case
+from ..servers import NODES, Cluster, Servers, create_package_folder, free_ports
+from ..workloads import SETTLE_PAUSE_S, SETTLE_TIMEOUT_S
+from .drivers import Access, MongoDb
+from .program import Task
+
+ROOT = Path(__file__).parents[2]
+CALM_SHARE = 0.3
+"""Of one core, for three servers."""
+CALM_TIMEOUT_S = 20.0
+
+
+class Contestant:
+    """Its servers have been started, and end with `stack`. With `source`, the client is that of another clone."""
+
+    def __init__(self, name: str, kind: str, servers: Servers, stack: ExitStack, source: Path | None = None) -> None:
+        self.name, self.kind, self.servers = name, kind, servers
+        self.access = Access(servers.addresses)
+        path = {"PYTHONPATH": str(create_package_folder(source, servers.folder))} if source else {}
+        command = [sys.executable, "-m", "benchmarks.versus.program", kind]
+        self._program = subprocess.Popen(
+            command, cwd=ROOT, env=os.environ | path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        )
+        stack.enter_context(self._program)
+        stack.callback(self._program.kill)
+        stack.callback(self._signal, signal.SIGKILL)  # what they have acknowledged is durable
+
+    def client(self) -> Client:
+        return Client(self.access.addresses, **self.access.for_ringhold())
+
+    def suspend(self) -> None:
+        self._signal(signal.SIGSTOP)
+
+    @contextmanager
+    def turn(self) -> Iterator[None]:
+        """The servers run within the block, which begins when they have their leaders. Raises BenchmarkFailed."""
+        self._signal(signal.SIGCONT)
+        try:
+            self._wait_for_leaders()
+            yield
+        finally:
+            self.suspend()
+
+    def reopen(self) -> None:
+        """Restart the servers, and wait for a while until they have no background work. Needs a turn."""
+        self.servers.restart_all()
+        self._wait_for_leaders()
+        deadline = time.monotonic() + CALM_TIMEOUT_S
+        while time.monotonic() < deadline:
+            before_s = self.servers.cpu_s()
+            time.sleep(0.3)
+            if self.servers.cpu_s() - before_s < 0.3 * CALM_SHARE:
+                return
+
+    def run(self, task: Task) -> Run:
+        """Needs a turn. Raises BenchmarkFailed."""
+        print(json.dumps([asdict(self.access), asdict(task)]), file=self._program.stdin, flush=True)
+        self._next_line(task)
+        before_s = self.servers.cpu_s()
+        done = json.loads(self._next_line(task))
+        cpu_s, operations = self.servers.cpu_s() - before_s, task.end - task.first or done["calls"]
+        return Run(operations, done["seconds"], cpu_s, Percentiles(**done["latency"]), client_cpu_s=done["cpu_s"])
+
+    def _next_line(self, task: Task) -> str:
+        if line := self._program.stdout.readline():
+            return line
+        raise BenchmarkFailed(f"the client of {self.name} failed in the workload {task.workload}; its error is above")
+
+    def _signal(self, number: int) -> None:
+        for server in self.servers.servers:
+            server.process.send_signal(number)
+
+    def _wait_for_leaders(self) -> None:
+        self.servers.wait_until_ready()
+        if isinstance(self.servers, EtcdServers):
+            self.access = Access([self.servers.leader()])
+        elif isinstance(self.servers, Cluster):
+            deadline = time.monotonic() + SETTLE_TIMEOUT_S
+            with self.client() as client:
+                while True:
+                    client.count(prefix="none")  # needs the leader of every partition
+                    if all(each.leader == each.replicas[0] for each in client.admin.topology().partitions):
+                        return
+                    if time.monotonic() > deadline:
+                        raise BenchmarkFailed(f"{self.name}: not every partition is led by its preferred leader")
+                    time.sleep(SETTLE_PAUSE_S)
+
+
+@dataclass(frozen=True, slots=True)
+class ClientCase:
+    """A workload of a contestant's client."""
+
+    system: str
+    contestant: Contestant
+    task: Task
+
+    def run(self, number: int, seconds: float) -> Run:
+        with self.contestant.turn():
+            return self.contestant.run(replace(self.task, seconds=seconds))
+
+
+@dataclass(frozen=True, slots=True)
+class CaseInTurn:
+    """Any other case on a contestant's servers."""
+
+    system: str
+    contestant: Contestant
+    case: Case
+
+    def run(self, number: int, seconds: float) -> Run:
+        with self.contestant.turn():
+            return self.case.run(number, seconds)
+
+
+def ports_of(folder: Path) -> list[int]:
+    """Free ports for a new folder, and the same ones later, because the stores contain the members' addresses."""
+    file = folder / "ports.json"
+    if not file.exists():
+        folder.mkdir(parents=True, exist_ok=True)
+        file.write_text(json.dumps(free_ports(2 * NODES)))
+    return json.loads(file.read_text())
+
+
+def start_ringhold(name: str, folder: Path, stack: ExitStack, engine: str, source: Path | None = None) -> Contestant:
+    cluster = stack.enter_context(Cluster(folder, engine, source, ports=ports_of(folder)))
+    return Contestant(name, "ringhold", cluster, stack, source)
+
+
+def start_secured(name: str, folder: Path, stack: ExitStack, engine: str) -> Contestant:
+    """Ringhold with TLS on all connections, whose client is a user with the rights to read and write."""
+    certificates, token_file = folder / "certificates", folder / "token"
+    ports = ports_of(folder)
+    if not certificates.exists():
+        create_authority(certificates, "ringhold")
+        authority = CertificateAuthority.load(certificates)
+        for number in range(NODES):
+            authority.create_node(f"node-{number + 1}", [])
+    cluster = stack.enter_context(Cluster(folder, engine, certificates=certificates, ports=ports))
+    secured = Contestant(name, "ringhold", cluster, stack)
+    secured.access = Access(cluster.addresses, str(certificates / "ca.crt"))
+    if not token_file.exists():
+        cluster.wait_until_ready()
+        with secured.client() as client:
+            secured.access = replace(secured.access, token=client.admin.create_user("root", roles=["admin"]))
+        with secured.client() as client:
+            client.admin.change_access(Role("keys", (Grant(Right.READ, b""), Grant(Right.WRITE, b""))))
+            token_file.write_text(client.admin.create_user("user", roles=["keys"]))
+    secured.access = replace(secured.access, token=token_file.read_text())
+    return secured
+
+
+def start_etcd(name: str, folder: Path, stack: ExitStack) -> Contestant:
+    """Its limits are raised to take the same batches and as many records as the others."""
+    options = ("--max-txn-ops=2000", f"--quota-backend-bytes={8 * 2**30}")
+    return Contestant(name, "etcd", stack.enter_context(EtcdServers(folder, ports_of(folder), options)), stack)
+
+
+def start_mongodb(name: str, folder: Path, stack: ExitStack) -> Contestant:
+    servers = stack.enter_context(MongoDbServers(folder, ports_of(folder)))
+    contestant = Contestant(name, "mongodb", servers, stack)
+    servers.wait_until_ready()
+    with closing(MongoDb(contestant.access)) as driver:
+        driver.create_indexes()
+    return contestant

@@ -1,0 +1,195 @@
+"""The process of one system's client. It reads a Task from each line of its input, and answers with two lines.
+
+The first says that the warm-up is over, and the second is the result as JSON. Each task has a new client, so an idle
+program has no connection. A failed call or a wrong answer ends the program.
+"""
+
+import asyncio
+import gc
+import json
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from dataclasses import asdict, dataclass
+from functools import cache
+from itertools import count
+from random import Random
+from typing import Any, TypeAlias
+
+from ..errors import BenchmarkFailed
+from ..figures import percentiles
+from . import records
+from .drivers import DRIVERS, Access
+
+WARM_UP_S = 0.25
+LOAD_BATCH = 500
+LOADERS = 4
+
+Calls: TypeAlias = Iterator[tuple[Any, Any]]
+"""The argument of each call, and the answer that it must have."""
+
+
+@dataclass(frozen=True, slots=True)
+class Task:
+    """One run of a workload on a store with `stored` records. A load writes those from `first` to before `end`."""
+
+    workload: str
+    callers: int
+    stored: int
+    seconds: float = 0.0
+    first: int = 0
+    end: int = 0
+
+
+def gets(task: Task, rng: Random) -> Calls:
+    while True:
+        key = records.key_of(int(rng.random() * task.stored))
+        yield key, records.value_of(key)
+
+
+def sets(task: Task, rng: Random) -> Calls:
+    """Each value is new, because MongoDB skips a write that changes nothing. The loaded records stay as they are."""
+    while True:
+        yield (records.key_of(task.stored + int(rng.random() * task.stored)), rng.randbytes(records.VALUE_BYTES)), None
+
+
+@cache
+def first_pages(stored: int) -> list[Any]:
+    cities = range(stored // records.PER_CITY)
+    return [(records.city_of(city, stored), records.first_page(city, stored)) for city in cities]
+
+
+def pages(task: Task, rng: Random) -> Calls:
+    while True:
+        yield rng.choice(first_pages(task.stored))
+
+
+def counts(task: Task, rng: Random) -> Calls:
+    while True:
+        yield records.city_of(rng.randrange(task.stored), task.stored), records.PER_CITY
+
+
+def loads(task: Task, _: Random) -> Calls:
+    for first in range(task.first, task.end, LOAD_BATCH):
+        yield [records.person(number, task.stored) for number in range(first, min(first + LOAD_BATCH, task.end))], None
+
+
+def orders(prefix: bytes, *, with_entries: bool) -> Callable[[Task, Random], Calls]:
+    def calls(task: Task, rng: Random) -> Calls:
+        for number in count(rng.randrange(10**8)):
+            key = prefix + records.key_of(rng.randrange(10**9))
+            entries = {"customer": records.customer_of(number, task.stored), "status": records.status_of(number)}
+            yield (key, records.order(number, task.stored), entries if with_entries else {}), None
+
+    return calls
+
+
+def newest(task: Task, rng: Random) -> Calls:
+    while True:
+        customer = rng.randrange(task.stored // records.PER_CUSTOMER)
+        yield records.customer_of(customer, task.stored), records.newest_keys(customer, task.stored)
+
+
+WORKLOADS = {
+    "get": ("get", gets),
+    "set": ("set", sets),
+    "page": ("page", pages),
+    "count": ("count", counts),
+    "load": ("load", loads),
+    "set_explicit": ("set", orders(b"explicit/", with_entries=True)),
+    "set_declared": ("set", orders(b"declared/", with_entries=False)),
+    "newest": ("newest", newest),
+}
+"""The operation of a driver, and its calls."""
+
+
+def wrong_answer(argument: object, answer: object) -> BenchmarkFailed:
+    return BenchmarkFailed(f"wrong answer for {argument!r}: {answer!r:.300}")
+
+
+def call_in_turn(operation: Callable[[Any], Any], calls: Calls, seconds: float) -> list[float]:
+    """The latencies. Raises BenchmarkFailed."""
+    latencies_s, end = [], time.perf_counter() + seconds
+    for argument, expected in calls:
+        began = time.perf_counter()
+        answer = operation(argument)
+        ended = time.perf_counter()
+        latencies_s.append(ended - began)
+        if answer != expected:
+            raise wrong_answer(argument, answer)
+        if ended > end:
+            break
+    return latencies_s
+
+
+async def call_at_once(operation: Callable[[Any], Any], calls: Calls, seconds: float, callers: int) -> list[float]:
+    """The latencies. Raises BenchmarkFailed."""
+    latencies_s, end = [], time.perf_counter() + seconds
+
+    async def caller() -> None:
+        for argument, expected in calls:
+            began = time.perf_counter()
+            answer = await operation(argument)
+            ended = time.perf_counter()
+            latencies_s.append(ended - began)
+            if answer != expected:
+                raise wrong_answer(argument, answer)
+            if ended > end:
+                break
+
+    await asyncio.gather(*(caller() for _ in range(callers)))
+    return latencies_s
+
+
+def start_measurement() -> Callable[[list[float]], None]:
+    """Tells the parent. Returns the function that reports the result, given the latencies."""
+    print("measuring", flush=True)
+    began, cpu_began_s = time.perf_counter(), time.process_time()
+
+    def report(latencies_s: list[float]) -> None:
+        spent = {"seconds": time.perf_counter() - began, "cpu_s": time.process_time() - cpu_began_s}
+        latency = percentiles([1e6 * each for each in latencies_s])
+        print(json.dumps({"calls": len(latencies_s), "latency": asdict(latency), **spent}), flush=True)
+
+    return report
+
+
+def run_blocking(kind: str, access: Access, task: Task) -> None:
+    name, calls_of = WORKLOADS[task.workload]
+    calls = calls_of(task, Random())
+    with closing(DRIVERS[kind][0](access)) as driver:
+        operation = getattr(driver, name)
+        operation(next(calls)[0])  # connects
+        call_in_turn(operation, calls, WARM_UP_S)
+        report = start_measurement()
+        report(call_in_turn(operation, calls, task.seconds))
+
+
+async def run_async(kind: str, access: Access, task: Task) -> None:
+    name, calls_of = WORKLOADS[task.workload]
+    calls, driver = calls_of(task, Random()), DRIVERS[kind][1]()
+    await driver.open(access)
+    try:
+        operation = getattr(driver, name)
+        if task.seconds:
+            await call_at_once(operation, calls, 0.0, task.callers)  # connects
+            await call_at_once(operation, calls, WARM_UP_S, task.callers)
+        report = start_measurement()
+        report(await call_at_once(operation, calls, task.seconds or float("inf"), task.callers))
+    finally:
+        await driver.close()
+
+
+def main(kind: str) -> None:
+    gc.freeze()
+    for line in sys.stdin:
+        access, task = json.loads(line)
+        if task["callers"] == 1:
+            run_blocking(kind, Access(**access), Task(**task))
+        else:
+            asyncio.run(run_async(kind, Access(**access), Task(**task)))
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])

@@ -1,0 +1,70 @@
+"""The records of the measurements. Each is computed from its number, so that any answer can be checked."""
+
+from hashlib import shake_128
+from typing import NamedTuple
+
+PAGE = 100
+PER_CITY = 2_000
+PER_CUSTOMER = 1_000
+NEWEST = 10
+VALUE_BYTES = 100
+
+
+class Person(NamedTuple):
+    """A record with two indexed fields."""
+
+    key: bytes
+    value: bytes
+    city: bytes
+    age: bytes
+
+
+def scrambled(number: int) -> int:
+    """Another number for each one below 10**15, so that records are not loaded in the order of their keys."""
+    return number * 618_033_988_749_893 % 10**15
+
+
+def key_of(number: int) -> bytes:
+    return b"p%015d" % scrambled(number)
+
+
+def value_of(key: bytes) -> bytes:
+    """A value that does not compress."""
+    return shake_128(key).digest(VALUE_BYTES)
+
+
+def city_of(number: int, records: int) -> bytes:
+    """Each city has PER_CITY of the records, if their number is a multiple of that."""
+    return b"city-%d" % (number % (records // PER_CITY))
+
+
+def person(number: int, records: int) -> Person:
+    key = key_of(number)
+    return Person(key, value_of(key), city_of(number, records), b"%02d" % (number % 83))
+
+
+def first_page(city: int, records: int) -> list[tuple[bytes, bytes, bytes]]:
+    """Key, value and city of the first records of a city, in the order of their keys."""
+    numbers = sorted(range(city, records, records // PER_CITY), key=scrambled)[:PAGE]
+    return [(key, value_of(key), city_of(city, records)) for key in map(key_of, numbers)]
+
+
+def customer_of(number: int, orders: int) -> str:
+    """Each customer has PER_CUSTOMER of the orders, if their number is a multiple of that."""
+    return f"customer-{number % (orders // PER_CUSTOMER)}"
+
+
+def status_of(number: int) -> str:
+    return ("open", "paid", "sent")[number % 3]
+
+
+def order(number: int, orders: int) -> str:
+    """An order as JSON. One with a higher number is newer."""
+    return (
+        f'{{"id": "{number:09}", "customer": "{customer_of(number, orders)}", "created": {1_700_000_000 + number}, '
+        f'"status": "{status_of(number)}", "total": {number % 997}}}'
+    )
+
+
+def newest_keys(customer: int, orders: int) -> list[bytes]:
+    return [b"order/%09d" % number for number in range(customer, orders, orders // PER_CUSTOMER)[: -NEWEST - 1 : -1]]

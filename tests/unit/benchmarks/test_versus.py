@@ -1,0 +1,72 @@
+"""Tests the records, the checks of answers and the tables of the comparison with other systems."""
+
+import json
+from collections import Counter
+from random import Random
+
+import pytest
+
+from benchmarks import manual
+from benchmarks.__main__ import parse_arguments
+from benchmarks.errors import BenchmarkFailed
+from benchmarks.figures import Percentiles, Row, Run
+from benchmarks.versus import comparison, records
+from benchmarks.versus.program import Task, call_at_once, call_in_turn, counts, loads
+
+STORED = 3 * records.PER_CITY
+
+
+def test_expected_answers_are_those_of_the_loaded_records() -> None:
+    """The parts of a load have each record once, and give the pages and counts that the benchmark expects."""
+    parts = (Task("load", 4, STORED, first=first, end=end) for first, end in ((0, 1_234), (1_234, STORED)))
+    people = sorted(each for part in parts for batch, _ in loads(part, Random(0)) for each in batch)
+    assert len({each.key for each in people}) == len(people) == STORED
+    assert set(Counter(each.city for each in people).values()) == {records.PER_CITY}
+    assert records.first_page(1, STORED) == [each[:3] for each in people if each.city == b"city-1"][: records.PAGE]
+
+
+def test_newest_orders() -> None:
+    """The expected keys are those of the customer's latest orders, the latest first."""
+    orders = [json.loads(records.order(number, 3_000)) for number in range(3_000)]
+    own = sorted((each for each in orders if each["customer"] == "customer-2"), key=lambda each: -each["created"])
+    assert records.newest_keys(2, 3_000) == [f"order/{each['id']}".encode() for each in own[: records.NEWEST]]
+
+
+async def test_a_wrong_answer_fails_the_run() -> None:
+    """Neither one caller nor many count a call whose answer is wrong."""
+
+    async def too_few(_: bytes) -> int:
+        return records.PER_CITY - 1
+
+    calls = counts(Task("count", 1, STORED), Random(0))
+    with pytest.raises(BenchmarkFailed, match="wrong answer"):
+        call_in_turn(lambda _: records.PER_CITY - 1, calls, 0.0)
+    with pytest.raises(BenchmarkFailed, match="wrong answer"):
+        await call_at_once(too_few, calls, 0.0, 2)
+
+
+def test_tables_have_what_was_measured() -> None:
+    """A system that lacks a row has empty cells and no figure there, and one that was not measured has no column."""
+    fast, slow = ([Run(count, 1.0, 1.0, Percentiles(1, 1, 1))] for count in (300, 100))
+    rows = [Row("get_1", "Get", {manual.OURS: slow, "etcd": fast}), Row("set_1", "Set", {manual.OURS: fast})]
+    assert manual.full_comparison(rows).splitlines() == [
+        "|  | rocksdb, per s | etcd, per s | rocksdb ÷ etcd |",
+        "|---|--:|--:|--:|",
+        "| Get | 100 | 300 | 0.33 |",
+        "| Set | 300 |  |  |",
+    ]
+    assert [(each.name, each.is_reached) for each in comparison.figures_of(rows)] == [("get_1_of_etcd_rocksdb", False)]
+
+
+def test_pages_have_the_sections_of_the_stages() -> None:
+    """No stage measures for minutes and then finds no place for its table."""
+    names = ("comparison", "secured", "large", "declared", "rates", "failover", "memory", "overload", "instructions")
+    assert manual.with_sections(manual.PAGE.read_text(), dict.fromkeys(names, "@new")).count("@new") == len(names)
+    assert "@new" in manual.with_sections(manual.README.read_text(), {"headline": "@new"})
+
+
+@pytest.mark.parametrize("option", ["--records=2001", "--records=0", "--seconds=nan", "--rounds=0", "--baseline=/none"])
+def test_bad_options_are_refused(option: str) -> None:
+    """A bad option ends the program before a server starts."""
+    with pytest.raises(SystemExit):
+        parse_arguments(["comparison", option])
