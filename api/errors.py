@@ -101,7 +101,7 @@ class Reason(StrEnum):
     BAD_WATCH_TOKEN = "BAD_WATCH_TOKEN"  # noqa: S105
     """The watch token is damaged, or belongs to another selection or cluster; start a new watch."""
     TOO_MANY_EXAMINED = "TOO_MANY_EXAMINED"
-    """Too few entries of the index meet the further conditions; query a more selective index or range."""
+    """A node of an earlier release has found too few entries that meet the further conditions; upgrade it."""
     REQUEST_ID_REUSED = "REQUEST_ID_REUSED"
     """The request id was used for another mutation, and this one was not applied; give each mutation its own id."""
     REQUEST_ABORTED = "REQUEST_ABORTED"

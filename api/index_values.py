@@ -28,6 +28,10 @@ CompoundValue: TypeAlias = tuple[IndexValue | None, ...]
 """The fields of a compound index. None stands for a field that is null or missing, and sorts before all values."""
 
 
+class UntypedText(bytes):
+    """Text from a command line. On a declared field it also stands for the number or the bool that it spells."""
+
+
 class IndexValueType(IntEnum):
     """The tags. The types sort in this order."""
 

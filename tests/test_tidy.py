@@ -29,10 +29,12 @@ GENERATED = ROOT / "api" / "proto"
 FUNCTION_LINES_MAX = 70
 PARAMETERS_MAX = 7
 ONE_PARAMETER_PER_CONDITION = {
+    "api/client/_async/base_client.py: count_matches",
     "api/client/_async/base_client.py: find",
     "api/client/_async/base_client.py: increment",
     "api/client/_async/base_client.py: scan",
     "api/client/_async/base_client.py: set",
+    "api/client/_blocking/base_client.py: count_matches",
     "api/client/_blocking/base_client.py: find",
     "api/client/_blocking/base_client.py: increment",
     "api/client/_blocking/base_client.py: scan",

@@ -3,9 +3,10 @@
 import os
 import re
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from ..index_values import IndexValue
+from ..index_values import COMPOUND, IndexValue, UntypedText, split_fields
 from ..json_forms import TypeName, parse_index_value, typed_text
 from .errors import UsageError
 from .output import printable
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
 
 def query_value(kind: TypeName | None, argument: str) -> IndexValue:
     """The value of an argument, which is a text unless it has a type. Raises InvalidRequest."""
-    return os.fsencode(argument) if kind is None else parse_index_value(kind, argument)
+    return UntypedText(os.fsencode(argument)) if kind is None else parse_index_value(kind, argument)
 
 
 def indexes_of(entries: Iterable[str], typed_entries: Iterable[str]) -> dict[str, list[IndexValue]]:
@@ -37,17 +38,19 @@ def conditions_of(terms: Iterable[str], typed_terms: Iterable[str]) -> "Where":
     >>> conditions_of(["city=Paris"], ["age>=number:18", "age<number:65"])
     {'city': b'Paris', 'age': Between(start=Decimal('18'), end=Decimal('65'), include_end=False)}
     """
-    from ..client.operations import Between, StartsWith
+    from ..client.operations import AnyOf, Between, StartsWith
 
     by_name: dict[str, list[tuple[str, IndexValue]]] = {}
     for name, sign, value in parse_terms("where", r"[<>^!]=|[=<>]", terms, typed_terms):
         by_name.setdefault(name, []).append((sign, value))
-    conditions: dict[str, IndexValue | Between | StartsWith] = {}
+    conditions: dict[str, IndexValue | AnyOf | Between | StartsWith] = {}
     for name, given in by_name.items():
         values = dict(given)
         match sorted(sign for sign, _ in given):
             case ["="]:
                 conditions[name] = values["="]
+            case ["=", *others] if set(others) == {"="}:
+                conditions[name] = AnyOf(*(value for _, value in given))
             case ["^="] if isinstance(prefix := values["^="], bytes):
                 conditions[name] = StartsWith(prefix)
             case ["<"] | [">="] | ["<", ">="]:
@@ -55,7 +58,7 @@ def conditions_of(terms: Iterable[str], typed_terms: Iterable[str]) -> "Where":
             case ["<="] | ["<=", ">="]:
                 conditions[name] = Between(values.get(">="), values["<="], include_end=True)
             case _:
-                message = f"--where: {name} can have one `=`, one `^=` with a text, or a range of `>=` and `<` or `<=`"
+                message = f"--where: {name} can have `=`, one `^=` with a text, or a range of `>=` and `<` or `<=`"
                 raise UsageError(message)
     return conditions
 
@@ -69,7 +72,7 @@ def parse_terms(
         name, *rest = re.split(f"({signs})", term, maxsplit=1)
         if not name or not rest:
             raise UsageError(f"--{option}: {term!r} is not of the form NAME=VALUE")
-        parsed.append((name, rest[0], os.fsencode(rest[1])))
+        parsed.append((name, rest[0], UntypedText(os.fsencode(rest[1]))))
     for term in typed_terms:
         name, *rest = re.split(f"({signs})", term, maxsplit=1)
         kind, colon, value = rest[1].partition(":") if rest else ("", "", "")
@@ -86,5 +89,8 @@ def index_value_text(value: bytes) -> str:
     >>> index_value_text(bytes.fromhex("f9 c0 02 19 99")), index_value_text(b"Paris")
     ('19.99', 'Paris')
     """
+    if value.startswith(COMPOUND):
+        with suppress(ValueError):
+            return ", ".join("null" if each is None else index_value_text(each) for each in split_fields(value))
     typed = typed_text(value)
     return printable(typed[1].encode() if typed else value)

@@ -58,7 +58,7 @@ from ._core.declared_indexes import DeclaredIndex, DeclaredIndexState
 from ._core.retry_groups import OperationResult
 from ._core.value_codecs import Codec
 from ._transport.tls import Tls
-from .operations import Between, Compare, Consistency, Delete, Get, Increment, Operation, Set, StartsWith, Touch
+from .operations import AnyOf, Between, Compare, Consistency, Delete, Get, Increment, Operation, Set, StartsWith, Touch
 from .results import (
     Change,
     ChangeKind,
@@ -84,6 +84,7 @@ from .results import (
     TransactionResult,
     UnhealthyReplica,
     UnreachableNode,
+    ValueCount,
     WithPrevious,
 )
 
@@ -96,6 +97,7 @@ __all__ = [
     "AccessList",
     "AddNodes",
     "Admin",
+    "AnyOf",
     "AsyncAdmin",
     "AsyncClient",
     "AsyncCounter",
@@ -193,6 +195,7 @@ __all__ = [
     "UnreachableNode",
     "Unsupported",
     "User",
+    "ValueCount",
     "View",
     "ViewTransaction",
     "Watch",

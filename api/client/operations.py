@@ -303,7 +303,20 @@ class StartsWith:
     prefix: Text
 
 
-IndexSelection: TypeAlias = IndexValue | Between | StartsWith
+@dataclass(frozen=True, slots=True, init=False)
+class AnyOf:
+    """Selects each of several index values. Without values it selects nothing."""
+
+    values: tuple[IndexValue | None, ...]
+
+    def __init__(self, *values: IndexValue | None) -> None:
+        object.__setattr__(self, "values", values)
+
+
+FieldSelection: TypeAlias = IndexValue | Between | StartsWith | AnyOf
+IndexSelection: TypeAlias = FieldSelection | tuple[FieldSelection | None, ...]
+"""A tuple selects the leading fields of a compound index. None stands for null there."""
+
 Where: TypeAlias = Mapping[str, IndexSelection]
 """Further conditions of a query, by the name of their index. A record must have a matching entry in each."""
 
@@ -396,6 +409,7 @@ class MatchOptions(TypedDict, total=False):
     start: IndexValue | None
     end: IndexValue | None
     where: Where | None
+    hash_tag: Text | None
     timeout: Duration | None
 
 

@@ -70,6 +70,13 @@ class Match(Generic[Found]):
         return decode_index_value(self.index_value)
 
 
+class ValueCount(NamedTuple):
+    """A decoded index value, None for null, and the number of matches that have it."""
+
+    value: IndexValue | CompoundValue | None
+    matches: int
+
+
 class WithPrevious(NamedTuple):
     """The result of a mutation with return_previous=True: what it returns otherwise, and the record before it."""
 

@@ -8,6 +8,7 @@ Its rights have been checked.
 import random
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from ...api.commands import REQUEST_ID_BYTES
@@ -41,6 +42,7 @@ from .outcomes import applied_outcome, check_answered, read_outcome
 from .queries.counts import Counts
 from .queries.coverage import Coverage
 from .queries.index_query import index_page
+from .queries.plans import Planner
 from .queries.scan import scan_page
 from .records import fill_record, get_response, header_of, is_stale, stale_header_of, unreadable
 from .routing.retries import RetryConfig
@@ -113,6 +115,7 @@ class Gateway:
         self._batch_room = GatheringRoom(limits.gathered_bytes_max)
         self._range_deletes = RangeDeletes(router=router, limits=limits, rng=rng)
         self._coverage = Coverage(router=router, local_queries=self.local_queries, limits=limits)
+        self._planner = Planner(self._coverage)
         self._counts = Counts(self._coverage)
         feed = ChangeFeed(router=router, local_history=history, supervisor=host.supervisor, rng=rng)
         self.watches = Watches(feed=feed, topology=host.topology, limits=limits, rng=rng)
@@ -198,9 +201,12 @@ class Gateway:
         self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None = None
     ) -> kv_pb2.GetByIndexResponse:
         """Return one page of matches, or their number. Raises Incomplete, DataLoss, InvalidRequest."""
-        if request.count_only:
-            return await self._counts.matches(request, self._topology(), deadline)
-        return await index_page(self._coverage, request, self._topology(), deadline, user)
+        topology = self._topology()
+        if request.count_only or request.count_by_value:
+            answer = partial(self._counts.matches, request, topology, deadline)
+        else:
+            answer = partial(index_page, self._coverage, request, topology, deadline, user)
+        return await self._planner.run(request, topology, deadline, answer)
 
     async def scan(self, request: kv_pb2.ScanRequest, deadline: float) -> kv_pb2.ScanResponse:
         """Return one page of records, or their number. Raises Incomplete, DataLoss, InvalidRequest."""

@@ -23,7 +23,7 @@ from ..admin.scrub_reports import ScrubReports
 from ..admin.status import ClusterStatusCollector
 from ..gateway.batches import check_batch
 from ..gateway.gateway import Gateway
-from ..gateway.queries.index_query import filters_of
+from ..gateway.queries.selections import check_lengths
 from ..gateway.transactions import check_transaction_size
 from ..indexes.service import IndexService
 from ..rebalance.admin_commands import AdminCommands
@@ -133,7 +133,7 @@ METHODS: Final = {method.name: method for method in (
     Method(f"{KV}/GetByIndex", kv_pb2.GetByIndexRequest,
            lambda node: with_encrypted_tokens(node.gateway.get_by_index, node.secrets),
            check=rights.check_query, takes_user=True, lane="queries",
-           check_lists=filters_of, long_list_reason=Reason.QUERY_INVALID),
+           check_lists=check_lengths, long_list_reason=Reason.QUERY_INVALID),
     Method(f"{KV}/Scan", kv_pb2.ScanRequest, lambda node: node.gateway.scan,
            check=needs_for_range(Right.READ), lane="queries"),
     # It needs the right to read because its tokens contain keys.

@@ -5,12 +5,15 @@ matches from 64 groups needs two matches of most groups. The records of a single
 one pass.
 """
 
+from bisect import bisect_right
+from collections import Counter
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
 
-from ...api.errors import InvalidRequest, Reason
+from ...api.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
+from ...ring.hashing import hashed_part
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import (
@@ -58,8 +61,15 @@ EXPIRED_PER_PAGE_MAX = 2_000
 """A page ends early, and may be empty, when a node has passed this many expired records."""
 
 FILTERS_MAX = 8
+RANGES_MAX = 256
+"""The combinations of values in a query and its conditions. Each one of the query costs a seek in each group."""
+
+WHOLE_VALUE = -1
 INDEX_NAMES_PER_PAGE_MAX = 1_000
-"""A count of all indexes ends after the slice in which it has met this many names."""
+"""A count of all indexes, or by value, ends after the slice in which it has met this many names or values."""
+
+Edges: TypeAlias = Sequence[bytes]
+"""The starts and ends of ranges, in ascending order. `Bounds` are those of one range."""
 
 GroupPair: TypeAlias = tuple[bytes, int]
 """(pair, its group)."""
@@ -89,11 +99,12 @@ class QuerySpec:
     `index` is empty for a scan. With `count_only` the pairs are counted; see `count_in_slices`. With `all_indexes`
     those are the entries of all indexes, from `bounds.start` on.
 
-    A record matches only if it has an index entry in each range of `where` (`keyspace.entry_range`). Such a query for
-    matches fails if it reads more than `examined_max` pairs.
+    A record matches only if it has an index entry within each item of `where` (`keyspace.entry_range`). If there are
+    `key_prefixes` or a `hash_tag`, other keys are skipped without reading their records. Such queries for matches end
+    early after `examined_max` pairs.
 
-    If there are `key_prefixes`, other keys are skipped without reading their records. Such a query does not fail after
-    `examined_max` pairs, which may all be those of other users, but ends early.
+    If there are `ranges`, only these parts of `bounds` are read. `declared` has the ids that the gateway has assumed
+    for declared indexes. `counted_fields` makes a count by that many leading fields, or by the WHOLE_VALUE.
     """
 
     index: str
@@ -103,10 +114,23 @@ class QuerySpec:
     bytes_max: int
     with_records: bool
     count_only: bool = False
-    where: Sequence[Bounds] = ()
+    where: Sequence[Edges] = ()
     examined_max: int = 0
     all_indexes: bool = False
     key_prefixes: tuple[bytes, ...] = ()
+    ranges: Sequence[Bounds] = ()
+    hash_tag: bytes = b""
+    declared: Mapping[str, int] = field(default_factory=dict)
+    counted_fields: int = 0
+
+    def parts(self) -> list["QuerySpec"]:
+        """One query for each of the ranges that are within the bounds, in the order of the matches."""
+        if not self.ranges:
+            return [self]
+        low, high = self.bounds
+        cut = [Bounds(max(start, low), min(end, high) if end and high else end or high) for start, end in self.ranges]
+        parts = [replace(self, bounds=each, ranges=()) for each in cut if not each.end or each.start < each.end]
+        return parts[::-1] if self.descending else parts
 
     def stored_ranges(self, groups: Sequence[int]) -> list[KeyRange]:
         """The range of stored keys in each group."""
@@ -135,6 +159,7 @@ class GroupCount(NamedTuple):
     pairs: int
     last: bytes = b""
     indexes: Sequence[IndexCount] = ()
+    values: Sequence[tuple[bytes, int]] = ()
 
 
 class NodeCounts(NamedTuple):
@@ -151,12 +176,14 @@ def query_in_slices(
 
     Returns at most `spec.limit` matches and `spec.bytes_max` bytes, but at least one match. Rows are read in the same
     view as their index entries. Raises RowsDamaged, also if a match has no row, because both are always written
-    together. Raises InvalidRequest (TOO_MANY_EXAMINED).
+    together.
     """
     assert spec.limit > 0, "a query for nothing"
     if len(groups) == 1 and spec.with_records and not spec.index and not _has_expired_rows(groups[0], times):
         return (yield from _first_records(view, groups[0], spec, times))
-    found, examined, read_until = yield from _first_pairs(view, groups, spec, times)
+    found, examined, read_until = yield from (_first_pairs_of_ranges if spec.ranges else _first_pairs)(
+        view, groups, spec, times
+    )
     wanted = found[: spec.limit]
     matches: list[Match] = []
     size = 0
@@ -255,29 +282,37 @@ def count_in_slices(
     skip = spec.pair_offset()
     counts: list[GroupCount] = []
     left, names_left, tested_bytes = spec.limit, INDEX_NAMES_PER_PAGE_MAX, 0
-    for group, bounds in zip(groups, spec.stored_ranges(groups), strict=True):
-        counted, rest = 0, bounds
+    stored_ranges = [part.stored_ranges(groups) for part in spec.parts()]
+    for place, group in enumerate(groups):
+        counted = 0
         indexes: list[IndexCount] = []
-        while True:
-            chunk = min(left, 2 * ROWS_PER_SLICE if spec.where else PAIRS_PER_SLICE)
-            (keys,) = view.scan_keys([rest], limit=chunk, reverse=spec.descending)
-            if spec.all_indexes:
-                indexes = sum_indexes([*indexes, *_indexes_of(group, keys)])
-            else:
-                keys, live, size = yield from _matching(view, group, keys, spec, times, tested_bytes)
-                counted, tested_bytes = counted + len(live), tested_bytes + size
-            left -= len(keys)
-            if not left or len(indexes) >= names_left or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX:
-                return NodeCounts(
-                    [*counts, GroupCount(group, counted, keys[-1][skip:], indexes or ())], spec.limit - left
-                )
-            if len(keys) < chunk:
-                break
-            rest = _after(rest, keys[-1], spec)
-            yield
-        counts.append(GroupCount(group, counted, indexes=indexes or ()))
-        names_left -= len(indexes)
-        yield
+        values: Counter[bytes] = Counter()
+        for ranges in stored_ranges:
+            rest = ranges[place]
+            while True:
+                chunk = min(left, 2 * ROWS_PER_SLICE if spec.where else PAIRS_PER_SLICE)
+                (keys,) = view.scan_keys([rest], limit=chunk, reverse=spec.descending)
+                if spec.all_indexes:
+                    indexes = sum_indexes([*indexes, *_indexes_of(group, keys)])
+                else:
+                    tagged = _with_hash_tag(keys, skip, spec.hash_tag) if spec.hash_tag else keys
+                    tested, live, size = yield from _matching(view, group, tagged, spec, times, tested_bytes)
+                    if len(tested) < len(tagged):
+                        keys = keys[: keys.index(tested[-1]) + 1]
+                    counted, tested_bytes = counted + len(live), tested_bytes + size
+                    if spec.counted_fields:
+                        values.update(_counted_values(group, live, spec))
+                left -= len(keys)
+                has_names_max = len(indexes) + len(values) >= names_left
+                if keys and (not left or has_names_max or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX):
+                    count = GroupCount(group, counted, keys[-1][skip:], indexes or (), tuple(values.items()))
+                    return NodeCounts([*counts, count], spec.limit - left)
+                yield
+                if len(keys) < chunk:
+                    break
+                rest = _after(rest, keys[-1], spec)
+        counts.append(GroupCount(group, counted, indexes=indexes or (), values=tuple(values.items())))
+        names_left -= len(indexes) + len(values)
     return NodeCounts(counts, spec.limit - left)
 
 
@@ -315,9 +350,9 @@ def _first_pairs(
             scans = view.scan_keys([left[group] for group in some], limit=chunk, reverse=spec.descending)
             for group, scanned in zip(some, scans, strict=True):
                 examined += len(scanned)
-                if spec.where and not prefixes and examined > spec.examined_max:
-                    raise _too_many_examined(spec)
                 visible = [key for key in scanned if has_key_prefix(key[skip:], prefixes)] if prefixes else scanned
+                if spec.hash_tag:
+                    visible = _with_hash_tag(visible, skip, spec.hash_tag)
                 hidden += len(scanned) - len(visible)
                 tested = live = visible
                 if spec.where or group in times:
@@ -338,7 +373,7 @@ def _first_pairs(
             if len(found) <= spec.limit or _precedes(key[skip:], found[-1][0], spec)
         }
         has_read_enough = expired >= EXPIRED_PER_PAGE_MAX or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX
-        if left and (has_read_enough or (prefixes and examined >= spec.examined_max)):
+        if left and (has_read_enough or ((prefixes or spec.where or spec.hash_tag) and examined >= spec.examined_max)):
             until = (max if spec.descending else min)(last_keys[group][skip:] for group in left)
             return [each for each in found if not _precedes(until, each[0], spec)], examined, until
         is_first_large = chunk == share >= LARGE_SHARE and not spec.where and not expired and not hidden
@@ -347,17 +382,47 @@ def _first_pairs(
     return found, examined, b""
 
 
+def _first_pairs_of_ranges(
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes
+) -> Generator[None, None, tuple[list[GroupPair], int, bytes]]:
+    """`_first_pairs` for one range after the other. They share the limits of the page."""
+    found: list[GroupPair] = []
+    examined = 0
+    for part in spec.parts():
+        rest = replace(part, limit=max(1, spec.limit - len(found)), examined_max=spec.examined_max - examined)
+        some, read, until = yield from _first_pairs(view, groups, rest, times)
+        found, examined = found + some, examined + read
+        if until or len(found) > spec.limit:
+            return found, examined, until
+        yield
+    return found, examined, b""
+
+
+def _with_hash_tag(keys: list[bytes], skip: int, tag: bytes) -> list[bytes]:
+    """The index keys of those records whose keys have the tag. A key that only equals it has none."""
+    return [each for each in keys if hashed_part(key := each[skip:].partition(END)[2]) == tag != key]
+
+
+def _counted_values(group: int, keys: Sequence[bytes], spec: QuerySpec) -> Iterator[bytes]:
+    """The index values of stored keys, cut after the counted fields."""
+    skip = spec.pair_offset()
+    try:
+        for key in keys:
+            value, end = split_pair(key[skip:])[0], len(COMPOUND)
+            for _ in range(spec.counted_fields if value.startswith(COMPOUND) else 0):
+                end = (
+                    field_end(value, end)
+                    if FIELD_END in value[end:] or value.startswith(NULL_FIELD, end)
+                    else len(value)
+                )
+            yield value[:end] if end > len(COMPOUND) else value
+    except ValueError as error:
+        raise RowsDamaged(group, f"an index entry can't be read: {error}") from error
+
+
 def has_key_prefix(pair: bytes, key_prefixes: tuple[bytes, ...]) -> bool:
     """Whether the key of an index entry starts with one of the prefixes."""
     return pair.partition(END)[2].startswith(key_prefixes)
-
-
-def _too_many_examined(spec: QuerySpec) -> InvalidRequest:
-    message = (
-        f"a node has examined {spec.examined_max} entries of index {spec.index!r} without filling a page: "
-        "query the index with the fewest matches, and use the others as conditions"
-    )
-    return InvalidRequest(Reason.TOO_MANY_EXAMINED, message, {"limit": str(spec.examined_max)})
 
 
 def _matching(
@@ -387,12 +452,12 @@ def _matching(
     return keys[:start], live, size
 
 
-def _meets(group: int, row: bytes, where: Sequence[Bounds]) -> bool:
+def _meets(group: int, row: bytes, where: Sequence[Edges]) -> bool:
     try:
         entries = split_indexes(row[ROW_HEAD_BYTES:])
     except ValueError as error:
         raise RowsDamaged(group, f"the index entries of a row can't be read: {error}") from error
-    return all(any(start <= entry < end for entry in entries) for start, end in where)
+    return all(any(bisect_right(edges, entry) % 2 for entry in entries) for edges in where)
 
 
 def _slices_of(groups: Sequence[int]) -> Iterator[Sequence[int]]:

@@ -1,6 +1,7 @@
 """`scan`, `count`, `find` and `indexes`: commands that read many records."""
 
 import itertools
+import os
 import sys
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, TypeVar
 
@@ -11,7 +12,16 @@ from ..index_values import conditions_of, query_value
 from ..options import ClientOptions
 from ..output import OutputFormat, count_text, json_line, number_view, show_table, write_stdout
 from ..parsers import RecordCommand
-from ..views.records import ListView, age_line, indexes_view, match_json, match_table, record_plain, scan_view
+from ..views.records import (
+    ListView,
+    age_line,
+    indexes_view,
+    match_json,
+    match_table,
+    record_plain,
+    scan_view,
+    value_counts_view,
+)
 from .records import PANEL, KeySelection, Stale, consistency_of
 
 if TYPE_CHECKING:
@@ -22,7 +32,9 @@ Item = TypeVar("Item")
 TABLE_ROWS_MAX = 1_000
 """A table is laid out as a whole, so its size is limited. `-o json` and `-o plain` stream all results."""
 
-IndexValueArgument = Annotated[str | None, argument("VALUE", "Match this index value.")]
+IndexValueArgument = Annotated[
+    list[str] | None, argument("VALUE", "Match this index value; one for each leading field of a compound index.")
+]
 ValueType = Annotated[
     TypeName | None, option("--type TYPE", f"The type of the index values, if not text: {', '.join(TypeName)}.")
 ]
@@ -43,14 +55,34 @@ class IndexConditions(NamedTuple):
         list[str] | None, option("--typed-where NAME=TYPE:VALUE", "The same for a value that is not a text.")
     ] = None
 
-    def arguments(self, value: str | None, prefix: str | None, start: str | None, end: str | None) -> dict[str, Any]:
-        """For the client, with the selected values. Raises UsageError and InvalidRequest."""
-        if [value is not None, prefix is not None, start is not None or end is not None].count(True) > 1:
-            raise UsageError("give either a VALUE, or --prefix, or --from and --to")
+    any_of: Annotated[
+        list[str] | None, option("--any VALUE", "Match any of these values in the next field. Repeatable.")
+    ] = None
+    hash_tag: Annotated[str | None, option("--hash-tag TAG", "Match only keys with this tag, in one partition.")] = None
+
+    def arguments(
+        self, values: list[str] | None, prefix: str | None, start: str | None, end: str | None
+    ) -> dict[str, Any]:
+        """For the client, with the selected values. `kind` is for the last field. Raises UsageError, InvalidRequest."""
+        from ...client.operations import AnyOf
+
+        if prefix is not None and (start is not None or end is not None):
+            raise UsageError("give either --prefix, or --from and --to")
         if self.kind is not None and prefix is not None:
             raise UsageError("--prefix is for texts only, so it can't have a --type")
-        texts = {"value": value, "prefix": prefix, "start": start, "end": end}
-        selected = {name: query_value(self.kind, text) for name, text in texts.items() if text is not None}
+        texts = {"prefix": prefix, "start": start, "end": end}
+        selected: dict[str, Any] = {
+            name: query_value(self.kind, text) for name, text in texts.items() if text is not None
+        }
+        given = [[each] for each in values or []] + ([self.any_of] if self.any_of else [])
+        fields = []
+        for place, choices in enumerate(given, 1):
+            parsed = [query_value(None if selected or place < len(given) else self.kind, each) for each in choices]
+            fields.append(AnyOf(*parsed) if len(parsed) > 1 else parsed[0])
+        if fields:
+            selected["value"] = tuple(fields)
+        if self.hash_tag is not None:
+            selected["hash_tag"] = os.fsencode(self.hash_tag)
         return {**selected, "where": conditions_of(self.where or [], self.typed_where or [])}
 
 
@@ -116,16 +148,20 @@ def count_records(
     keys: KeySelection,
     index: Annotated[str | None, option("--index INDEX", "Count the matches of `find` in this index.")] = None,
     conditions: IndexConditions,
+    group: Annotated[bool, option("--group", "Count by the values of the next field of the index.")] = False,
 ) -> None:
     """Count records, or the matches of an index.
 
     Give a prefix or a range of keys. If omitted, counts all records. With `--index`, VALUE, `--prefix`, `--from` and
     `--to` select index values, as they do for `find`.
     """
-    if index is None and (value is not None or any(conditions)):
+    if index is None and (value or group or any(conditions)):
         raise UsageError("VALUE, --type and --where need --index; --prefix selects keys")
     query = keys.arguments() if index is None else conditions.arguments(value, *keys)
     with options.connect() as client:
+        if group and index is not None:
+            options.show(value_counts_view(client.count_by_value(index, **query)))
+            return
         count = client.count(**query) if index is None else client.count_matches(index, **query)
     options.show(number_view(count, count_text(count, "record" if index is None else "match"), {"count": count}))
 

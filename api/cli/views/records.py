@@ -5,6 +5,7 @@ from dataclasses import asdict
 from itertools import chain
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
+from ...index_values import TYPED_START, encode_index_value
 from ...json_forms import index_value_json, record_json
 from .. import deprecated
 from ..index_values import index_value_text
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     from rich.table import Table
     from rich.text import Text
 
-    from ...client import IndexSize, Match, Record, Resolution, Results
+    from ...client import IndexSize, Match, Record, Resolution, Results, ValueCount
 
 Item = TypeVar("Item")
 
@@ -191,6 +192,31 @@ def indexes_view(indexes: "Mapping[str, IndexSize]") -> OutputView:
         table=table,
         json=lambda: {"indexes": [{"name": name, **asdict(size)} for name, size in indexes.items()]},
         plain=lambda: tab_separated([name, size.entries, size.size_bytes] for name, size in indexes.items()),
+    )
+
+
+def value_counts_view(counts: Sequence["ValueCount"]) -> OutputView:
+    encoded = [(None if value is None else encode_index_value(value), count) for value, count in counts]
+    rows = [("null" if value is None else index_value_text(value), count) for value, count in encoded]
+
+    def table() -> "RenderableType":
+        shown = borderless_table("value", figures=["matches"])
+        for text, count in rows:
+            shown.add_row(styled(text), f"{count:,}")
+        return shown
+
+    return OutputView(
+        table=table,
+        json=lambda: {
+            "counts": [
+                {"value": None if value is None else index_value_json(value), "count": count}
+                for value, count in encoded
+            ]
+        },
+        plain=lambda: tab_separated(
+            [text if value is None or value >= TYPED_START else value, count]
+            for (value, count), (text, _) in zip(encoded, rows, strict=True)
+        ),
     )
 
 

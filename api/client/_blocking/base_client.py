@@ -20,9 +20,10 @@ from ...arguments import (
     wrong_type,
 )
 from ...errors import TRANSIENT_ERRORS, ConditionNotMet, Incomplete, InDoubt, KeyNotFound, Reason, RingholdError
-from ...index_values import IndexValue
+from ...index_values import IndexValue, decode_index_value
 from ...proto.ringhold.v1.auth_pb2 import WhoAmIRequest
 from ...proto.ringhold.v1.kv_pb2 import ListIndexesRequest, SetRequest, TransactRequest, WatchRequest
+from ...selections import require_select
 from .._core import wire
 from .._core.access import AuthenticatedUser, authenticated_user_of
 from .._core.calls import Call, Fail, Finish, SendRequest, Sleep, SleepEnded
@@ -46,6 +47,7 @@ from ..operations import (
     IncrementOptions,
     Indexes,
     IndexSelection,
+    MatchOptions,
     Operation,
     ScanOptions,
     SetOptions,
@@ -57,7 +59,7 @@ from ..operations import (
     fill_condition,
     fill_set,
 )
-from ..results import Found, IndexSize, Match, Record, Resolution, TransactionResult, WithPrevious
+from ..results import Found, IndexSize, Match, Record, Resolution, TransactionResult, ValueCount, WithPrevious
 from .connections import BlockingConnections
 from .watch import PresentPage, Watch
 
@@ -450,6 +452,7 @@ class BaseClient:
         start: IndexValue | None = None,
         end: IndexValue | None = None,
         where: Where | None = None,
+        hash_tag: Text | None = None,
         limit: int | None = None,
         descending: bool = False,
         with_records: bool = True,
@@ -461,7 +464,9 @@ class BaseClient:
     ) -> "Matches[Any]":
         """Finds keys in index `name` by `value`, by `prefix`, or by start <= value < end. Without these, finds all.
 
-        `value` can also be `Between` or `StartsWith`. None raises TypeError, so that a missing value does not find all.
+        `value` can also be `AnyOf`, `Between`, `StartsWith`, or a tuple for the leading fields of a compound index; the
+        prefix or the range then applies to the next field. With `hash_tag` only keys with this tag are found, in one
+        partition. None raises TypeError, so that a missing value does not find all.
         A range only finds values of the type of its bounds, where int, float and Decimal are one type.
 
         `where` maps the names of further indexes to a value, `Between` or `StartsWith`. All of them must match. Each
@@ -477,7 +482,9 @@ class BaseClient:
         self._connections.check_usable()
         page_timeout_s = self._core.call_timeout_s(timeout)
         pages = Pages(
-            query=wire.query_request(name, selector("value", value, prefix, start, end), prefix, start, end, where),
+            query=wire.query_request(
+                name, selector("value", value, prefix, start, end), prefix, start, end, where, hash_tag
+            ),
             page_size=page_size,
             limit=limit,
             consistency=consistency,
@@ -561,12 +568,39 @@ class BaseClient:
         start: IndexValue | None = None,
         end: IndexValue | None = None,
         where: Where | None = None,
+        hash_tag: Text | None = None,
         timeout: Duration | None = None,
     ) -> int:
         """Returns the number of matches that `find` has. They are counted like the records of `count`."""
-        request = wire.query_request(name, selector("value", value, prefix, start, end), prefix, start, end, where)
+        request = wire.query_request(
+            name, selector("value", value, prefix, start, end), prefix, start, end, where, hash_tag
+        )
         request.count_only = True
         return sum([page.count for page in self._all_pages(request, timeout)])
+
+    def count_by_value(
+        self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]
+    ) -> list[ValueCount]:
+        """Returns the number of matches for each value of the field after those in `value`, ordered by value.
+
+        They are counted like those of `count_matches`. A record with several entries counts once for each.
+        """
+        if unknown := options.keys() - MatchOptions.__optional_keys__:
+            raise TypeError(f"count_by_value() got an unexpected keyword argument {min(unknown)!r}")
+        bounds = options.get("prefix"), options.get("start"), options.get("end")
+        selected = selector("value", value, *bounds)
+        request = wire.query_request(name, selected, *bounds, options.get("where"), options.get("hash_tag"))
+        request.count_by_value = True
+        require_select(request)
+        sums: dict[tuple[bool, bytes], int] = {}
+        for page in self._all_pages(request, options.get("timeout")):
+            for each in page.value_counts:
+                found = each.HasField("value"), each.value
+                sums[found] = sums.get(found, 0) + each.count
+        return [
+            ValueCount(decode_index_value(encoded) if is_set else None, count)
+            for (is_set, encoded), count in sorted(sums.items())
+        ]
 
     def indexes(self, *, timeout: Duration | None = None) -> dict[str, IndexSize]:
         """Returns the indexes that have entries, by name. All entries are counted, like the records of `count`."""

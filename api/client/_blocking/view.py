@@ -8,11 +8,14 @@ from typing import Any, Generic, Self, TypeVar, Unpack, cast, overload
 
 from ...arguments import Duration, NoDefault, Text, check_keys, check_updated, selector, to_bytes
 from ...errors import InvalidRequest, Reason, RingholdError, format_key
+from ...index_values import encode_index_value
 from ...keys import prefix_end
 from .._core.declared_indexes import DeclaredIndex
 from .._core.value_codecs import Codec, CodecName, Decoded, codec_of
 from .._core.wire import delete_range_request
 from ..operations import (
+    AnyOf,
+    Between,
     CommitOptions,
     Compare,
     Delete,
@@ -30,11 +33,12 @@ from ..operations import (
     ScanOptions,
     Set,
     SetOptions,
+    StartsWith,
     Touch,
     UpdateOptions,
     WatchOptions,
 )
-from ..results import Change, Match, Record, TransactionResult
+from ..results import Change, Match, Record, TransactionResult, ValueCount
 from .base_client import Matches, Results
 from .indexes import IndexMethods
 from .watch import Watch
@@ -254,6 +258,24 @@ class View(Generic[Decoded]):
         for match in self.client.find(name, value, with_records=False, **options):
             count += match.key.startswith(self.prefix)
         return count
+
+    def count_by_value(
+        self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]
+    ) -> list[ValueCount]:
+        """Like `Client.count_by_value`. With a prefix the keys of all matches are fetched; see `count_matches`."""
+        if not self.prefix:
+            return self.client.count_by_value(name, value, **options)
+        given = value if isinstance(value, tuple) else (value,)
+        leading = [each for each in given if not isinstance(each, Between | StartsWith | NoDefault)]
+        counts: dict[bytes, ValueCount] = {}
+        for match in self.client.find(name, value, with_records=False, **options):
+            if match.key.startswith(self.prefix):
+                found = match.decoded_index_value
+                fields = found[: len(leading) + 1] if isinstance(found, tuple) else (found,)
+                is_tuple = any(isinstance(each, AnyOf) and len(each.values) > 1 for each in leading[: len(fields) - 1])
+                before = counts.get(encoded := encode_index_value(fields), ValueCount(None, 0))
+                counts[encoded] = ValueCount(fields if is_tuple else fields[-1], before.matches + 1)
+        return list(counts.values())
 
     def watch(
         self,

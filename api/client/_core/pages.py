@@ -32,7 +32,9 @@ PAGE_SIZE_MAX = 2**32 - 1
 """The largest value of the `limit` field. Nodes accept less, and their error names the limit."""
 
 NUMBER_BYTES = 4
-SELECTING_FIELDS = frozenset({"index", "equals", "prefix", "range", "where", "descending", "segment"})
+SELECTING_FIELDS = frozenset(
+    {"index", "equals", "prefix", "range", "select", "hash_tag", "where", "descending", "segment"}
+)
 """The other fields of a query may differ from page to page."""
 
 

@@ -20,10 +20,11 @@ from ...arguments import (
 )
 from ...changes import check_added_nodes, check_change, check_node_name, check_replication_factor
 from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, Unsupported, error_for
-from ...index_values import IndexValue, encode_index_range, encode_index_value
+from ...index_values import IndexValue, UntypedText, encode_index_range, encode_index_value
 from ...proto.ringhold.v1 import cluster_pb2, kv_pb2
+from ...selections import require_select
 from ...status import from_operation_error
-from ..operations import Between, IndexSelection, OperationRequest, StartsWith, Where
+from ..operations import AnyOf, Between, IndexSelection, OperationRequest, StartsWith, Where
 from ..results import (
     Change,
     ChangeKind,
@@ -163,15 +164,22 @@ def query_request(
     start: IndexValue | None,
     end: IndexValue | None,
     where: Where | None = None,
+    hash_tag: Text | None = None,
 ) -> kv_pb2.GetByIndexRequest:
-    """Creates a query for one value, a prefix, or start <= value < end. Without these, for the whole index."""
-    if sum((value is not None, prefix is not None, start is not None or end is not None)) > 1:
-        raise InvalidRequest(Reason.QUERY_INVALID, "a query takes only one of: a value; prefix=; start= and end=")
+    """Creates a query for leading values, and a prefix or start <= value < end. Without these, for the whole index."""
+    has_range = start is not None or end is not None
+    if prefix is not None and has_range:
+        raise InvalidRequest(Reason.QUERY_INVALID, "a query takes only one of: prefix=; start= and end=")
     query = kv_pb2.GetByIndexRequest(index=check_index_name(name))
-    if value is not None:
-        select_values(query, value, "value")
-    else:
-        select(query, prefix, *encode_index_range(start, end))
+    fields = () if value is None else value if isinstance(value, tuple) else (value,)
+    if prefix is not None or has_range or value is None:
+        fields = (*fields, Between(start, end) if prefix is None else StartsWith(prefix))
+    select_values(query, fields, "value")
+    if hash_tag is not None:
+        query.hash_tag = to_bytes("hash_tag", hash_tag)
+        if not query.hash_tag:
+            raise InvalidRequest(Reason.QUERY_INVALID, "hash_tag is empty")
+        require_select(query)
     if not isinstance(where, Mapping | None):
         raise wrong_type("where", 'a mapping like {"city": "Paris"}', where)
     for other, wanted in (where or {}).items():
@@ -180,17 +188,44 @@ def query_request(
 
 
 def select_values(query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, wanted: IndexSelection, name: str) -> None:
-    """Sets the match of a query or of a further condition. Errors call it `name`."""
-    match wanted:
-        case Between():
-            start, end = encode_index_range(wanted.start, wanted.end)
-            if check_bool("include_end", wanted.include_end) and wanted.end is not None and end is not None:
-                end += b"\x00"  # the next sequence of bytes
-            select(query, None, start, end)
-        case StartsWith():
-            query.prefix = to_bytes("prefix", wanted.prefix)
-        case _:
-            query.equals = encode_index_value(wanted, name)
+    """Sets the match of a query or a further condition, in a form of earlier releases if it has one."""
+    fields = wanted if isinstance(wanted, tuple) else (wanted,)
+    if not fields:
+        raise InvalidRequest(Reason.QUERY_INVALID, f"{name} is an empty tuple")
+    for field in fields:
+        given = (field.start, field.end) if isinstance(field, Between) else getattr(field, "values", (field,))
+        query.infer_types |= any(isinstance(each, UntypedText) for each in given)
+    if len(fields) > 1 or isinstance(only := fields[0], AnyOf):
+        select_fields(query, fields, name)
+    elif isinstance(only, Between | StartsWith):
+        select_range(query, only)
+    else:
+        query.equals = encode_index_value(only, name)  # type: ignore[arg-type]  # it refuses None
+
+
+def select_fields(query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, fields: Iterable[Any], name: str) -> None:
+    for wanted in fields:
+        field = query.select.fields.add()
+        if isinstance(wanted, Between | StartsWith):
+            select_range(field, wanted)
+            continue
+        field.any_of.SetInParent()
+        for each in wanted.values if isinstance(wanted, AnyOf) else (wanted,):
+            if isinstance(each, tuple):
+                raise wrong_type(name, "a value for each field, such as (AnyOf(1, 2), 3)", each)
+            field.any_of.values.add(value=None if each is None else encode_index_value(each, name))
+
+
+def select_range(
+    query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter | kv_pb2.FieldSelection, wanted: Between | StartsWith
+) -> None:
+    if isinstance(wanted, StartsWith):
+        query.prefix = to_bytes("prefix", wanted.prefix)
+        return
+    start, end = encode_index_range(wanted.start, wanted.end)
+    if check_bool("include_end", wanted.include_end) and wanted.end is not None and end is not None:
+        end += b"\x00"  # the next sequence of bytes
+    select(query, None, start, end)
 
 
 def delete_range_request(
@@ -256,7 +291,7 @@ def scan_request(
 
 
 def select(
-    query: PageRequest | kv_pb2.IndexFilter | kv_pb2.DeleteRangeRequest,
+    query: PageRequest | kv_pb2.IndexFilter | kv_pb2.FieldSelection | kv_pb2.DeleteRangeRequest,
     prefix: Text | None,
     start: Text | None,
     end: Text | None,

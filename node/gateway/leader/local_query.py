@@ -12,6 +12,7 @@ from ...replication.pending import NotLeader
 from ...replication.replicas import ReplicaSet
 from ...runtime.backlog_limit import BacklogLimit
 from ...runtime.event_loop import next_slice
+from ...statemachine.assumed_indexes import check_assumed
 from ...statemachine.merge import NodeMatches
 from ...statemachine.queries import GroupCount, QuerySpec, RowsDamaged, count_in_slices, query_in_slices
 from ...storage.engine import ViewClosed
@@ -186,8 +187,13 @@ class LocalQueries:
         try:
             times = self._groups.read_times(groups)
             steps = (count_in_slices if spec.count_only else query_in_slices)(view, groups, spec, times)
+            unchecked = groups if spec.index else ()
             while True:
                 try:
+                    for group in unchecked:
+                        if spec.declared or self._groups.state_machine(group).state.catalog_stamp:
+                            check_assumed(view, group, spec)
+                    unchecked = ()
                     next(steps)
                 except StopIteration as end:
                     if spec.count_only:

@@ -5,6 +5,7 @@ from collections.abc import Coroutine, Sequence
 from typing import Any
 
 from ....api.errors import RingholdError
+from ....api.index_definitions import FIELDS_MAX
 from ....api.limits import MIB, Limits
 from ....api.proto.ringhold.internal.v1.peer_pb2 import (
     IndexCount,
@@ -19,10 +20,11 @@ from ...peers.exchange import RequestLost, Respond
 from ...replication.groups import Groups
 from ...replication.pending import Applied, ReadAnswer
 from ...replication.proposals import Proposals
+from ...statemachine.assumed_indexes import CatalogDiffers
 from ...statemachine.contract import UnknownCommand
 from ...statemachine.encoding import NO_INDEXES, decode_indexes, value_of
 from ...statemachine.operations import LEADER_KINDS, SET, ParsedCommand, parse_command, record_content
-from ...statemachine.queries import FILTERS_MAX, QuerySpec
+from ...statemachine.queries import FILTERS_MAX, RANGES_MAX, QuerySpec
 from ...storage.keyspace import Bounds
 from ..peer_service import in_task
 from ..routing.failures import NOT_APPENDED, PEER_ERRORS, to_failure
@@ -105,6 +107,8 @@ class LeaderService:
                 answer, refused, behind_ms, lost, counts = await query(request.groups, spec)
         except TimeoutError as error:
             raise RequestLost("the query did not end in time") from error
+        except CatalogDiffers as differs:
+            return Reply(query=QueryReply(catalog=differs.catalog.SerializeToString()))
         reply = QueryReply(
             pairs=[pair for pair, _ in answer.matches],
             rows=[row for _, row in answer.matches] if request.with_records else (),
@@ -116,9 +120,16 @@ class LeaderService:
             examined=answer.examined,
             read_until=answer.read_until,
         )
-        for group, pairs, last, indexes in counts:
+        for group, pairs, last, indexes, values in counts:
             sizes = [IndexCount(name=name, entries=entries, bytes=size) for name, entries, size in indexes]
-            reply.counts.add(group=group, pairs=pairs, last=last, indexes=sizes)
+            reply.counts.add(
+                group=group,
+                pairs=pairs,
+                last=last,
+                indexes=sizes,
+                values=[value for value, _ in values],
+                value_counts=[count for _, count in values],
+            )
         return Reply(query=reply)
 
 
@@ -130,6 +141,10 @@ def query_spec(request: QueryRequest) -> QuerySpec:
         raise RingholdError("UNKNOWN_REQUEST", "the query has invalid conditions")
     if request.key_prefixes and (request.count_only or not request.index):
         raise RingholdError("UNKNOWN_REQUEST", "only the matches of an index query are selected by prefixes of keys")
+    if len(request.ranges) > RANGES_MAX or request.counted_fields > FIELDS_MAX:
+        raise RingholdError("UNKNOWN_REQUEST", "the query has too many ranges or fields")
+    if not request.index and (request.ranges or request.hash_tag or request.counted_fields):
+        raise RingholdError("UNKNOWN_REQUEST", "a scan has no ranges, hash tag or fields")
     return QuerySpec(
         index=request.index,
         bounds=Bounds(request.start, request.end),
@@ -138,7 +153,11 @@ def query_spec(request: QueryRequest) -> QuerySpec:
         bytes_max=request.bytes_max,
         with_records=request.with_records,
         count_only=request.count_only,
-        where=[Bounds(each.start, each.end) for each in request.where],
+        where=[(each.start, each.end, *each.alternatives) for each in request.where],
+        ranges=[Bounds(each.start, each.end) for each in request.ranges],
+        hash_tag=request.hash_tag,
+        declared=dict(request.declared),
+        counted_fields=request.counted_fields,
         examined_max=request.examined_max,
         all_indexes=request.all_indexes,
         key_prefixes=tuple(request.key_prefixes),

@@ -4,17 +4,19 @@ A count needs no order. It covers one partition after the other, so that nodes r
 token has the next group (4 bytes), and the last pair that was counted there, if there is one.
 """
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
+from ....api.index_values import split_fields
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology
-from ...statemachine.queries import QuerySpec, sum_indexes
+from ...statemachine.queries import WHOLE_VALUE, QuerySpec, sum_indexes
 from ...storage.keyspace import Bounds, bounds_after
 from ..records import incomplete_error
 from . import page_token
 from .coverage import Coverage, GatheredPage, PageRequest
-from .index_query import filters_of, selected_pairs
+from .plans import Plan
 from .scan import NO_INDEX, check_selection, segment_name, selected_groups, selected_keys
 
 GROUP_BYTES = 4
@@ -45,14 +47,26 @@ class Counts:
         return response
 
     async def matches(
-        self, request: kv_pb2.GetByIndexRequest, topology: Topology, deadline: float
+        self, request: kv_pb2.GetByIndexRequest, topology: Topology, deadline: float, plan: Plan
     ) -> kv_pb2.GetByIndexResponse:
-        bounds, where = selected_pairs(request, self._limits), filters_of(request, self._limits)
-        limit = self._limits.page_examined_max if where else self._limits.page_counted_max
-        spec = replace(self._all_records, index=request.index, bounds=bounds, where=where, limit=limit)
-        count, gathered, token = await self._page(spec, request, topology, deadline)
+        """Their number, or their numbers by value."""
+        spec = replace(plan.spec, count_only=True)
+        leading = [len(each.any_of.values) for each in request.select.fields if each.HasField("any_of")]
+        if request.count_by_value:
+            fields = len(plan.definition.fields) if plan.definition else 1
+            spec = replace(spec, counted_fields=min(fields, len(leading) + 1) if fields > 1 else WHOLE_VALUE)
+        count, gathered, token = await self._page(spec, request, topology, deadline, plan)
         response = kv_pb2.GetByIndexResponse(count=count, next_page_token=token, examined=gathered.examined)
         gathered.describe(response, topology)
+        sums: Counter[bytes] = Counter()
+        for each in gathered.counts.values():
+            sums.update(dict(each.values))
+        is_one_field = spec.counted_fields > 0 and all(size == 1 for size in leading[: spec.counted_fields - 1])
+        try:
+            for value in sorted(sums):
+                response.value_counts.add(value=split_fields(value)[-1] if is_one_field else value, count=sums[value])
+        except ValueError as error:  # a value that another node has sent
+            raise incomplete_error(plan.groups) from error
         return response
 
     async def indexes(
@@ -68,12 +82,14 @@ class Counts:
         return response
 
     async def _page(
-        self, spec: QuerySpec, request: PageRequest, topology: Topology, deadline: float
+        self, spec: QuerySpec, request: PageRequest, topology: Topology, deadline: float, plan: Plan | None = None
     ) -> tuple[int, GatheredPage, bytes]:
         """Count in the next partitions, or in a part of the next one. Returns the sum, their answers, and the token."""
-        kind = "indexes" if spec.all_indexes else "count" + segment_name(request)
-        checksum = page_token.query_checksum(spec.index, kind, spec.bounds, *spec.where, descending=False)
-        groups, last = selected_groups(request, topology), b""
+        kind = "indexes" if spec.all_indexes else "values" if spec.counted_fields else "count" + segment_name(request)
+        checksum = page_token.query_checksum(
+            spec.index, kind, *(plan.identity() if plan else [spec.bounds]), descending=False
+        )
+        groups, last = plan.groups if plan else selected_groups(request, topology), b""
         if request.page_token:
             groups, last = decode_count_position(page_token.decode_position(request.page_token, checksum), groups)
         if last:

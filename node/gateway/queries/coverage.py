@@ -14,11 +14,14 @@ from functools import lru_cache
 from math import ceil, exp, lgamma, log, log1p, sqrt
 from typing import TypeAlias
 
+from ....api.errors import InvalidRequest
 from ....api.limits import Limits
 from ....api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryRequest, Reply, Request
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology, partition_of_group
 from ...runtime.event_loop import next_slice
+from ...statemachine.assumed_indexes import CatalogDiffers
+from ...statemachine.catalog import decode_catalog
 from ...statemachine.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
 from ...statemachine.queries import GroupCount, IndexCount, QuerySpec
 from ..gathering import Gathering, GatheringRoom
@@ -173,15 +176,24 @@ class PageQuestion(Question):
             with_records=spec.with_records,
             bytes_max=spec.bytes_max,
             count_only=spec.count_only,
-            where=[EntryRange(start=start, end=end) for start, end in spec.where],
+            where=[EntryRange(start=start, end=end, alternatives=more) for start, end, *more in spec.where],
             examined_max=spec.examined_max,
             all_indexes=spec.all_indexes,
             key_prefixes=spec.key_prefixes,
         )
+        if spec.ranges or spec.declared or spec.hash_tag or spec.counted_fields:
+            query.ranges.extend([EntryRange(start=start, end=end) for start, end in spec.ranges])
+            query.declared.update(spec.declared)
+            query.hash_tag, query.counted_fields = spec.hash_tag, spec.counted_fields
         return Request(query=query)
 
     def take(self, node: str, groups: Sequence[int], reply: Reply) -> Refusals:
         sent = reply.query
+        if sent.HasField("catalog"):
+            try:
+                raise CatalogDiffers(decode_catalog(sent.catalog))
+            except (ValueError, InvalidRequest):  # an invalid answer counts as none
+                return self._add(node, groups, NodeAnswer(NO_MATCHES, groups))
         pairs, rows = sent.pairs, sent.rows
         if rows and len(rows) != len(pairs):  # an invalid answer counts as none
             return self._add(node, groups, NodeAnswer(NO_MATCHES, groups))
@@ -189,7 +201,8 @@ class PageQuestion(Question):
         counts = []
         for count in sent.counts:
             indexes = [IndexCount(each.name, each.entries, each.bytes) for each in count.indexes]
-            counts.append(GroupCount(count.group, count.pairs, count.last, indexes))
+            values = list(zip(count.values, count.value_counts, strict=False))
+            counts.append(GroupCount(count.group, count.pairs, count.last, indexes, values))
         found = NodeMatches(matches, sent.has_more, sent.examined, sent.read_until)
         behind_ms = sent.behind_ms if sent.HasField("behind_ms") else None
         answer = NodeAnswer(found, sent.refused_groups, behind_ms, sent.lost_groups, counts)

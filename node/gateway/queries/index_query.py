@@ -1,6 +1,7 @@
 """Answers GetByIndex: checks the query, gathers the matches of all partitions (coverage.py), and builds a page."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
@@ -10,45 +11,46 @@ from ....ring.topology import Topology, group_of_partition
 from ...runtime.event_loop import next_slice
 from ...statemachine.encoding import decode_row
 from ...statemachine.merge import Page
-from ...statemachine.queries import FILTERS_MAX, QuerySpec
+from ...statemachine.queries import QuerySpec
 from ...storage import keyspace
-from ...storage.keyspace import Bounds
 from ..leader.local_query import MATCHES_PER_SLICE, max_behind_ms
 from ..records import fill_record, incomplete_error, is_stale
 from . import page_token
 from .coverage import Coverage, GatheredPage
+from .plans import Plan
 from .visible_matches import bounds_of_keys, visible_page
 
 PAGE_ITEMS_DEFAULT = 100
 
 
 async def index_page(
-    coverage: Coverage, request: kv_pb2.GetByIndexRequest, topology: Topology, deadline: float, user: Permissions | None
+    coverage: Coverage,
+    request: kv_pb2.GetByIndexRequest,
+    topology: Topology,
+    deadline: float,
+    user: Permissions | None,
+    plan: Plan,
 ) -> kv_pb2.GetByIndexResponse:
     """Return one page of the matches that the user may read. Raises InvalidRequest, and as `Coverage.gather`."""
-    limits = coverage.limits
-    bounds, where = selected_pairs(request, limits), filters_of(request, limits)
+    limits, bounds, groups = coverage.limits, plan.spec.bounds, plan.groups
     checksum = page_token.query_checksum(
-        request.index, request.WhichOneof("match") or "", bounds, *where, descending=request.descending
+        request.index, request.WhichOneof("match") or "", *plan.identity(), descending=request.descending
     )
     prefixes = None if user is None or user.allows(Right.READ) else user.prefixes[Right.READ]
-    if prefixes and request.HasField("equals"):
+    if prefixes and request.HasField("equals") and plan.definition is None:
         bounds = bounds_of_keys(bounds, prefixes)
     if request.page_token:
         last = page_token.decode(request.page_token, checksum)
         bounds = keyspace.bounds_after(bounds, last, descending=request.descending)
-    spec = QuerySpec(
-        index=request.index,
+    spec = replace(
+        plan.spec,
         bounds=bounds,
         descending=request.descending,
         limit=page_limit(request.limit, limits),
-        bytes_max=limits.page_bytes_max,
         with_records=request.with_records,
-        where=where,
-        examined_max=limits.page_examined_max if where else limits.page_counted_max,
+        examined_max=plan.spec.limit,
         key_prefixes=prefixes or (),
     )
-    groups = groups_of(topology)
     whole = GatheredPage(is_stale(request.consistency))
     response = kv_pb2.GetByIndexResponse()
 
@@ -77,35 +79,6 @@ async def index_page(
     response.next_page_token = next_token(page, checksum)
     whole.describe(response, topology)
     return response
-
-
-def selected_pairs(request: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, limits: Limits) -> Bounds:
-    """The bounds of a query or a condition, as pairs of index value and key. Raises InvalidRequest."""
-    limits.check_index_name(request.index)
-    match request.WhichOneof("match"):
-        case "equals":
-            limits.check_index_value(request.equals)
-            return keyspace.equals_bounds(request.equals)
-        case "prefix":
-            limits.check_index_value(request.prefix)
-            return keyspace.prefix_bounds(request.prefix)
-        case "range":
-            start = request.range.start if request.range.HasField("start") else None
-            end = request.range.end if request.range.HasField("end") else None
-            for bound in (start, end):
-                limits.check_index_value(bound or b"")
-            if start is not None and end is not None and start > end:
-                raise InvalidRequest(Reason.QUERY_INVALID, "the range ends before it starts")
-            return keyspace.range_bounds(start, end)
-    raise InvalidRequest(Reason.QUERY_INVALID, "the query has no value, prefix or range")
-
-
-def filters_of(request: kv_pb2.GetByIndexRequest, limits: Limits) -> list[Bounds]:
-    """The further conditions of a query, as in `QuerySpec.where`. Raises InvalidRequest."""
-    if len(request.where) > FILTERS_MAX:
-        message = f"a query has at most {FILTERS_MAX} further conditions, this one has {len(request.where)}"
-        raise InvalidRequest(Reason.QUERY_INVALID, message, {"limit": str(FILTERS_MAX)})
-    return [keyspace.entry_range(each.index, selected_pairs(each, limits)) for each in request.where]
 
 
 def groups_of(topology: Topology) -> Sequence[int]:

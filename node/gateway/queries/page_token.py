@@ -8,20 +8,21 @@ The checksums detect damage and mistakes, not forgery. That is sufficient: a for
 starts within the bounds of the query.
 """
 
+from collections.abc import Sequence
 from itertools import chain
 from struct import pack
 
 from xxhash import xxh3_64_digest
 
 from ....api.errors import InvalidRequest, Reason
-from ...storage.keyspace import Bounds, split_pair
+from ...storage.keyspace import split_pair
 
 FORMAT = 1
 HEADER_BYTES = 9
 CHECKSUM_BYTES = 8
 
 
-def query_checksum(index: str, match_kind: str, *bounds: Bounds, descending: bool) -> bytes:
+def query_checksum(index: str, match_kind: str, *bounds: Sequence[bytes], descending: bool) -> bytes:
     """8 bytes that identify a query, so that a token is not used for another one: xxh3_64 of the length-prefixed parts.
 
     `match_kind` is the name of the field that is set: equals, prefix or range. Scans have no index. `bounds` are
@@ -35,6 +36,11 @@ def encode(position: bytes, checksum: bytes) -> bytes:
     """Return the token that follows a page which ends at `position`; `checksum` is that of the query."""
     token = bytes([FORMAT]) + checksum + position
     return token + xxh3_64_digest(token)
+
+
+def check_intact(token: bytes) -> None:
+    """Raises InvalidRequest if the token is damaged, whichever query it belongs to."""
+    decode_position(token, token[1:HEADER_BYTES])
 
 
 def decode_position(token: bytes, checksum: bytes) -> bytes:

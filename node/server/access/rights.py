@@ -89,7 +89,7 @@ def check_query(permissions: Permissions, request: kv_pb2.GetByIndexRequest) -> 
     """A count has no keys to filter by, so it needs the right to read all of them."""
     for name in (request.index, *(each.index for each in request.where)):
         require(permissions, Right.QUERY, name.encode())
-    if request.count_only:
+    if request.count_only or request.count_by_value:
         needs_for_range(Right.READ)(permissions, kv_pb2.ScanRequest(prefix=b""))
 
 

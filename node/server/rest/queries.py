@@ -7,10 +7,12 @@ from typing import Annotated, Any, Final, TypeAlias
 from msgspec import UNSET, Meta, UnsetType, field
 
 from ....api.errors import TRANSIENT_ERRORS, InvalidRequest, Reason, error_for
+from ....api.index_definitions import FIELDS_MAX
 from ....api.index_values import IndexValue, encode_index_range, encode_index_value
 from ....api.json_forms import index_value_json, json_bytes, parse_bytes, parse_token, token_text
 from ....api.proto.ringhold.v1 import kv_pb2
-from ...statemachine.queries import FILTERS_MAX
+from ....api.selections import require_select
+from ...statemachine.queries import FILTERS_MAX, RANGES_MAX
 from . import models
 from .call import RestCall, Route
 from .parameters import Parameters, Stale, ValueType
@@ -161,10 +163,16 @@ async def delete_range(call: RestCall, given: DeleteRangeParameters) -> CountJso
 # By an index
 
 
+Choices: TypeAlias = Annotated[list[models.WrittenIndexValue | None], Meta(max_length=RANGES_MAX)]
+Leading: TypeAlias = Annotated[list[models.WrittenIndexValue | Choices | None], Meta(max_length=FIELDS_MAX)]
+"""For each leading field a value, null, or an array of alternatives."""
+
+
 class FilterJson(models.RequestModel, kw_only=True):
     """A record must have one of the selected values in `index`: `eq`, those with `prefix`, or `from` up to `to`."""
 
     index: str
+    leading: Leading = field(default_factory=list)
     eq: models.WrittenIndexValue | None = None
     prefix: models.Bytes | None = None
     start: models.WrittenIndexValue | None = field(default=None, name="from")
@@ -179,6 +187,16 @@ class MatchParameters(CountParameters, kw_only=True):
     eq: Annotated[str, Meta(description="Select this index value.")] | None = None
     type: ValueType | None = None
     where: Annotated[str, Meta(description="Conditions on other indexes, as a JSON array.")] | None = None
+    leading: (
+        Annotated[
+            str,
+            Meta(description="JSON: for each field before the selected one a value, or an array of them."),
+        ]
+        | None
+    ) = None
+    hash_tag: (
+        Annotated[str, Meta(min_length=1, description="Select only keys with this hash tag, in one partition.")] | None
+    ) = None
 
 
 def value_selection(
@@ -193,10 +211,29 @@ def value_selection(
     return only_one(choices, Reason.QUERY_INVALID, "eq, prefix and from/to") or {"range": kv_pb2.Range()}
 
 
+def with_leading(leading: Leading, match: Fields) -> Fields:
+    """The match of the next field, after the values of leading ones."""
+    if not leading:
+        return match
+    query = kv_pb2.GetByIndexRequest(**match)
+    require_select(query)
+    fields = []
+    for each in leading:
+        encoded = [
+            None if one is None else encode_index_value(json_value(one))
+            for one in (each if isinstance(each, list) else [each])
+        ]
+        fields.append(kv_pb2.FieldSelection(any_of={"values": [{"value": value} for value in encoded]}))
+    selects_all = match == {"range": kv_pb2.Range()}
+    return {"select": kv_pb2.Selection(fields=fields if selects_all else [*fields, *query.select.fields])}
+
+
 def filter_of(where: FilterJson) -> kv_pb2.IndexFilter:
     equals, start, end = (None if each is None else json_value(each) for each in (where.eq, where.start, where.end))
     prefix = None if where.prefix is None else parse_bytes(where.prefix)
-    return kv_pb2.IndexFilter(index=where.index, **value_selection(equals, prefix, start, end))
+    return kv_pb2.IndexFilter(
+        index=where.index, infer_types=True, **with_leading(where.leading, value_selection(equals, prefix, start, end))
+    )
 
 
 def query_of(given: MatchParameters) -> kv_pb2.GetByIndexRequest:
@@ -208,13 +245,51 @@ def query_of(given: MatchParameters) -> kv_pb2.GetByIndexRequest:
         None if text is None else parameter_value(text, given.type) for text in (given.eq, given.start, given.end)
     )
     prefix = None if given.prefix is None else raw_bytes(given.prefix)
-    return kv_pb2.GetByIndexRequest(
+    leading = [] if given.leading is None else decode_json(raw_bytes(given.leading), Leading, "leading")
+    request = kv_pb2.GetByIndexRequest(
+        infer_types=True,
         index=index_name(given.name),
         where=map(filter_of, filters),
         consistency=consistency_of(stale=given.stale),
         page_token=parse_token(given.page_token, Reason.BAD_PAGE_TOKEN),
-        **value_selection(equals, prefix, start, end),
+        **with_leading(leading, value_selection(equals, prefix, start, end)),
     )
+    if given.hash_tag is not None:
+        request.hash_tag = raw_bytes(given.hash_tag)
+        require_select(request)
+    return request
+
+
+class ValueCountJson(models.AnswerModel, kw_only=True):
+    """The number of matches with a value."""
+
+    value: models.Written | None
+    count: int
+
+
+class ValueCountsJson(PageModel, kw_only=True):
+    """Counts by value. Unless `next_page_token` is null, continue with it and add the numbers."""
+
+    counts: list[ValueCountJson]
+
+
+async def count_by_value(call: RestCall, given: MatchParameters) -> ValueCountsJson:
+    """Count the matches in an index by the values of the next field."""
+    request = query_of(given)
+    request.count_by_value = True
+    require_select(request)
+    sums: dict[tuple[bool, bytes], int] = {}
+    async for page in pages(call, request):
+        for each in page.value_counts:
+            found = each.HasField("value"), each.value
+            sums[found] = sums.get(found, 0) + each.count
+        if len(sums) >= call.limits.page_items_max:
+            break
+    counts = [
+        ValueCountJson(value=index_value_json(value) if is_set else None, count=count)
+        for (is_set, value), count in sorted(sums.items())
+    ]
+    return ValueCountsJson(counts=counts, **page_fields(page))
 
 
 async def count_matches(call: RestCall, given: MatchParameters) -> CountJson:
@@ -297,5 +372,6 @@ ROUTES: Final = (
     Route("DELETE", "/v1/range", "DeleteRange", delete_range),
     Route("GET", "/v1/index/{name}", "GetByIndex", find),
     Route("GET", "/v1/count/{name}", "GetByIndex", count_matches),
+    Route("GET", "/v1/values/{name}", "GetByIndex", count_by_value),
     Route("GET", "/v1/indexes", "ListIndexes", list_indexes),
 )

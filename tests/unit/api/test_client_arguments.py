@@ -44,6 +44,7 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
     "scan": {},
     "count": {},
     "count_matches": {"name": "i"},
+    "count_by_value": {"name": "i"},
     "indexes": {},
     "delete_range": {},
     "watch": {},

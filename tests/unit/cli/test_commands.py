@@ -202,10 +202,10 @@ def test_typed_arguments_are_checked(arguments: list[str], problem: str, ringhol
 
 
 def test_find_takes_one_kind_of_query(ringhold: RunCommand) -> None:
-    """A value, a prefix and a range can't be combined."""
-    for query in (["a", "--prefix", "b"], ["--prefix", "a", "--from", "b"], ["a", "--to", "b"]):
+    """A prefix and a range can't be combined, also after the value of a leading field."""
+    for query in (["--prefix", "a", "--from", "b"], ["a", "--prefix", "b", "--to", "b"]):
         assert ringhold("find", "name", *query) == CommandResult(
-            2, b"", "ringhold: give either a VALUE, or --prefix, or --from and --to\n"
+            2, b"", "ringhold: give either --prefix, or --from and --to\n"
         )
 
 
@@ -363,14 +363,14 @@ def test_usage(ringhold: RunCommand) -> None:
         (["scan", "a"], "unexpected extra argument"),
         (["scan", "--prefix", "a", "--from", "b"], "give either --prefix, or --from and --to"),
         (["count", "a"], "--prefix selects keys"),
-        (["count", "--index", "i", "a", "--to", "b"], "give either a VALUE"),
+        (["count", "--index", "i", "--prefix", "a", "--to", "b"], "give either --prefix"),
         (["delete"], "give either a KEY"),
         (["delete", "k", "--prefix", "a"], "give either a KEY"),
         (["delete", "k", "--dry-run"], "--dry-run needs"),
         (["delete", "--prefix", "a", "--if-version", "1", "--yes"], "need a KEY"),
         (["find", "i", "x", "--where", "j"], "--where: 'j' is not of the form"),
         (["find", "i", "x", "--where", "j>1"], "a range of `>=` and `<`"),
-        (["find", "i", "x", "--where", "j=1", "--where", "j=2"], "can have one `=`"),
+        (["find", "i", "x", "--where", "j=1", "--where", "j<2"], "can have `=`"),
         (["find", "i", "x", "--typed-where", "j^=number:1"], "with a text"),
         (["watch", "k", "--prefix", "a"], "give either a KEY"),
         (["watch", "--type", "number"], "--type needs --index"),

@@ -58,15 +58,16 @@ async def test_all_conditions_must_hold(where: Where, selects: Callable[[int], b
 
 @virtual_time
 async def test_the_work_for_a_page_is_limited() -> None:
-    """A count takes more pages instead. A token is not valid with other conditions."""
+    """Queries and counts take more pages instead. A token is not valid with other conditions."""
     async with small_cluster(limits=Limits(page_examined_max=30)) as cluster:
         await fill(cluster)
         method, request = (
             cluster.nodes["a"].gateway.get_by_index,
             query_request("n", None, None, None, None, {"text": "299"}),
         )
-        with pytest.raises(InvalidRequest, match="has examined 30 entries of index 'n'"):
-            await method(request, cluster.deadline)
+        pages = await all_pages(cluster, method, request)
+        assert len(pages) > 1
+        assert [match.key for page in pages for match in page.matches] == [b"299"]
         request.count_only = True
         pages = await all_pages(cluster, method, request)
         assert sum(page.count for page in pages) == 1

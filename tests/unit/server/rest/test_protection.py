@@ -53,7 +53,9 @@ async def test_each_route_needs_a_token_and_a_right() -> None:
             assert (stranger.status, stranger.headers["WWW-Authenticate"]) == (401, "Bearer"), line
             assert (known.json["results"][0]["error"]["status"] if route.rpc == "Batch" else known.status) == 403, line
             method = f"ringhold.v1.KV/{route.rpc}"
-            assert node.calls.counters.finished[method, "UNAUTHENTICATED"] <= 2
+            assert node.calls.counters.finished[method, "UNAUTHENTICATED"] <= sum(
+                each.rpc == route.rpc for each in ROUTES
+            )
             assert any(event == "request_refused" and figures["method"] == method for event, figures in node.audit)
         assert node.calls.counters.finished["ringhold.v1.KV/Set", "PERMISSION_DENIED"] == 1
         refused = await node.ask("GET /v1/kv/k?access_token=root", None, ROOT)

@@ -350,7 +350,14 @@ class ProposeReply(_message.Message):
     def __init__(self, outcomes: _Optional[_Iterable[bytes]] = ..., terms: _Optional[_Iterable[int]] = ..., log_times_ms: _Optional[_Iterable[int]] = ..., failures: _Optional[_Mapping[int, Failure]] = ...) -> None: ...
 
 class QueryRequest(_message.Message):
-    __slots__ = ("groups", "index", "start", "end", "descending", "limit", "with_records", "bytes_max", "stale", "count_only", "where", "examined_max", "all_indexes", "key_prefixes")
+    __slots__ = ("groups", "index", "start", "end", "descending", "limit", "with_records", "bytes_max", "stale", "count_only", "where", "examined_max", "all_indexes", "key_prefixes", "ranges", "hash_tag", "declared", "counted_fields")
+    class DeclaredEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     GROUPS_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
@@ -365,6 +372,10 @@ class QueryRequest(_message.Message):
     EXAMINED_MAX_FIELD_NUMBER: _ClassVar[int]
     ALL_INDEXES_FIELD_NUMBER: _ClassVar[int]
     KEY_PREFIXES_FIELD_NUMBER: _ClassVar[int]
+    RANGES_FIELD_NUMBER: _ClassVar[int]
+    HASH_TAG_FIELD_NUMBER: _ClassVar[int]
+    DECLARED_FIELD_NUMBER: _ClassVar[int]
+    COUNTED_FIELDS_FIELD_NUMBER: _ClassVar[int]
     groups: _containers.RepeatedScalarFieldContainer[int]
     index: str
     start: bytes
@@ -379,15 +390,21 @@ class QueryRequest(_message.Message):
     examined_max: int
     all_indexes: bool
     key_prefixes: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, groups: _Optional[_Iterable[int]] = ..., index: _Optional[str] = ..., start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., descending: bool = ..., limit: _Optional[int] = ..., with_records: bool = ..., bytes_max: _Optional[int] = ..., stale: bool = ..., count_only: bool = ..., where: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., examined_max: _Optional[int] = ..., all_indexes: bool = ..., key_prefixes: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    ranges: _containers.RepeatedCompositeFieldContainer[EntryRange]
+    hash_tag: bytes
+    declared: _containers.ScalarMap[str, int]
+    counted_fields: int
+    def __init__(self, groups: _Optional[_Iterable[int]] = ..., index: _Optional[str] = ..., start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., descending: bool = ..., limit: _Optional[int] = ..., with_records: bool = ..., bytes_max: _Optional[int] = ..., stale: bool = ..., count_only: bool = ..., where: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., examined_max: _Optional[int] = ..., all_indexes: bool = ..., key_prefixes: _Optional[_Iterable[bytes]] = ..., ranges: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., hash_tag: _Optional[bytes] = ..., declared: _Optional[_Mapping[str, int]] = ..., counted_fields: _Optional[int] = ...) -> None: ...
 
 class EntryRange(_message.Message):
-    __slots__ = ("start", "end")
+    __slots__ = ("start", "end", "alternatives")
     START_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
+    ALTERNATIVES_FIELD_NUMBER: _ClassVar[int]
     start: bytes
     end: bytes
-    def __init__(self, start: _Optional[bytes] = ..., end: _Optional[bytes] = ...) -> None: ...
+    alternatives: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., alternatives: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class IndexCount(_message.Message):
     __slots__ = ("name", "entries", "bytes")
@@ -400,19 +417,23 @@ class IndexCount(_message.Message):
     def __init__(self, name: _Optional[str] = ..., entries: _Optional[int] = ..., bytes: _Optional[int] = ...) -> None: ...
 
 class GroupCount(_message.Message):
-    __slots__ = ("group", "pairs", "last", "indexes")
+    __slots__ = ("group", "pairs", "last", "indexes", "values", "value_counts")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     PAIRS_FIELD_NUMBER: _ClassVar[int]
     LAST_FIELD_NUMBER: _ClassVar[int]
     INDEXES_FIELD_NUMBER: _ClassVar[int]
+    VALUES_FIELD_NUMBER: _ClassVar[int]
+    VALUE_COUNTS_FIELD_NUMBER: _ClassVar[int]
     group: int
     pairs: int
     last: bytes
     indexes: _containers.RepeatedCompositeFieldContainer[IndexCount]
-    def __init__(self, group: _Optional[int] = ..., pairs: _Optional[int] = ..., last: _Optional[bytes] = ..., indexes: _Optional[_Iterable[_Union[IndexCount, _Mapping]]] = ...) -> None: ...
+    values: _containers.RepeatedScalarFieldContainer[bytes]
+    value_counts: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, group: _Optional[int] = ..., pairs: _Optional[int] = ..., last: _Optional[bytes] = ..., indexes: _Optional[_Iterable[_Union[IndexCount, _Mapping]]] = ..., values: _Optional[_Iterable[bytes]] = ..., value_counts: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class QueryReply(_message.Message):
-    __slots__ = ("pairs", "rows", "has_more", "refused_groups", "leader_hints", "behind_ms", "lost_groups", "counts", "examined", "read_until")
+    __slots__ = ("pairs", "rows", "has_more", "refused_groups", "leader_hints", "behind_ms", "lost_groups", "counts", "examined", "read_until", "catalog")
     PAIRS_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
     HAS_MORE_FIELD_NUMBER: _ClassVar[int]
@@ -423,6 +444,7 @@ class QueryReply(_message.Message):
     COUNTS_FIELD_NUMBER: _ClassVar[int]
     EXAMINED_FIELD_NUMBER: _ClassVar[int]
     READ_UNTIL_FIELD_NUMBER: _ClassVar[int]
+    CATALOG_FIELD_NUMBER: _ClassVar[int]
     pairs: _containers.RepeatedScalarFieldContainer[bytes]
     rows: _containers.RepeatedScalarFieldContainer[bytes]
     has_more: bool
@@ -433,7 +455,8 @@ class QueryReply(_message.Message):
     counts: _containers.RepeatedCompositeFieldContainer[GroupCount]
     examined: int
     read_until: bytes
-    def __init__(self, pairs: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Iterable[bytes]] = ..., has_more: bool = ..., refused_groups: _Optional[_Iterable[int]] = ..., leader_hints: _Optional[_Iterable[str]] = ..., behind_ms: _Optional[int] = ..., lost_groups: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[_Union[GroupCount, _Mapping]]] = ..., examined: _Optional[int] = ..., read_until: _Optional[bytes] = ...) -> None: ...
+    catalog: bytes
+    def __init__(self, pairs: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Iterable[bytes]] = ..., has_more: bool = ..., refused_groups: _Optional[_Iterable[int]] = ..., leader_hints: _Optional[_Iterable[str]] = ..., behind_ms: _Optional[int] = ..., lost_groups: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[_Union[GroupCount, _Mapping]]] = ..., examined: _Optional[int] = ..., read_until: _Optional[bytes] = ..., catalog: _Optional[bytes] = ...) -> None: ...
 
 class HistoryRequest(_message.Message):
     __slots__ = ("groups", "after", "wait")

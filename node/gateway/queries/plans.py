@@ -1,0 +1,144 @@
+"""Plans an index query by the definitions that this gateway has last seen, and again if a partition knows better.
+
+Each partition checks what was assumed, so a page never mixes partitions that disagree, and the cache needs no expiry.
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+from itertools import chain
+from typing import NamedTuple
+
+from ....api.errors import InvalidRequest, Reason, RingholdError, error_for, format_key
+from ....api.index_definitions import IndexDefinition
+from ....api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
+from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.hashing import partition_of
+from ....ring.topology import Topology, group_of_partition
+from ...statemachine.assumed_indexes import CatalogDiffers, declared_in
+from ...statemachine.catalog import READY, definition_of
+from ...statemachine.levels import not_enabled
+from ...statemachine.queries import Edges, QuerySpec
+from ...storage.keyspace import Bounds, entry_range
+from .coverage import Coverage
+from .page_token import check_intact
+from .selections import check_combinations, check_lengths, invalid, selected_ranges
+
+SELECTION_LEVEL = 2
+PLANS_MAX = 3
+"""Then partitions disagree, because an index is being created or dropped."""
+
+NOTHING = Bounds(b"\x00", b"\x00")
+
+
+class Plan(NamedTuple):
+    """The selection of a request as a query, the groups to ask, and the definition of its index if it is declared."""
+
+    spec: QuerySpec
+    groups: Sequence[int]
+    definition: IndexDefinition | None
+
+    def identity(self) -> list[Edges]:
+        """What the page tokens of the query are bound to."""
+        spec = self.spec
+        ids = [(name.encode(), b"%d" % number) for name, number in spec.declared.items()]
+        return [spec.bounds, *spec.where, *spec.ranges, *ids, *([(spec.hash_tag,)] if spec.hash_tag else [])]
+
+
+class Planner:
+    """Has the definitions that one gateway knows."""
+
+    def __init__(self, coverage: Coverage) -> None:
+        self._coverage = coverage
+        self._known: dict[str, tuple[int, IndexDefinition]] = {}
+
+    async def run(
+        self,
+        request: kv_pb2.GetByIndexRequest,
+        topology: Topology,
+        deadline: float,
+        answer: Callable[[Plan], Awaitable[kv_pb2.GetByIndexResponse]],
+    ) -> kv_pb2.GetByIndexResponse:
+        """Return the answer to a plan that all partitions agree with. Raises INDEX_NOT_READY, and as `answer`."""
+        self._check(request, topology)
+        names = [request.index, *(each.index for each in request.where)]
+        for _ in range(PLANS_MAX):
+            known = self._known
+            declared = {name: known[name][0] for name in names if name in known}
+            try:
+                try:
+                    return await answer(self._plan(request, topology, declared))
+                except InvalidRequest as error:
+                    is_by_definition = error.reason in (Reason.QUERY_INVALID, Reason.BAD_PAGE_TOKEN)
+                    if is_by_definition and topology.feature_level >= SELECTION_LEVEL:
+                        # The request may be valid by definitions that this gateway does not know yet.
+                        where = [entry_range(name, NOTHING) for name in names[1:]]
+                        probe = QuerySpec(request.index, NOTHING, False, 1, 1, False, where=where, declared=declared)
+                        await self._coverage.gather(asked_groups(request, topology)[:1], probe, request, deadline)
+                    raise
+            except CatalogDiffers as differs:
+                indexes = declared_in(differs.catalog)
+                self._known = {name: (each.entry.id, definition_of(each.entry)) for name, each in indexes.items()}
+                for name in names:
+                    if name in indexes and indexes[name].state != READY:
+                        raise not_ready(indexes[name]) from None
+        raise error_for(Reason.INDEX_NOT_READY, "an index of the query is being created or dropped")
+
+    def _check(self, request: kv_pb2.GetByIndexRequest, topology: Topology) -> None:
+        limits = self._coverage.limits
+        check_lengths(request, limits)
+        limits.check_index_name(request.index)
+        if not request.WhichOneof("match"):
+            raise invalid("the query has no value, prefix or range")
+        if topology.feature_level < SELECTION_LEVEL and any(
+            each.HasField("select") for each in (request, *request.where)
+        ):
+            raise not_enabled(SELECTION_LEVEL, topology.feature_level)
+        if (request.hash_tag or request.count_by_value) and not request.HasField("select"):
+            raise invalid("hash_tag and count_by_value need `select`")
+        start, end = request.range.start, request.range.end
+        if request.range.HasField("end") and start > end and not start.lstrip(b"+-")[:1].isdigit():
+            raise invalid("the range ends before it starts")  # no conversion changes the order of such bounds
+        if request.page_token:
+            check_intact(request.page_token)
+        if b"}" in request.hash_tag or len(request.hash_tag) > limits.key_bytes_max:
+            raise invalid("a hash tag is the part of a key between its braces, without them")
+
+    def _plan(self, request: kv_pb2.GetByIndexRequest, topology: Topology, declared: dict[str, int]) -> Plan:
+        limits = self._coverage.limits
+        definitions = {name: self._known[name][1] for name in declared}
+        ranges = selected_ranges(request, definitions.get(request.index), limits) or [NOTHING]
+        where: list[Edges] = []
+        for each in request.where:
+            allowed = selected_ranges(each, definitions.get(each.index), limits) or [NOTHING]
+            where.append(tuple(chain.from_iterable(entry_range(each.index, bounds) for bounds in allowed)))
+        check_combinations(len(ranges) + sum(len(edges) // 2 - 1 for edges in where))
+        spec = QuerySpec(
+            index=request.index,
+            bounds=Bounds(ranges[0].start, ranges[-1].end),
+            descending=False,
+            limit=limits.page_examined_max if where else limits.page_counted_max,
+            bytes_max=limits.page_bytes_max,
+            with_records=False,
+            where=where,
+            ranges=ranges if len(ranges) > 1 else (),
+            hash_tag=request.hash_tag,
+            declared=declared,
+        )
+        return Plan(spec, asked_groups(request, topology), definitions.get(request.index))
+
+
+def asked_groups(request: kv_pb2.GetByIndexRequest, topology: Topology) -> Sequence[int]:
+    if request.hash_tag:
+        return [group_of_partition(partition_of(b"{%b}" % request.hash_tag, topology.partitions))]
+    return range(group_of_partition(0), group_of_partition(topology.partitions))
+
+
+def not_ready(index: LocalIndex) -> RingholdError:
+    """The progress is that of one partition. All of them have about as many records, and work at the same pace."""
+    state = LocalIndex.State.Name(index.state).removeprefix("STATE_")
+    percent = min(100, 100 * index.records_done // max(1, index.records_total))
+    message = (
+        f"index {format_key(index.entry.name.encode())} is {state} (about {percent}% done); see `ringhold index list`"
+    )
+    return error_for(
+        Reason.INDEX_NOT_READY, message, {"index": index.entry.name, "state": state, "percent": str(percent)}
+    )

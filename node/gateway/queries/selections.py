@@ -1,0 +1,180 @@
+"""Turns what a query selects into ranges of pairs, by the definition of its index. Functions raise InvalidRequest."""
+
+import re
+from collections.abc import Sequence
+from itertools import product
+from math import prod
+from typing import TypeAlias
+
+from ....api.errors import InvalidRequest, Reason, format_key
+from ....api.index_definitions import FIELDS_MAX, IndexDefinition, IndexField, convert_text
+from ....api.index_values import (
+    COMPOUND,
+    TYPED_START,
+    IndexValueType,
+    encode_index_value,
+    join_fields,
+    split_fields,
+)
+from ....api.json_forms import TypeName, parse_index_value
+from ....api.keys import prefix_end
+from ....api.limits import Limits
+from ....api.proto.ringhold.v1 import kv_pb2
+from ...statemachine.queries import FILTERS_MAX, RANGES_MAX
+from ...storage import keyspace
+from ...storage.keyspace import Bounds
+
+Selecting: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter
+ValueRange: TypeAlias = tuple[bytes | None, bytes | None]
+
+JSON_NUMBER = re.compile(rb"-?(0|[1-9][0-9]{0,99})(\.[0-9]{1,100})?([eE][+-]?[0-9]{1,3})?")
+BOOLS = {b"false": encode_index_value(False), b"true": encode_index_value(True)}
+
+
+def check_lengths(request: kv_pb2.GetByIndexRequest, _limits: Limits) -> None:
+    """Refuses a list that is too long, without looping over it."""
+    if len(request.where) > FILTERS_MAX:
+        message = f"a query has at most {FILTERS_MAX} further conditions, this one has {len(request.where)}"
+        raise InvalidRequest(Reason.QUERY_INVALID, message, {"limit": str(FILTERS_MAX)})
+    for fields in (request.select.fields, *(each.select.fields for each in request.where)):
+        if len(fields) > FIELDS_MAX:
+            raise invalid(f"an index has at most {FIELDS_MAX} fields, the query has {len(fields)}")
+        for field in fields:
+            check_combinations(len(field.any_of.values))
+
+
+def check_combinations(count: int) -> None:
+    if count > RANGES_MAX:
+        message = f"a query has at most {RANGES_MAX} combinations of values, this one has {count}"
+        raise InvalidRequest(Reason.QUERY_INVALID, message, {"limit": str(RANGES_MAX)})
+
+
+def fields_of(request: Selecting, definition: IndexDefinition | None) -> Sequence[kv_pb2.FieldSelection]:
+    """What any kind of match selects in each field."""
+    match request.WhichOneof("match"):
+        case "select":
+            return request.select.fields
+        case "prefix":
+            return [kv_pb2.FieldSelection(prefix=request.prefix)]
+        case "range":
+            return [kv_pb2.FieldSelection(range=request.range)]
+        case "equals":
+            values: Sequence[bytes | None] = [request.equals]
+            if definition is not None and request.equals.startswith(COMPOUND):
+                try:
+                    values = split_fields(request.equals)
+                except ValueError:
+                    raise invalid("the value begins like a compound value, but is none") from None
+            return [kv_pb2.FieldSelection(any_of={"values": [{"value": each}]}) for each in values[: FIELDS_MAX + 1]]
+    raise invalid("the query has no value, prefix or range")
+
+
+def selected_ranges(request: Selecting, definition: IndexDefinition | None, limits: Limits) -> list[Bounds]:
+    """The selected pairs, in ascending order. `definition` is None for an index with explicit entries."""
+    limits.check_index_name(request.index)
+    if definition is None and request.HasField("equals"):  # the most frequent query, without the detour
+        limits.check_index_value(request.equals)
+        return [keyspace.equals_bounds(request.equals)]
+    given = fields_of(request, definition)
+    fields: Sequence[IndexField | None] = definition.fields if definition else (None,)
+    if len(given) > len(fields):
+        has = f"the fields {', '.join(map(str, fields))}" if definition else "one field, because it is not declared"
+        raise invalid(f"the query has {len(given)} fields, and index {format_key(request.index.encode())} has {has}")
+    choices: list[list[bytes | None]] = []
+    ranges: list[ValueRange] = [(None, None)]
+    for place, (selection, field) in enumerate(zip(given, fields, strict=False)):
+        if selection.HasField("any_of"):
+            values = [each.value if each.HasField("value") else None for each in selection.any_of.values]
+            if None in values and not place:
+                raise invalid("the first field of an index is never null: such records have no entry")
+            choices.append(
+                [*{each for value in values for each in _meanings(value, field, request.infer_types, limits)}]
+            )
+        elif place == len(given) - 1 and selection.WhichOneof("kind"):
+            ranges = _value_ranges(selection, field, request.infer_types, limits)
+        else:
+            raise invalid("each field needs a selection, and only the last one can have a prefix or a range")
+    check_combinations(prod(map(len, choices)) * len(ranges))
+    if len(fields) > 1:
+        return sorted(_compound_bounds(leading, *each) for leading in product(*choices) for each in ranges)
+    if choices:
+        return sorted(keyspace.equals_bounds(value or b"") for value in choices[0])
+    if given and given[0].HasField("prefix"):
+        return [keyspace.prefix_bounds(given[0].prefix)]
+    return [keyspace.range_bounds(*each) for each in ranges]
+
+
+def _compound_bounds(leading: Sequence[bytes | None], start: bytes | None, end: bytes | None) -> Bounds:
+    if start is None and end is None:
+        return keyspace.prefix_bounds(join_fields(leading))
+    low = join_fields([*leading, start or b""])  # null sorts before it, and is in no range
+    high = prefix_end(join_fields(leading)) if end is None else join_fields([*leading, end])
+    return keyspace.range_bounds(low, high)
+
+
+def _meanings(value: bytes | None, field: IndexField | None, infers: bool, limits: Limits) -> list[bytes | None]:
+    """The stored values that a given one stands for."""
+    limits.check_index_value(value or b"")
+    if value is None or field is None:
+        return [value]
+    if field.conversion:
+        return [_converted(value, field)]
+    spelled = (BOOLS.get(value) or _number(value)) if infers else None
+    return [value, spelled] if spelled else [value]
+
+
+def _value_ranges(
+    selection: kv_pb2.FieldSelection, field: IndexField | None, infers: bool, limits: Limits
+) -> list[ValueRange]:
+    if selection.HasField("prefix"):
+        limits.check_index_value(selection.prefix)
+        if field and field.conversion and selection.prefix:
+            raise invalid(f"the field {field} has no texts, so it has no prefix: give a range")
+        return [(selection.prefix, prefix_end(selection.prefix) or None)]
+    start = selection.range.start if selection.range.HasField("start") else None
+    end = selection.range.end if selection.range.HasField("end") else None
+    for bound in (start, end):
+        limits.check_index_value(bound or b"")
+    ranges = [(start, end)]
+    if field and (start is not None or end is not None):
+        # Clients end an open range of text at TYPED_START, and include the end of a range by adding a zero.
+        last = None if end == TYPED_START else end
+        zero = b"\x00" if last and last < TYPED_START and last.endswith(b"\x00") else b""
+        last = last and last.removesuffix(zero)
+        if field.conversion:
+            ranges = [
+                (
+                    None if start is None else _converted(start, field),
+                    None if last is None else _converted(last, field, is_end=True) + zero,
+                )
+            ]
+        elif infers and all(_number(each) for each in (start, last) if each is not None):
+            number = bytes([IndexValueType.NUMBER])
+            high = prefix_end(number) if last is None else _number(last) + zero
+            ranges = [(start, end or TYPED_START), (number if start is None else _number(start), high)]
+    if not (ranges := [(low, high) for low, high in ranges if low is None or high is None or low <= high]):
+        raise invalid("the range ends before it starts")
+    return ranges
+
+
+def _converted(value: bytes, field: IndexField, *, is_end: bool = False) -> bytes:
+    """A value for a field with a conversion. An open range of a type ends with the next tag."""
+    assert field.conversion, "only such a field has a type"
+    tag = IndexValueType[field.conversion.name]
+    if value >= TYPED_START:
+        if value[0] != tag and not (is_end and value == bytes([tag + 1])):
+            raise invalid(f"the field {field} takes a {field.conversion}, and the query has a value of another type")
+        return value
+    try:
+        return encode_index_value(convert_text(value.decode(errors="replace"), field.conversion))
+    except InvalidRequest as error:
+        raise invalid(f"field {field}: {error.message}") from error
+
+
+def _number(text: bytes) -> bytes:
+    """The number that a text spells, encoded; empty if it is none."""
+    return encode_index_value(parse_index_value(TypeName.NUMBER, text.decode())) if JSON_NUMBER.fullmatch(text) else b""
+
+
+def invalid(message: str) -> InvalidRequest:
+    return InvalidRequest(Reason.QUERY_INVALID, message)

@@ -1,0 +1,135 @@
+"""Random queries of declared indexes give what SQLite gives. RINGHOLD_QUERY_SEEDS sets the number of seeds."""
+
+import json
+import os
+import sqlite3
+from collections import Counter
+from contextlib import closing
+from random import Random
+
+import pytest
+from support.virtual_time import pass_time, virtual_time
+from unit.datadir.test_disk_space import cluster, put
+
+from ringhold import AnyOf, Between, InvalidRequest, RingholdError, decode_index_value
+from ringhold.api.client._core.wire import query_request
+from ringhold.api.index_values import UntypedText
+from ringhold.api.proto.ringhold.v1 import indexes_pb2
+from ringhold.api.selections import require_select
+from ringhold.node.indexes import builder
+
+VALUES = {"a": ["x", "xy", "y", ""], "b": [-1, 0, 2, 10], "c.d": [1, 2, 3], "e:number": ["1", "5", "20"]}
+
+
+def column(field):
+    extracted = f"json_extract(value, '$.{field.partition(':')[0]}')"
+    return f"cast({extracted} as integer)" if ":" in field else extracted
+
+
+def random_selection(rng, fields):
+    """A selection, and its condition in SQL."""
+    selected, terms = [], [f"{column(fields[0])} is not null"]
+    for place, field in enumerate(fields[: rng.randint(1, len(fields))]):
+        literal = (lambda value: value) if ":" in field else repr
+        low, high = (VALUES[field][at] for at in sorted(rng.sample(range(len(VALUES[field])), 2)))
+        if field == "a":
+            low, high = sorted((low, high))
+        kind = rng.randrange(5)
+        if kind < 2:
+            selected.append(Between(low, high, include_end=True) if kind else Between(low))
+            terms.append(
+                f"{column(field)} between {literal(low)} and {literal(high)}"
+                if kind
+                else f"{column(field)} >= {literal(low)}"
+            )
+            break
+        values = [high, low] if kind == 2 else [None] if kind == 3 and place else [low]
+        selected.append(AnyOf(*values) if kind == 2 else values[0])
+        terms.append(
+            "("
+            + " or ".join(f"{column(field)} is {'null' if each is None else literal(each)}" for each in values)
+            + ")"
+        )
+    return tuple(selected), " and ".join(terms)
+
+
+async def all_pages(node, request):
+    pages = [await node.gateway.get_by_index(request, node._clock.now() + 30)]
+    while pages[-1].next_page_token:
+        request.page_token = pages[-1].next_page_token
+        pages.append(await node.gateway.get_by_index(request, node._clock.now() + 30))
+    request.page_token = b""
+    return pages
+
+
+async def create(node, name, fields):
+    request = indexes_pb2.CreateIndexRequest(definition=indexes_pb2.IndexDefinition(name=name, fields=fields))
+    return (await node.indexes.create(request, node._clock.now() + 30)).index.state
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("RINGHOLD_QUERY_SEEDS", "2"))))
+@virtual_time
+async def test_queries_agree_with_sqlite(seed):
+    """Matches have the same order, and counts are equal, through every gateway."""
+    rng = Random(seed)
+    indexes = {f"i{size}": rng.sample(list(VALUES), size) for size in (1, 2, 3)}
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.execute("create table records (key, value)")
+        async with cluster() as made:
+            for number in range(60):
+                a, b, d, e = (rng.choice([*values, None]) for values in VALUES.values())
+                key, value = f"{{{number % 2}}}{number}", json.dumps({"a": a, "b": b, "c": {"d": d}, "e": e})
+                database.execute("insert into records values (?, ?)", (key, value))
+                await put(made.node(0), key.encode(), value.encode())
+            for name, fields in indexes.items():
+                while await create(made.node(0), name, fields) == indexes_pb2.INDEX_STATE_BUILDING:
+                    await pass_time(0.2)
+            for _ in range(50):
+                node, (name, other) = made.node(rng.randrange(3)), rng.sample(list(indexes), 2)
+                (selected, sql), (wanted, further) = (random_selection(rng, indexes[each]) for each in (name, other))
+                where, tag = rng.choice([None, {other: wanted}]), rng.choice([None, None, "1"])
+                sql += (f" and {further}" if where else "") + (" and key like '{1}%'" if tag else "")
+                request = query_request(name, selected, None, None, None, where, tag)
+                request.limit, request.descending = rng.choice([2, 7]), rng.random() < 0.5
+                columns = ", ".join(map(column, indexes[name]))
+                rows = database.execute(
+                    f"select key, {columns} from records where {sql} order by {columns}, key"
+                ).fetchall()
+                found = [match.key.decode() for page in await all_pages(node, request) for match in page.matches]
+                assert found == [row[0] for row in rows][:: -1 if request.descending else 1], sql
+
+                request.count_by_value = True
+                require_select(request)
+                counted = min(len(indexes[name]), 1 + sum(not isinstance(each, Between) for each in selected))
+                is_tuple = any(isinstance(each, AnyOf) for each in selected[: counted - 1])
+                counts = Counter()
+                for page in await all_pages(node, request):
+                    for each in page.value_counts:
+                        counts[decode_index_value(each.value) if each.HasField("value") else None] += each.count
+                assert counts == Counter(row[1 : counted + 1] if is_tuple else row[counted] for row in rows), sql
+
+
+@virtual_time
+async def test_a_declared_index_answers_only_when_it_is_ready(monkeypatch):
+    """Then it knows the types of its fields."""
+    monkeypatch.setattr(builder, "STEP_RECORDS_MAX", 1)
+    async with cluster() as made:
+        node, fields = made.node(0), ["age", "born:date"]
+        for number in range(60):
+            await put(node, b"k%d" % number, b'{"age": %d, "born": "2000-01-01"}' % number)
+
+        async def keys(value, name="i", where=None):
+            pages = await all_pages(node, query_request(name, value, None, None, None, where))
+            return [match.key for page in pages for match in page.matches]
+
+        assert await create(node, "i", fields) == indexes_pb2.INDEX_STATE_BUILDING
+        with pytest.raises(RingholdError, match="is BUILDING"):
+            await keys("x", "explicit", {"i": 36})
+        while await create(node, "i", fields) == indexes_pb2.INDEX_STATE_BUILDING:
+            await pass_time(0.2)
+        assert await keys((UntypedText(b"36"), "2000-01-01")) == [b"k36"]
+        assert await keys(Between(UntypedText(b"9"), UntypedText(b"11"))) == [b"k9", b"k10"]
+        assert await keys("36") == []
+        for wrong, message in [((1, 2), "takes a date"), ((1, "soon"), "not a date"), ((1, None, 3), "has 3 fields")]:
+            with pytest.raises(InvalidRequest, match=message):
+                await keys(wrong)
