@@ -25,7 +25,7 @@ from ...proto.ringhold.v1.kv_pb2 import ListIndexesRequest, SetRequest, Transact
 from ...selections import require_select
 from .._core import wire
 from .._core.access import AuthenticatedUser, authenticated_user_of
-from .._core.calls import Call, Fail, Finish, SendRequest, Sleep, SleepEnded
+from .._core.calls import Call, Fail, Finish, SendRequest, SleepEnded
 from .._core.client_core import ClientCore
 from .._core.config import ClientConfig
 from .._core.conflicts import conflict_pauses
@@ -716,19 +716,19 @@ class AsyncBaseClient:
             return error
 
     async def _run(self, call: Call[Result]) -> Result:
-        effect = self._connections.start(call)
+        connections = self._connections
+        effect = connections.start(call)
         while True:
-            match effect:
-                case SendRequest():
-                    event = await self._connections.send(effect)
-                case Finish():
-                    return effect.result
-                case Fail():
-                    raise effect.error
-                case Sleep():
-                    await asyncio.sleep(effect.seconds)
-                    event = SleepEnded()
-            effect = self._connections.handle(call, event)
+            if isinstance(effect, SendRequest):  # `match` takes three times as long
+                event = await connections.send(effect)
+            elif isinstance(effect, Finish):
+                return effect.result
+            elif isinstance(effect, Fail):
+                raise effect.error
+            else:
+                await asyncio.sleep(effect.seconds)
+                event = SleepEnded()
+            effect = connections.handle(call, event)
 
 
 class AsyncTransaction:

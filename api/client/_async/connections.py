@@ -133,13 +133,16 @@ class AsyncConnections:
 
     def send(self, send: SendRequest) -> Awaitable[Event]:
         """Returns the response or the error, within `send.timeout_s`."""
-        return self._here().send(send) if self._tokens is None else self._send_with_token(send, self._tokens)
+        if self._tokens is not None:
+            return self._send_with_token(send, self._tokens)
+        here = self._by_loop.get(asyncio.get_running_loop()) or self._here()  # `start` has looked for a fork
+        return here.direct.send(send) or here.send_by_grpc(send)
 
     async def _send_with_token(self, send: SendRequest, tokens: TokenSupply) -> Event:
         outcome: SendRequest | Event = tokens.authorize(send)
         while isinstance(outcome, SendRequest):
-            sent_at = now_s()
-            outcome = tokens.after(outcome, await self._here().send(outcome), sent_at)
+            sent_at, here = now_s(), self._here()
+            outcome = tokens.after(outcome, await (here.direct.send(outcome) or here.send_by_grpc(outcome)), sent_at)
         return outcome
 
 
@@ -148,8 +151,8 @@ class LoopConnections:
 
     def __init__(self, *, config: ClientConfig, routing: Routing, tls: ClientTls | None) -> None:
         self._config = config
-        self._direct = DirectLinks(DirectPool(config=config, routing=routing, tls=tls), config)
-        finalize(self, self._direct.end_from_any_thread).atexit = False  # the loop would keep them open
+        self.direct = DirectLinks(DirectPool(config=config, routing=routing, tls=tls), config)
+        finalize(self, self.direct.end_from_any_thread).atexit = False  # the loop would keep them open
         self._pool = ChannelPool(tls, self._connect)
         self._metadata: Metadata = ()
         self._converted_metadata = grpc.aio.Metadata()
@@ -174,7 +177,7 @@ class LoopConnections:
     async def aclose(self) -> None:
         """The loop ends. Running calls continue, because the program's own generators may be cleaning up."""
         self._pool.take_all()
-        self._direct.end()
+        self.direct.end()
         FORKS.has_garbage = True
         await self._let_cancelled_calls_end()
 
@@ -183,12 +186,12 @@ class LoopConnections:
         self._is_closed = FORKS.has_garbage = True
         self.watches.end_all(ValueError("the client is closed"))
         self._pool.take_all()
-        self._direct.end()
+        self.direct.end()
 
     async def close(self) -> None:
         connections = self._pool.take_all()
         self.end()
-        self._direct.close()
+        self.direct.close()
         for connection in connections:
             await connection.close()
         if self.background is not None:
@@ -229,9 +232,7 @@ class LoopConnections:
         finally:
             self._calls.discard(call)
 
-    def send(self, send: SendRequest) -> Awaitable[Event]:
-        if (answer := self._direct.send(send)) is not None:
-            return answer
+    def send_by_grpc(self, send: SendRequest) -> Awaitable[Event]:
         if send.may_coalesce and self._config.coalesce and type(send.request) in OPERATION_KINDS:
             return (self._pool.opened.get(send.address) or self._pool.open(send.address)).coalescer.send(send)
         return self._run_stream(send) if type(send.request) is WatchRequest else self._send_alone(send)

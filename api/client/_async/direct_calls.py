@@ -51,7 +51,7 @@ class DirectLink:
         self._sent: dict[int, DirectCall] = {}
         self._control: list[bytes] = []
         self._unsent = b""
-        self._will_write = self._has_goodbye = False
+        self._will_write = self._was_alone = self._has_goodbye = False
         self._received_at = self._silent_since = now_s()
         self._last_before_receipt = 0
         """The number of the last call that was sent before anything arrived."""
@@ -74,13 +74,16 @@ class DirectLink:
                 self._read()
                 if self.is_ending:
                     return None
-        future: asyncio.Future[Event] = self._loop.create_future()
+        future: asyncio.Future[Event] = asyncio.Future(loop=self._loop)
         self._waiting.append((future, now + timeout_s, method, body, send.metadata))
         if now + CHECK_INTERVAL_S < self._check_at or now + timeout_s < self._check_at:
             self._check_later(now, min(CHECK_INTERVAL_S, timeout_s))
-        if not self._will_write:
+        if is_alone and self._was_alone and not self._will_write:  # probably no other request would share the write
+            self._write()
+        elif not self._will_write:
             self._will_write = True
             self._loop.call_soon(self._write)
+        self._was_alone = is_alone
         return future
 
     def _write(self) -> None:
@@ -91,6 +94,7 @@ class DirectLink:
             while unsent := self._unsent or self._next_frames():
                 self._unsent = self._socket.write(unsent)
                 if self._unsent:
+                    self._will_write = True
                     if not was_blocked:
                         self._loop.add_writer(self._socket.descriptor, self._write)
                     return

@@ -1,14 +1,15 @@
 """State machines for the calls of a client: events in, effects out, no I/O.
 
 A call sends its request to the best endpoint, with an attempt timeout that is shorter than its deadline. After a
-failure its `RetryState` decides whether it tries again. The clients carry out the effects. See
-docs/reference/python.md.
+failure its `RetryState` decides whether it tries again. A first attempt at the known leader skips all
+that concerns failures. The clients carry out the effects. See docs/reference/python.md.
 """
 
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, Generic, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
@@ -21,7 +22,7 @@ from ..operations import MutationRequest
 from .config import ClientConfig
 from .retry_budget import RetryBudget
 from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_time_in, without_doubt
-from .routing import Routing
+from .routing import PartitionState, Routing
 from .wire import explained
 
 Result = TypeVar("Result")
@@ -144,6 +145,10 @@ class Call(ABC, Generic[Result]):
     """Whether the last one was refused by the client itself."""
     _has_other_failure = False
     _kind: type = Message
+    _on_response: Callable[[Any, float], Effect[Result]] | None = None
+    _on_error: Callable[[RingholdError, float], Effect[Result]] | None = None
+    """What handles the outcome of the request in flight, if not `_handle_response` and `_handle_error`."""
+    _shares_calls = True
 
     def __init__(self, context: CallContext, key: bytes | None, timeout_s: float) -> None:
         self._context = context
@@ -151,14 +156,23 @@ class Call(ABC, Generic[Result]):
         self._timeout_s = timeout_s
         self._attempt_timeout_s = context.config.attempt_timeout_s
         self._tried: set[str] = set()
-        self._on_response: Callable[[Any, float], Effect[Result]]
-        self._on_error: Callable[[RingholdError, float], Effect[Result]]
 
     def start(self, now: float) -> Effect[Result]:
         """Returns the first effect. The deadline is `now` plus the timeout of the call."""
-        self._deadline = now + self._timeout_s
-        if self._context.routing.mixed_endpoints_error is not None:
-            return Fail(self._context.routing.mixed_endpoints_error)
+        routing, timeout_s = self._context.routing, self._timeout_s
+        self._deadline = now + timeout_s
+        if routing.mixed_endpoints_error is not None:
+            return Fail(routing.mixed_endpoints_error)
+        # The usual case, in which `_next_step` would come to the same result.
+        if (
+            self._key is not None
+            and timeout_s > self._attempt_timeout_s > ATTEMPT_S_MIN
+            and not self._context.retry_budget.held_until
+            and (state := routing.settled_partition(self._key, now)) is not None
+            and (request := self._first_request(state, now)) is not None
+        ):
+            self._address, self._kind = state.leader or "", type(request)
+            return SendRequest(self._address, request, self._attempt_timeout_s, routing.metadata, self._shares_calls)
         return self._next_step(now)
 
     def handle(self, event: Event, now: float) -> Effect[Result]:
@@ -170,17 +184,24 @@ class Call(ABC, Generic[Result]):
                 return self._pause(0, now)
             return self._next_step(now)
         on_response, on_error = self._on_response, self._on_error
-        del self._on_response, self._on_error  # a reference cycle would keep the request until a garbage collection
-        match event:
-            case ResponseReceived():
-                self._context.routing.mark_reachable(self._address)
-                self._context.retry_budget.answers += 1
-                return on_response(event.response, now)
-            case AttemptFailed(error=ClusterMismatch() as error):
-                return self._leave_other_cluster(error, now)
-            case AttemptFailed():
-                self._record_failure(event.error, now)
-                return on_error(event.error, now)
+        if on_response is not None:  # a reference cycle would keep the request until a garbage collection
+            self._on_response = self._on_error = None
+        if isinstance(event, ResponseReceived):
+            self._context.routing.mark_reachable(self._address)
+            self._context.retry_budget.answers += 1
+            return on_response(event.response, now) if on_response else self._handle_response(event.response, now)
+        if isinstance(event.error, ClusterMismatch):
+            return self._leave_other_cluster(event.error, now)
+        self._record_failure(event.error, now)
+        return (on_error or self._handle_error)(event.error, now)
+
+    def _first_request(self, _state: PartitionState, _now: float) -> Message | None:
+        """The request for the leader of the key's partition. None if the first attempt needs further decisions."""
+        return None
+
+    @abstractmethod
+    def _handle_response(self, response: Any, now: float) -> Effect[Result]:
+        """Handles the response to an attempt."""
 
     @abstractmethod
     def _attempt(self, now: float) -> Effect[Result]:
@@ -257,7 +278,7 @@ class Call(ABC, Generic[Result]):
 
     def _may_coalesce(self, partition: int | None) -> bool:
         """Whether the chosen endpoint can probably answer without asking another node."""
-        return self._context.routing.is_healthy_leader(partition, self._address)
+        return self._shares_calls and self._context.routing.is_healthy_leader(partition, self._address)
 
     def _retry(self, error: RingholdError, now: float) -> Effect[Result]:
         """Tries the next endpoint at once if the last one was at fault, otherwise pauses first.
@@ -343,6 +364,17 @@ class Call(ABC, Generic[Result]):
         self._context.routing.observe_error(partition, self._address, error, now)
 
 
+class StartedCall(Generic[Result]):
+    """Stands for a call that has begun, so that what runs a call from its start can continue it with `effect`."""
+
+    def __init__(self, call: Call[Result], effect: Effect[Result]) -> None:
+        self.handle = call.handle
+        self._effect = effect
+
+    def start(self, _now: float) -> Effect[Result]:
+        return self._effect
+
+
 class ReadCall(Call[Result]):
     """A call that can be repeated. `parse` converts the response to the result.
 
@@ -363,8 +395,12 @@ class ReadCall(Call[Result]):
         super().__init__(context, key, timeout_s)
         self._request = request
         self._parse = parse
-        self._attempt_timeout_s = attempt_timeout_s or context.config.attempt_timeout_s
+        if attempt_timeout_s:
+            self._attempt_timeout_s = attempt_timeout_s
         self._retries = retries or ReadRetryState()
+
+    def _first_request(self, _state: PartitionState, _now: float) -> Message | None:
+        return self._request
 
     def _attempt(self, now: float) -> Effect[Result]:
         return self._send(self._request, now, self._handle_response, self._handle_error)
@@ -410,6 +446,9 @@ class ResolveCall(ReadCall[Result]):
 class StaleReadCall(ReadCall[Result]):
     """A read that any replica of the key's partition may answer."""
 
+    def _first_request(self, _state: PartitionState, _now: float) -> Message | None:
+        return None
+
     def _choose_endpoint(self, partition: int | None, now: float) -> str:
         return self._context.routing.choose_replica_endpoint(partition, self._tried, now)
 
@@ -420,13 +459,12 @@ class StaleReadCall(ReadCall[Result]):
 class SegmentCall(ReadCall[Result]):
     """A page of a scan of a segment. It prefers the leader of the segment's first partition."""
 
+    _shares_calls = False
+
     def _partition(self) -> int | None:
         assert isinstance(self._request, ScanRequest)
         segment, partitions = self._request.segment, self._context.routing.partition_count
         return segment.number * partitions // segment.total if partitions else None
-
-    def _may_coalesce(self, partition: int | None) -> bool:
-        return False
 
 
 class MutationCall(Call[Result]):
@@ -446,7 +484,19 @@ class MutationCall(Call[Result]):
         self._parse = parse
         self._request = request
         self._retries = MutationRetryState(request_id, key, anchor)
-        self._anchor_retries = ReadRetryState()
+
+    @cached_property
+    def _anchor_retries(self) -> ReadRetryState:
+        return ReadRetryState()
+
+    def _first_request(self, state: PartitionState, now: float) -> Message | None:
+        retries, request = self._retries, self._request
+        if retries.anchor is None:
+            if now - state.observed_at > self._context.config.anchor_age_s_max:
+                return None
+            retries.anchor = state.log_time_ms
+        request.request_id, request.anchor = retries.request_id, retries.anchor
+        return request
 
     def _attempt(self, now: float) -> Effect[Result]:
         if self._retries.anchor is None:
@@ -490,5 +540,4 @@ class MutationCall(Call[Result]):
 class PreviousRecordCall(MutationCall[Result]):
     """A mutation that returns the record before it, which a Batch does not."""
 
-    def _may_coalesce(self, partition: int | None) -> bool:
-        return False
+    _shares_calls = False

@@ -113,6 +113,17 @@ class Routing:
         """The address of the partition's leader. None if it is unknown."""
         return self._state_of(partition).leader
 
+    def settled_partition(self, key: bytes, now: float) -> PartitionState | None:
+        """The state of a key's partition, if a request can go straight to its leader and nothing must precede it."""
+        if self._is_outdated or self.endpoints_to_check or now - self._updated_at > self._config.topology_age_s_max:
+            return None
+        partitions = self._partitions
+        state = partitions[partition_of(key, len(partitions))] if partitions else UNKNOWN_PARTITION
+        if state.leader is None or state.is_failing:
+            return None
+        has_trouble = self._backoffs or self._unresponsive or self._without_quorum_until
+        return None if has_trouble and self._is_avoided(state.leader, now) else state
+
     def choose_endpoint(self, partition: int | None, tried: Collection[str], now: float) -> str:
         """Returns the leader of the partition if it is known, healthy and untried.
 
@@ -219,13 +230,15 @@ class Routing:
 
     def observe_header(self, header: Header, address: str, now: float) -> None:
         """Records the header of a successful answer from an endpoint."""
-        self.observe_epoch(header.topology_epoch)
-        partition = header.partition
+        if header.topology_epoch > self._epoch:
+            self._is_outdated = True
+        if (partition := header.partition) >= len(self._partitions):
+            return
         self.observe_log_time(partition, header.log_time_ms, now)
-        if partition < len(self._partitions) and not header.stale:
-            self._partitions[partition].is_failing = False
-            if self._without_quorum_until:
-                self._without_quorum_until.pop(address, None)
+        state = self._partitions[partition]
+        if (state.is_failing or self._without_quorum_until) and not header.stale:
+            state.is_failing = False
+            self._without_quorum_until.pop(address, None)
 
     def observe_epoch(self, epoch: int) -> None:
         """Records the topology epoch of a node. If it is newer, the topology will be requested."""

@@ -317,8 +317,9 @@ def indexes_of(
 
 
 def record_of(key: bytes, answer: kv_pb2.GetResponse) -> Record:
-    stale, behind_ms = answer.header.stale, behind_ms_of(answer.header)
-    indexes, ttl_s = indexes_of(answer.indexes), answer.ttl_ms / 1000 or None
+    header, entries = answer.header, answer.indexes
+    stale, behind_ms = (True, behind_ms_of(header)) if header.stale else (False, 0)
+    indexes, ttl_s = indexes_of(entries) if entries else {}, answer.ttl_ms / 1000 or None
     return Record(key, answer.value, answer.version, answer.create_version, indexes, stale, behind_ms, ttl_s)
 
 
