@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar, cast
 
 import grpc
 
@@ -22,7 +22,7 @@ from ...channels import ChannelTls, open_channel
 from ...errors import Reason, error_for
 from ...proto.ringhold.v1.kv_pb2 import WatchRequest
 from ...system import WAIT_S_MAX
-from .._core.calls import AttemptFailed, Call, Effect, Event, ResponseReceived, SendRequest
+from .._core.calls import AttemptFailed, Call, Effect, Event, Fail, Finish, ResponseReceived, SendRequest, StartedCall
 from .._core.config import ClientConfig
 from .._core.routing import Routing
 from .._core.watch_stream import WatchMultiplexer, silent_stream
@@ -33,7 +33,7 @@ from .._transport.lifetime import ATTEMPT_PATIENCE_S, ENDING, FORKS, check_same_
 from .._transport.tls import ClientTls
 from .._transport.tokens import TokenSupply
 from . import greenlets
-from .direct_calls import SIGNAL_DELAY_S_MAX, call_directly
+from .direct_calls import SIGNAL_DELAY_S_MAX, RequestInFlight, call_directly, send_directly
 
 Result = TypeVar("Result")
 Outcome = TypeVar("Outcome")
@@ -44,10 +44,21 @@ HOLDING_LOCKS = (
 )
 """The functions in which a thread may hold a lock."""
 
+SIDE_BY_SIDE_S_MAX = 0.05
+"""How long one thread waits for the responses of several calls. A slow one must not delay the retries of the others."""
+
 
 class BlockingChannel(NamedTuple):
     channel: grpc.Channel
     stubs: Stubs
+
+
+class RequestAhead(NamedTuple):
+    """A first attempt of `run_all`."""
+
+    send: SendRequest
+    sent_at: float
+    in_flight: RequestInFlight
 
 
 class BlockingConnections:
@@ -136,12 +147,44 @@ class BlockingConnections:
             raise
 
     def run_all(self, calls: Sequence[Call[Result]], run: Callable[[Call[Result]], Outcome]) -> list[Outcome]:
-        """Runs the calls side by side: the first one here, each other one in a thread. Returns what `run` returns."""
-        first, *others = calls
-        if not others or sys.is_finalizing() or interrupts_a_call():
+        """Runs the calls side by side. Returns what `run` returns for each of them.
+
+        This thread makes the first attempts that have a direct connection. What needs more continues in threads.
+        """
+        if len(calls) == 1 or sys.is_finalizing() or interrupts_a_call():
             return [*map(run, calls)]
-        running = [in_thread(partial(run, call)) for call in others]
-        return [run(first), *(result() for result in running)]
+        effects = [self.start(call) for call in calls]
+        sent = [self._send_ahead(effect) if isinstance(effect, SendRequest) else None for effect in effects]
+
+        def finish(call: Call[Result], effect: Effect[Result], ahead: RequestAhead | None) -> Outcome:
+            effect = effect if ahead is None else self.handle(call, self._event_of(ahead))
+            return run(cast("Call[Result]", StartedCall(call, effect)))
+
+        # Those that use gRPC come first, so that they do not wait for the others.
+        order, until = sorted(range(len(calls)), key=lambda at: sent[at] is not None), now_s() + SIDE_BY_SIDE_S_MAX
+        outcomes: dict[int, Callable[[], Outcome]] = {}
+        for at in order:
+            effect, ahead = effects[at], sent[at]
+            if ahead is not None and ahead.in_flight.has_arrived(max(0.0, until - now_s())):
+                effect, ahead = self.handle(calls[at], self._event_of(ahead)), None
+            rest = partial(finish, calls[at], effect, ahead)
+            outcomes[at] = rest if isinstance(effect, Finish | Fail) or at == order[-1] else in_thread(rest)
+        found = {at: outcomes[at]() for at in reversed(order)}
+        return [found[at] for at in range(len(calls))]
+
+    def _send_ahead(self, send: SendRequest) -> RequestAhead | None:
+        """Sends a request without waiting for its response. None if that is not possible, and nothing was sent."""
+        authorized = send if self._tokens is None else self._tokens.authorize(send)
+        if not isinstance(authorized, SendRequest):
+            return None
+        sent_at, outcome = now_s(), send_directly(self._direct, authorized, self._config)
+        return RequestAhead(authorized, sent_at, outcome) if isinstance(outcome, RequestInFlight) else None
+
+    def _event_of(self, ahead: RequestAhead) -> Event:
+        event = ahead.in_flight.result()
+        if self._tokens is None:
+            return event
+        return self._send_with_tokens(self._tokens, self._tokens.after(ahead.send, event, ahead.sent_at))
 
     def start(self, call: Call[Result]) -> Effect[Result]:
         """Returns the first effect of `call`."""
@@ -158,10 +201,12 @@ class BlockingConnections:
         """Returns the response or the error, within `send.timeout_s`."""
         if self._tokens is None:
             return self._attempt(send)
-        outcome: SendRequest | Event = self._tokens.authorize(send)
+        return self._send_with_tokens(self._tokens, self._tokens.authorize(send))
+
+    def _send_with_tokens(self, tokens: TokenSupply, outcome: SendRequest | Event) -> Event:
         while isinstance(outcome, SendRequest):
             sent_at = now_s()
-            outcome = self._tokens.after(outcome, self._attempt(outcome), sent_at)
+            outcome = tokens.after(outcome, self._attempt(outcome), sent_at)
         return outcome
 
     def _attempt(self, send: SendRequest) -> Event:

@@ -33,6 +33,10 @@ class RequestInFlight:
         self._deadline = deadline
         self._config = config
 
+    def has_arrived(self, seconds: float) -> bool:
+        """Waits until the response begins to arrive. Returns False after `seconds`."""
+        return self._socket.wait_readable(seconds)
+
     def result(self) -> Event:
         """Waits for the response or the error, until the timeout of the request."""
         taken, is_reusable = self._socket, False
@@ -53,7 +57,7 @@ class RequestInFlight:
 
     def _receive(self, taken: DirectSocket) -> tuple[Event, bool]:
         """The event, and whether the connection can serve another call. Raises OSError and InvalidFrame."""
-        now = received_at = now_s()
+        now = began_at = received_at = now_s()
         is_ending = has_pinged = False
         while True:
             left_s = self._deadline - now
@@ -70,7 +74,8 @@ class RequestInFlight:
                     raise InvalidFrame(f"a frame of kind {kind} for call {number} was not expected")
                 is_ending, has_pinged = is_ending or kind == GOODBYE, False
             now = now_s()
-            if now >= self._deadline:
+            # If this thread is late, a large response may wait in the socket. Reading it takes several steps.
+            if now >= self._deadline and not (has_received and now < began_at + SIGNAL_DELAY_S_MAX):
                 self._pool.record_failure(self._address, taken)
                 return no_answer(), False
             if has_received or is_ending:  # after its GOODBYE a node answers no PING
