@@ -34,14 +34,14 @@ def get_response(row: bytes | None, header: kv_pb2.Header) -> kv_pb2.GetResponse
         value, version, create_version, indexes, ttl_ms = decode_row(row)
     except ValueError as error:
         raise unreadable("the record", error) from error
-    return kv_pb2.GetResponse(
-        value=value,
-        version=version,
-        create_version=create_version,
-        indexes=[kv_pb2.IndexEntry(name=name, value=value) for name, value in indexes] if indexes else None,
-        header=header,
-        ttl_ms=ttl_ms,
-    )
+    response = kv_pb2.GetResponse(value=value, version=version, create_version=create_version, header=header)
+    if ttl_ms:
+        response.ttl_ms = ttl_ms
+    for name, index_value in indexes:
+        entry = response.indexes.add()  # faster than with keywords
+        entry.name = name
+        entry.value = index_value
+    return response
 
 
 def not_found(header: kv_pb2.Header) -> KeyNotFound:

@@ -1,6 +1,6 @@
 """A task whose first step runs at once, so that a request which never waits costs no iteration of the event loop.
 
-asyncio has such tasks only from Python 3.12 on, and they cost three times as much. This one uses what the page
+asyncio has such tasks only from Python 3.12 on. This one uses what the page
 "Extending asyncio" of Python's manual offers, so `asyncio.timeout` and `TaskGroup` work in it.
 """
 

@@ -27,8 +27,9 @@ from ...statemachine.operations import LEADER_KINDS, SET, ParsedCommand, parse_c
 from ...statemachine.queries import FILTERS_MAX, RANGES_MAX, QuerySpec
 from ...storage.keyspace import Bounds
 from ..peer_service import in_task
+from ..routing.commit_timer import time_out
 from ..routing.failures import NOT_APPENDED, PEER_ERRORS, to_failure
-from ..routing.router import call_when_done, read_confirmed, time_out
+from ..routing.router import call_when_done, read_confirmed
 from .local_history import LocalHistory
 from .local_query import LocalQueries
 

@@ -25,6 +25,7 @@ from ...statemachine.dedupe import DEDUPE_WINDOW_MS
 from ...statemachine.encoding import Verdict
 from ...statemachine.operations import Command
 from ..outcomes import check_room
+from .commit_timer import CommitTimer
 from .failures import NOT_APPENDED, PEER_ERRORS, UNANSWERED, from_failure
 from .leader_cache import IsReachable, LeaderCache
 from .lost_groups import no_healthy_replica
@@ -38,10 +39,9 @@ Answer = TypeVar("Answer")
 
 
 class LocalAttempt(msgspec.Struct, frozen=True):
-    """An attempt on this node: the command is in the log's open entry, and a timer ends the attempt."""
+    """An attempt on this node: the command is in the log's open entry, and the `CommitTimer` ends the attempt."""
 
     future: asyncio.Future[Applied]
-    timer: asyncio.TimerHandle
 
 
 class RemoteAttempt(msgspec.Struct, frozen=True):
@@ -93,6 +93,7 @@ class Router:
         self._liveness = liveness
         self._exchange = exchange
         self._rng = rng
+        self._commit_timer = CommitTimer()
 
     async def read(self, group: int, keys: Sequence[bytes], deadline: float, bytes_max: int = 0) -> ReadAnswer:
         """Read rows of one group, linearizably. Raises DataLoss, and Unavailable if no leader answers in time.
@@ -257,8 +258,6 @@ class Router:
         except asyncio.CancelledError:  # nobody awaits these futures, so nothing else cancels them
             for attempt in running:
                 attempt.future.cancel()
-                if isinstance(attempt, LocalAttempt):
-                    attempt.timer.cancel()
             raise
         first_outcomes = [await self._outcome_or_error(proposal) for proposal in proposals]
         both = zip(proposals, first_outcomes, strict=True)
@@ -329,8 +328,6 @@ class Router:
         If an attempt can't start, its proposal holds the error.
         """
         if leader == self.node_id:
-            pending: list[asyncio.Future[Applied]] = []
-            timer = asyncio.get_running_loop().call_later(timeout_s, time_out, pending)  # one for all of them
             for proposal in proposals:
                 try:
                     outcome = self.proposals.propose_request(
@@ -339,10 +336,8 @@ class Router:
                 except NOT_APPENDED as error:
                     proposal.attempt = error
                 else:
-                    pending.append(outcome)
-                    proposal.attempt = LocalAttempt(outcome, timer)
-            if not pending:
-                timer.cancel()
+                    self._commit_timer.add(outcome, timeout_s)
+                    proposal.attempt = LocalAttempt(outcome)
             return
         request = Request()
         groups, commands = request.propose.groups, request.propose.commands
@@ -369,7 +364,7 @@ class Router:
             except LeadershipLost as error:  # as after a lost reply, the command may still be committed
                 raise RequestLost(str(error)) from error
             finally:
-                attempt.timer.cancel()
+                self._commit_timer.deadlines.pop(attempt.future, None)
         else:
             applied = applied_in(await attempt.future, attempt.position, proposal.group)
             self.leader_cache.record_reply(
@@ -470,10 +465,3 @@ def check_anchor(applied: Applied, command: Command) -> None:
     in_window = command.anchor_ms >= applied.log_time_ms - DEDUPE_WINDOW_MS
     if not in_window and not command.is_resolve and applied.outcome[0] == Verdict.EXPIRED:
         raise AnchorOutOfRange(applied.log_time_ms)
-
-
-def time_out(pending: Iterable[asyncio.Future[Applied]]) -> None:
-    """End the wait for commits on this node. The commands stay in the log, so their outcome is unknown."""
-    for outcome in pending:
-        if not outcome.done():
-            outcome.set_exception(RequestLost("no commit in time"))

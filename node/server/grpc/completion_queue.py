@@ -159,11 +159,16 @@ def receive_close() -> Operation:
 
 
 def send_metadata(metadata: Metadata) -> Operation:
-    return cygrpc.SendInitialMetadataOperation(check_metadata(metadata), 0)
+    return cygrpc.SendInitialMetadataOperation(check_metadata(metadata) if metadata else (), 0)
 
 
 def send_message(message: bytes) -> Operation:
     return cygrpc.SendMessageOperation(message, 0)
+
+
+def send_ok() -> Operation:
+    """The usual status, which needs none of the checks of `send_status`."""
+    return cygrpc.SendStatusFromServerOperation((), 0, b"", 0)
 
 
 def send_status(code: grpc.StatusCode, details: str, metadata: Metadata) -> Operation:

@@ -5,15 +5,14 @@ Handlers see it as the `grpc.aio.ServicerContext` that they know. Everything her
 
 import asyncio
 import logging
-import sys
-from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Any, NoReturn
 
 import grpc
 
+from ...runtime.eager_task import EagerTask
 from ..access.caller import Caller
 from .completion_queue import (
     CallEnded,
@@ -34,6 +33,7 @@ from .completion_queue import (
     remaining_s,
     send_message,
     send_metadata,
+    send_ok,
     send_status,
 )
 from .queue_poller import ignore
@@ -51,6 +51,8 @@ UNREAD_S_MAX = 60.0
 
 UNSENT_ANSWERS_MAX = 1_000
 """Above this number a client probably does not read its answers. Each of them needs about 25 KiB."""
+
+OK = grpc.StatusCode.OK
 
 LOG = logging.getLogger("grpc.server")
 """Logs like grpc itself, so that runtime/library_logs.py shortens what other machines can cause."""
@@ -98,8 +100,8 @@ class QueueCall(grpc.aio.ServicerContext[Any, Any]):
         self._method = method
         self._event = event
         self._running = running
-        self._task: asyncio.Task[None] | None = None
-        self._code: grpc.StatusCode = grpc.StatusCode.OK
+        self._task: asyncio.Task[None] | EagerTask | None = None
+        self._code: grpc.StatusCode = OK
         self._details = ""
         self._trailing_metadata: Metadata = ()
         self._has_sent_metadata = False
@@ -109,7 +111,7 @@ class QueueCall(grpc.aio.ServicerContext[Any, Any]):
         self._is_cancelled = False
         self._done_callbacks: tuple[Callable[[Any], object], ...] = ()
         self._unread_timer: asyncio.TimerHandle | None = None
-        self._unread: deque[bytes | None] = deque()
+        self._unread: list[bytes | None] = []
         """Messages that the handler has not read. None is the end of the stream, and stays."""
         self._is_receiving = False
         self._is_sending = False
@@ -148,16 +150,19 @@ class QueueCall(grpc.aio.ServicerContext[Any, Any]):
                 return
         request = received_message(event)
         if request is not None:
-            self._start_handler(request)
+            task = EagerTask(asyncio.get_running_loop(), self._handle(request))
+            if task.step():
+                self._task = task
+                self._running.add(self)
         else:  # the client has sent none, or has gone, or gRPC has refused a message that is too large
             self._caller = None
             self._finish(grpc.StatusCode.UNIMPLEMENTED, "the method takes exactly one request")
 
     def _start_handler(self, request: "bytes | AsyncIterator[Any]") -> None:
-        task = start_task(self._handle(request))
-        if not task.done():
-            self._task = task
-            self._running.add(self, task)
+        """For a stream, and for a refusal, which may come from the task of another call."""
+        self._task = asyncio.create_task(self._handle(request))
+        self._task.add_done_callback(lambda _: self._running.remove(self))  # also if it is cancelled before it starts
+        self._running.add(self)
 
     async def _handle(self, request: "bytes | AsyncIterator[Any]") -> None:
         try:
@@ -171,8 +176,9 @@ class QueueCall(grpc.aio.ServicerContext[Any, Any]):
             LOG.exception("A call from %s to %s failed with an unexpected error", self.peer(), self._method.name)
             self._finish(grpc.StatusCode.UNKNOWN, f"Unexpected {type(error)}: {error}")
         finally:
-            self._running.remove(self)
-            if self._unread_timer is None:
+            if self._task is not None:
+                self._running.remove(self)
+            if self._unread_timer is None and self._done_callbacks:
                 self._run_done_callbacks()
 
     async def _respond(self, request: "bytes | AsyncIterator[Any]") -> bytes | None:
@@ -186,7 +192,7 @@ class QueueCall(grpc.aio.ServicerContext[Any, Any]):
         result = method.handler(argument, self) if caller is None else method.handler(argument, self, caller)
         if not method.streams_responses:
             response = await result
-            return self._serialize(response) if self._code is grpc.StatusCode.OK else None
+            return self._serialize(response) if self._code is OK else None
         if isinstance(result, AsyncGenerator):
             async with aclosing(result) as responses:
                 async for response in responses:
@@ -212,7 +218,8 @@ class QueueCall(grpc.aio.ServicerContext[Any, Any]):
         """Send the last response and the status, unless the call is already over. Raises InvalidMetadata."""
         if self._is_over:
             return
-        operations = [send_status(code, details, metadata)]
+        is_plain = code is OK and not details and not metadata
+        operations = [send_ok() if is_plain else send_status(code, details, metadata)]
         if response is not None:
             operations.append(send_message(response))
         if not self._has_sent_metadata:
@@ -267,7 +274,7 @@ class QueueCall(grpc.aio.ServicerContext[Any, Any]):
         message = self._unread[0]
         if message is None:
             return grpc.aio.EOF
-        self._unread.popleft()
+        del self._unread[0]
         if self.reads_ahead and not self._is_over:
             self._receive()
         return message if self._method.deserialize is None else self._method.deserialize(message)
@@ -387,42 +394,39 @@ class RunningCalls:
     """
 
     def __init__(self) -> None:
-        self._tasks: dict[QueueCall, asyncio.Task[None]] = {}
+        self._calls: set[QueueCall] = set()
+        self._has_none = asyncio.Event()
         self._unwatched: set[QueueCall] = set()
         self._is_timer_running = False
         self.has_unsent_answers = False
 
     def check_unsent_answers(self, open_operations: int) -> None:
         """`open_operations` are those of the server: about one for each call that runs or has an unsent answer."""
-        self.has_unsent_answers = open_operations - len(self._tasks) > UNSENT_ANSWERS_MAX
+        self.has_unsent_answers = open_operations - len(self._calls) > UNSENT_ANSWERS_MAX
 
-    @property
-    def tasks(self) -> "Collection[asyncio.Task[None]]":
-        return self._tasks.values()
+    async def wait_for_all(self) -> None:
+        while self._calls:
+            self._has_none.clear()
+            await self._has_none.wait()
 
-    def add(self, call: QueueCall, task: "asyncio.Task[None]") -> None:
-        self._tasks[call] = task
+    def add(self, call: QueueCall) -> None:
+        self._calls.add(call)
         self._unwatched.add(call)
         if not self._is_timer_running:
             self._is_timer_running = True
             asyncio.get_running_loop().call_later(WATCH_AFTER_S, self._watch)
 
     def remove(self, call: QueueCall) -> None:
-        self._tasks.pop(call, None)
+        self._calls.discard(call)
         self._unwatched.discard(call)
+        if not self._calls:
+            self._has_none.set()
 
     def _watch(self) -> None:
         self._is_timer_running = False
         unwatched, self._unwatched = self._unwatched, set()
         for call in unwatched:
             call.watch()
-
-
-def start_task(handler: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
-    """Run a coroutine as a task. From Python 3.12 on, its first step is done before this returns."""
-    if sys.version_info >= (3, 12):
-        return asyncio.Task(handler, loop=asyncio.get_running_loop(), eager_start=True)
-    return asyncio.create_task(handler)
 
 
 def wake(waiting: "asyncio.Future[None] | None") -> None:

@@ -7,6 +7,7 @@ does not compete with the thread for the interpreter's lock (GIL).
 
 import asyncio
 import threading
+from collections import deque
 from queue import SimpleQueue
 
 from ...runtime.event_loop import NodeEventLoop
@@ -88,11 +89,22 @@ class QueuePoller:
         return False
 
     def _schedule_events(self) -> bool:
-        """Schedule a callback for each event in the queue. Returns whether there was one."""
-        for number in range(EVENTS_PER_ITERATION_MAX):
-            event = self._queue.poll()
-            if event is None:
-                return number > 0
+        """Schedule one callback for the events in the queue. Returns whether there was one."""
+        events: deque[QueueEvent] = deque()
+        count, poll = 0, self._queue.poll
+        while count < EVENTS_PER_ITERATION_MAX and (event := poll()) is not None:
+            count += 1
             if event.tag is not ignore:
-                self._loop.call_soon(event.tag, event)
-        return True
+                events.append(event)
+        if events:
+            self._loop.call_soon(self._pass_events, events)
+        return count > 0
+
+    def _pass_events(self, events: deque[QueueEvent]) -> None:
+        try:
+            while events:
+                event = events.popleft()
+                event.tag(event)
+        finally:
+            if events:  # a tag has raised an exception, which the loop reports
+                self._loop.call_soon(self._pass_events, events)

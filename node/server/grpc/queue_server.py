@@ -116,7 +116,7 @@ class CompletionQueueServer(grpc.aio.Server):
         if not self._has_no_calls.is_set():
             self._queue.cancel_calls()
             await self._has_no_calls.wait()
-        await asyncio.gather(*self._running.tasks, return_exceptions=True)
+        await self._running.wait_for_all()
         while not self._queue.is_idle:  # noqa: ASYNC110 - the last events are on their way
             await asyncio.sleep(0.001)
         if not self._is_terminated.is_set():
