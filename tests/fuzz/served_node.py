@@ -106,6 +106,7 @@ class ServedNode:
     services: tuple[Any, ...]
     watches: Watches
     errors: list[BaseException] = field(default_factory=list)
+    dispatcher: Any = None
 
     async def call(self, method: str, encoded: bytes, token: str) -> None:
         """Call a method as a client with this token does."""
@@ -132,11 +133,12 @@ async def served_node(rules: AccessRules) -> AsyncIterator[ServedNode]:
     """Node "a" of a cluster, which leads all partitions."""
     async with small_cluster("a") as cluster:
         node = ServedNode((), cluster.nodes["a"].gateway.watches)
-        node.services = tuple(services_of(cluster, rules, node.errors))
+        node.dispatcher = dispatcher_for(cluster, rules, node.errors)
+        node.services = tuple(client_services(node.dispatcher))
         yield node
 
 
-def services_of(cluster: SmallCluster, rules: AccessRules, errors: list[BaseException]) -> Iterable[Any]:
+def dispatcher_for(cluster: SmallCluster, rules: AccessRules, errors: list[BaseException]) -> Any:
     node, clock, limits = cluster.nodes["a"], cluster.clock, Limits()
     changes: Any = LocalChanges(replace(cluster.topology, access=rules))
     confirming: Any = [SimpleNamespace(node=each, topology_epoch=2**63) for each in cluster.topology.nodes]
@@ -178,11 +180,10 @@ def services_of(cluster: SmallCluster, rules: AccessRules, errors: list[BaseExce
         scrubs=cast("Any", SimpleNamespace(scrub=None)),
         secrets=ClusterSecrets([b"secret"]),
     )
-    dispatcher = dispatcher_of(
+    return dispatcher_of(
         handlers_of(backends),
         cluster_id=lambda: cluster.topology.cluster_id,
         clock=clock,
         supervisor=Supervisor(lambda _, error: errors.append(error), lambda _, error: errors.append(error)),
         rules=lambda: rules,
     )
-    return client_services(dispatcher)

@@ -1,9 +1,9 @@
-"""A gRPC server with a single method, built as the product builds its servers."""
+"""A dispatcher behind one of its fronts, built as the product builds its servers."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
-from typing import Any, cast
+from typing import Any, Literal, cast
 
 import grpc
 
@@ -21,6 +21,11 @@ from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.methods import KV, METHODS, Method
 from ringhold.node.tls.subject import Subject
 from ringhold.ring.topology import NO_ACCESS_RULES
+
+from .direct import RawDirect, direct_server
+
+Front = GrpcImplementation | Literal["direct"]
+FRONTS = ("completion-queue", "direct")
 
 SERVICE = "test.KV"
 CLUSTER_ID = "0123456789abcdef"
@@ -58,18 +63,20 @@ def dispatcher_of(handlers: Mapping[Method, Any], **given: Any) -> Dispatcher:
 
 @dataclass
 class CallServer:
-    """A running server and a client's channel to it."""
+    """A running server and a client's channel or direct connection to it."""
 
     calls: Dispatcher
     failures: list[tuple[str, BaseException]]
     request_errors: list[tuple[str, BaseException]]
-    channel: grpc.aio.Channel
+    channel: Any
     address: str
 
-    async def call(self, encoded: bytes, timeout_s: float | None = 5.0) -> bytes:
-        """Call the method. Raises RingholdError as a client does."""
+    async def call(self, encoded: bytes, timeout_s: float | None = 5.0, method=f"{SERVICE}/Get", headers=()) -> bytes:
+        """Call a method. Raises RingholdError as a client does."""
+        if isinstance(self.channel, RawDirect):
+            return await self.channel.call(method, encoded, timeout_s, headers)
         try:
-            return await self.raw(encoded, timeout_s)
+            return await self.channel.unary_unary(f"/{method}")(encoded, timeout=timeout_s, metadata=headers)
         except grpc.aio.AioRpcError as error:
             raise from_rpc_error(error) from error
 
@@ -83,7 +90,7 @@ async def call_server(
     answer: Answer,
     limits: Limits | None = None,
     check_ready: Callable[[], None] = always_ready,
-    implementation: GrpcImplementation = "completion-queue",
+    implementation: Front = "completion-queue",
     watches: Any = None,
 ) -> AsyncIterator[CallServer]:
     """Run `answer` behind everything that the server does for each call."""
@@ -95,11 +102,22 @@ async def call_server(
     limits = limits or Limits()
     get, watch = (replace(METHODS[f"{KV}/{name}"], name=f"{SERVICE}/{name}") for name in ("Get", "Watch"))
     calls = dispatcher_of({get: answer, watch: watches}, check_ready=check_ready, limits=limits, supervisor=supervisor)
-    server = make_grpc_server(limits, implementation)
+    async with serving(calls, limits, implementation) as (channel, address):
+        yield CallServer(calls, failures, request_errors, channel, address)
+
+
+@asynccontextmanager
+async def serving(calls: Dispatcher, limits: Limits, front: Front) -> AsyncIterator[tuple[Any, str]]:
+    """A client's connection to a front of the dispatcher, and its address."""
+    if front == "direct":
+        async with direct_server(calls, limits) as served, RawDirect.connected(served.port) as connection:
+            yield connection, f"127.0.0.1:{served.port}"
+        return
+    server = make_grpc_server(limits, front)
     server.add_generic_rpc_handlers(client_services(calls))
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     address = f"127.0.0.1:{port}"
     async with grpc.aio.insecure_channel(address) as channel:
-        yield CallServer(calls, failures, request_errors, channel, address)
+        yield channel, address
     await server.stop(0)

@@ -1,20 +1,25 @@
-"""Handling of gRPC requests: admission, parsing, deadlines, errors and counters."""
+"""Handling of requests over gRPC and direct connections: admission, parsing, deadlines, errors and counters."""
 
 import asyncio
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import cast
 
-import grpc
 import pytest
 from aiohttp import web
-from support.call_server import CLUSTER_ID, SERVICE, call_server, dispatcher_of, plain_caller
+from support.call_server import CLUSTER_ID, FRONTS, SERVICE, Front, call_server, dispatcher_of, plain_caller
 from support.polling import poll_until
 
-from ringhold.api.errors import CLUSTER_ID_KEY, InDoubt, InvalidRequest, KeyNotFound, Overloaded, Unavailable
+from ringhold.api.errors import (
+    CLUSTER_ID_KEY,
+    ClusterMismatch,
+    InDoubt,
+    InvalidRequest,
+    KeyNotFound,
+    Overloaded,
+    Unavailable,
+)
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.api.status import from_rpc_error
-from ringhold.node.config import GrpcImplementation
 from ringhold.node.node import RunningNode
 from ringhold.node.server.dispatcher import RESPONSE_MARGIN_S
 from ringhold.node.server.http import live, readiness
@@ -38,25 +43,30 @@ class StoppedClock:
 REQUEST = kv_pb2.GetRequest(key=b"k").SerializeToString()
 
 
+@pytest.fixture(params=FRONTS)
+def front(request: pytest.FixtureRequest) -> Front:
+    return request.param
+
+
 async def echo(request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
     return kv_pb2.GetResponse(value=request.key)
 
 
-async def test_successful_request() -> None:
+async def test_successful_request(front: Front) -> None:
     """The response is unchanged, and the metrics count it as OK."""
-    async with call_server(echo) as served:
+    async with call_server(echo, implementation=front) as served:
         assert kv_pb2.GetResponse.FromString(await served.call(REQUEST)).value == b"k"
         assert served.calls.counters.finished == {("test.KV/Get", "OK"): 1}
         assert served.calls.counters.in_flight == 0
 
 
-async def test_error_reaches_the_client() -> None:
+async def test_error_reaches_the_client(front: Front) -> None:
     """The client receives reason, message and details, and the node continues."""
 
     async def missing(request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
         raise KeyNotFound("KEY_NOT_FOUND", "there is no record under this key", {"partition": "7"})
 
-    async with call_server(missing) as served:
+    async with call_server(missing, implementation=front) as served:
         with pytest.raises(KeyNotFound, match="no record") as caught:
             await served.call(REQUEST)
         assert caught.value.details == {"partition": "7"}
@@ -65,13 +75,13 @@ async def test_error_reaches_the_client() -> None:
 
 
 @pytest.mark.parametrize("error", [ZeroDivisionError("a bug"), EngineFailed("the disk")])
-async def test_only_fatal_errors_of_a_request_stop_the_node(error: Exception) -> None:
+async def test_only_fatal_errors_of_a_request_stop_the_node(error: Exception, front: Front) -> None:
     """P11: all others are reported with the name of the method. The client can't know what was applied."""
 
     async def broken(request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
         raise error
 
-    async with call_server(broken) as served:
+    async with call_server(broken, implementation=front) as served:
         with pytest.raises(InDoubt, match="its log has the error"):
             await served.call(REQUEST)
         is_fatal = isinstance(error, EngineFailed)
@@ -80,20 +90,20 @@ async def test_only_fatal_errors_of_a_request_stop_the_node(error: Exception) ->
         assert served.calls.counters.in_flight == 0
 
 
-async def test_node_that_is_not_ready_rejects_requests() -> None:
+async def test_node_that_is_not_ready_rejects_requests(front: Front) -> None:
     """It does not parse the message. Nothing is applied, so the client can use another node."""
 
     def not_ready() -> None:
         raise Unavailable("NOT_READY", "this node does not serve yet: it waits for b")
 
-    async with call_server(echo, check_ready=not_ready) as served:
+    async with call_server(echo, check_ready=not_ready, implementation=front) as served:
         with pytest.raises(Unavailable, match="waits for b"):
             await served.call(b"\xff\xff")
 
 
-async def test_malformed_and_large_messages_are_rejected() -> None:
+async def test_malformed_and_large_messages_are_rejected(front: Front) -> None:
     """P9: the client receives a reason instead of a bare status."""
-    async with call_server(echo, Limits(message_bytes_max=1_000)) as served:
+    async with call_server(echo, Limits(message_bytes_max=1_000), implementation=front) as served:
         for encoded, reason in ((b"\xff\xff\xff", "MESSAGE_MALFORMED"), (bytes(1_001), "MESSAGE_TOO_LARGE")):
             with pytest.raises(InvalidRequest) as caught:
                 await served.call(encoded)
@@ -101,20 +111,19 @@ async def test_malformed_and_large_messages_are_rejected() -> None:
         assert served.failures == []
 
 
-@pytest.mark.parametrize("implementation", ["aio", "completion-queue"])
-async def test_requests_for_another_cluster_are_refused(implementation: GrpcImplementation) -> None:
+@pytest.mark.parametrize("front", ["aio", *FRONTS])
+async def test_requests_for_another_cluster_are_refused(front: Front) -> None:
     """P10: the handler does not run. A caller that names no cluster is served."""
-    async with call_server(echo, implementation=implementation) as served:
-        method: Any = served.channel.unary_unary(f"/{SERVICE}/Get")
-        await method(REQUEST, metadata=((CLUSTER_ID_KEY, CLUSTER_ID),))
-        await method(REQUEST)
-        with pytest.raises(grpc.aio.AioRpcError) as caught:
-            await method(REQUEST, metadata=((CLUSTER_ID_KEY, "another"),))
-        assert from_rpc_error(caught.value).details == {"node_cluster_id": CLUSTER_ID, "client_cluster_id": "another"}
+    async with call_server(echo, implementation=front) as served:
+        await served.call(REQUEST, headers=((CLUSTER_ID_KEY, CLUSTER_ID),))
+        await served.call(REQUEST)
+        with pytest.raises(ClusterMismatch) as caught:
+            await served.call(REQUEST, headers=((CLUSTER_ID_KEY, "another"),))
+        assert caught.value.details == {"node_cluster_id": CLUSTER_ID, "client_cluster_id": "another"}
         assert served.calls.counters.finished[f"{SERVICE}/Get", "CLUSTER_MISMATCH"] == 1
 
 
-async def test_requests_over_the_limit_are_rejected() -> None:
+async def test_requests_over_the_limit_are_rejected(front: Front) -> None:
     """P8: they do not wait. Every request that ends makes room, also if it fails."""
     gate = asyncio.Event()
 
@@ -122,7 +131,7 @@ async def test_requests_over_the_limit_are_rejected() -> None:
         await gate.wait()
         return kv_pb2.GetResponse()
 
-    async with call_server(slow, Limits(requests_in_flight_max=2)) as served:
+    async with call_server(slow, Limits(requests_in_flight_max=2), implementation=front) as served:
         counters = served.calls.counters
 
         async def full() -> bool:

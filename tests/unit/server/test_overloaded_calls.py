@@ -1,23 +1,20 @@
-"""gRPC and REST pass the lanes of the admission, and operators get through when everything else is refused (P13)."""
+"""All fronts pass the lanes of the admission, and operators get through when all else is refused (P13)."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
-import grpc
 import pytest
-from support.call_server import dispatcher_of
+from support.call_server import FRONTS, CallServer, Front, dispatcher_of, serving
 from support.polling import poll_until
 from support.rest import rest_node
 
+from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.api.status import from_rpc_error
-from ringhold.node.process.servers import make_grpc_server
 from ringhold.node.server.admission import Lane
 from ringhold.node.server.dispatcher import Dispatcher
-from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.methods import CLUSTER, KV, METHODS
 
 TIMEOUT_S = 60
@@ -37,7 +34,9 @@ def stop_lane(lane: Lane, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @asynccontextmanager
-async def grpc_node(limits: Limits, served: list[bytes]) -> AsyncIterator[tuple[Dispatcher, grpc.aio.Channel]]:
+async def node_behind(
+    front: Front, limits: Limits, served: list[bytes]
+) -> AsyncIterator[tuple[Dispatcher, CallServer]]:
     """Set and Status note the keys of their requests."""
 
     async def answer(request: kv_pb2.SetRequest, deadline: float) -> kv_pb2.SetResponse:
@@ -46,30 +45,26 @@ async def grpc_node(limits: Limits, served: list[bytes]) -> AsyncIterator[tuple[
 
     status = replace(METHODS[f"{CLUSTER}/Status"], request_type=kv_pb2.SetRequest)
     calls = dispatcher_of({METHODS[f"{KV}/Set"]: answer, status: answer}, limits=limits)
-    server = make_grpc_server(limits, "completion-queue")
-    server.add_generic_rpc_handlers(client_services(calls))
-    port = server.add_insecure_port("127.0.0.1:0")
-    await server.start()
-    async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
-        yield calls, channel
-    await server.stop(0)
+    async with serving(calls, limits, front) as (channel, address):
+        yield calls, CallServer(calls, [], [], channel, address)
 
 
-def start_call(channel: grpc.aio.Channel, method: str, key: bytes) -> grpc.aio.UnaryUnaryCall:
-    return channel.unary_unary(f"/{method}")(kv_pb2.SetRequest(key=key).SerializeToString(), timeout=TIMEOUT_S)
+def start_call(channel: CallServer, method: str, key: bytes) -> asyncio.Task[bytes]:
+    return asyncio.create_task(channel.call(kv_pb2.SetRequest(key=key).SerializeToString(), TIMEOUT_S, method))
 
 
-async def test_status_is_served_while_writes_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("front", FRONTS)
+async def test_status_is_served_while_writes_are_refused(front: Front, monkeypatch: pytest.MonkeyPatch) -> None:
     """Even for the caller that has used up the limit. A write whose client has gone meanwhile never runs."""
     served: list[bytes] = []
-    async with grpc_node(Limits(requests_in_flight_max=16), served) as (calls, channel):
+    async with node_behind(front, Limits(requests_in_flight_max=16), served) as (calls, channel):
         lane = calls.admission.lanes["writes"]
         stop_lane(lane, monkeypatch)
         gone, *waiting = (start_call(channel, f"{KV}/Set", b"%d" % number) for number in range(16))
         await until(lambda: len(lane.waiting) == 16)
-        with pytest.raises(grpc.aio.AioRpcError) as refusal:
+        with pytest.raises(Overloaded) as refusal:
             await start_call(channel, f"{KV}/Set", b"refused")
-        assert from_rpc_error(refusal.value).reason == "OVERLOADED"
+        assert refusal.value.reason == "OVERLOADED"
         await start_call(channel, f"{CLUSTER}/Status", b"status")
         gone.cancel()
         await until(lambda: len(lane.waiting) == 15)
