@@ -59,7 +59,7 @@ class Deriver:
         """
         if not key.startswith(self.prefixes) or not value.lstrip(b" \t\r\n").startswith(b"{"):
             return []
-        if len(value) > DEPTH_MAX and _is_too_deep(value):
+        if len(value) > DEPTH_MAX and is_too_deep(value):
             name = next(each.name for each in self.definitions if key.startswith(each.prefix))
             raise NotIndexable(f"index {name!r}: the value is nested more than {DEPTH_MAX} levels deep")
         try:
@@ -107,7 +107,7 @@ def _decoder_of(names: Sequence[str]) -> "msgspec.json.Decoder[Any]":
     return msgspec.json.Decoder(msgspec.defstruct("Fields", [(each, Raw, _NULL) for each in renamed], rename=renamed))
 
 
-def _is_too_deep(value: bytes) -> bool:
+def is_too_deep(value: bytes) -> bool:
     """Counts brackets outside of strings. The parser's own limit depends on the depth of the caller's stack."""
     if value.count(b"{") + value.count(b"[") <= DEPTH_MAX:
         return False

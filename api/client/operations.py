@@ -416,6 +416,7 @@ class MatchOptions(TypedDict, total=False):
 class FindOptions(MatchOptions, total=False):
     """The options of `Client.find` that do not determine the type of its result."""
 
+    fields: Iterable[str] | None
     limit: int | None
     descending: bool
     allow_partial: bool

@@ -122,6 +122,36 @@ class IndexSize:
     size_bytes: int
 
 
+@dataclass(frozen=True, slots=True)
+class NodeWork:
+    """One answer of a node to a query, and the time from the gateway's request to it."""
+
+    node: str
+    partitions: int
+    examined: int
+    matches: int
+    elapsed_ms: float
+
+
+@dataclass(frozen=True, slots=True)
+class QueryExplanation:
+    """How the first page of a query was found.
+
+    `fields` are those of a declared index. Each of `partitions` has read `ranges` of index values. The gateway has
+    waited `gather_ms` for the `nodes`, and built the page in `merge_ms`. For a user who may not read all keys, `nodes`
+    is empty, and `examined` and the times are 0.
+    """
+
+    fields: tuple[str, ...]
+    ranges: int
+    partitions: int
+    matches: int
+    examined: int
+    nodes: tuple[NodeWork, ...]
+    gather_ms: float
+    merge_ms: float
+
+
 class RequestOutcome(Enum):
     """The final outcome of a mutation request."""
 

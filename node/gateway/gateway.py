@@ -32,6 +32,7 @@ from ..statemachine.levels import check_enabled, owner_at
 from ..statemachine.operations import READ, Command, encode_operation, encode_transaction
 from ..storage.engine import Engine
 from .batches import BatchInProgress, check_batch
+from .delete_matches import MatchDeletes
 from .delete_range import RangeDeletes
 from .gathering import GatheringRoom
 from .leader.local_history import LocalHistory
@@ -116,6 +117,7 @@ class Gateway:
         self._range_deletes = RangeDeletes(router=router, limits=limits, rng=rng)
         self._coverage = Coverage(router=router, local_queries=self.local_queries, limits=limits)
         self._planner = Planner(self._coverage)
+        self._match_deletes = MatchDeletes(coverage=self._coverage, planner=self._planner, rng=rng)
         self._counts = Counts(self._coverage)
         feed = ChangeFeed(router=router, local_history=history, supervisor=host.supervisor, rng=rng)
         self.watches = Watches(feed=feed, topology=host.topology, limits=limits, rng=rng)
@@ -229,6 +231,12 @@ class Gateway:
             kv_pb2.ScanRequest(count_only=True, page_token=request.page_token, **selection), deadline
         )
         return kv_pb2.DeleteRangeResponse(count=page.count, next_page_token=page.next_page_token)
+
+    async def delete_matches(
+        self, request: kv_pb2.DeleteMatchesRequest, deadline: float, user: Permissions | None = None
+    ) -> kv_pb2.DeleteMatchesResponse:
+        """Delete one page of the records that a query finds, or count it. Raises as `get_by_index`."""
+        return await self._match_deletes.delete_page(request, self._topology(), deadline, user)
 
     async def batch(
         self, request: kv_pb2.BatchRequest, deadline: float, user: Permissions | None = None

@@ -139,6 +139,10 @@ METHODS: Final = {method.name: method for method in (
     # It needs the right to read because its tokens contain keys.
     mutation(f"{KV}/DeleteRange", kv_pb2.DeleteRangeRequest, lambda node: node.gateway.delete_range,
              check=needs_for_range(Right.READ, Right.WRITE), lane="queries"),
+    mutation(f"{KV}/DeleteMatches", kv_pb2.DeleteMatchesRequest,
+             lambda node: with_encrypted_tokens(node.gateway.delete_matches, node.secrets),
+             check=rights.check_delete_matches, lane="queries", long_list_reason=Reason.QUERY_INVALID,
+             check_lists=lambda request, limits: check_lengths(request.query, limits)),
     Method(f"{KV}/ListIndexes", kv_pb2.ListIndexesRequest,
            lambda node: with_encrypted_tokens(lambda page, by, _: node.gateway.list_indexes(page, by), node.secrets),
            check=needs(Right.CLUSTER_VIEW), takes_user=True, lane="queries"),

@@ -18,10 +18,12 @@ from .encoding import (
     encode_effect,
     value_of,
 )
+from .entry_conditions import meets_conditions
 from .operations import (
     CHECK_VALUE,
     CONDITIONAL,
     DELETE,
+    DELETE_MATCHING,
     INCREMENT,
     INCREMENT_WITH_TTL,
     OPCODES,
@@ -71,6 +73,8 @@ def to_plain_operation(kind: int, rest: bytes, row: bytes) -> PlainOperation | N
         return PlainOperation(SET, operand, ttl_ms)
     if kind == DELETE:
         return PlainOperation(DELETE, b"", 0)
+    if kind == DELETE_MATCHING:
+        return PlainOperation(DELETE, b"", 0) if row and meets_conditions(row, operand) else None
     if kind == SET_KEEPING_TTL:
         return PlainOperation(SET, operand, None if row else ttl_ms)
     if kind in (INCREMENT, INCREMENT_WITH_TTL):

@@ -63,6 +63,7 @@ KEEP_HISTORY = 11
 SET_KEEPING_TTL = 12
 INCREMENT_WITH_TTL = 13
 KEEP_ELASTIC_HISTORY = 14
+DELETE_MATCHING = 15
 """The kinds of operations. Never reuse a value. Their order means nothing."""
 
 REFUSE = 0x7F
@@ -141,6 +142,7 @@ OPCODES: Mapping[int, Opcode] = {
     SET_KEEPING_TTL: Opcode(Acts.ON_RECORD, Operand.CONTENT, level=2, has_ttl=True, needs_space=True),
     INCREMENT_WITH_TTL: Opcode(Acts.ON_RECORD, Operand.NUMBER, level=2, has_ttl=True, needs_space=True),
     KEEP_ELASTIC_HISTORY: Opcode(Acts.ON_GROUP, Operand.NONE, level=2, has_ttl=False, needs_space=False),
+    DELETE_MATCHING: Opcode(Acts.ON_RECORD, Operand.BYTES, level=2, has_ttl=False, needs_space=False),
 }
 
 PLAIN_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts is Acts.PLAINLY)

@@ -32,6 +32,7 @@ from ..storage.keyspace import (
 from .encoding import ROW_HEAD_BYTES, split_indexes
 from .expiry import ReadTime
 from .merge import Match, NodeMatches, response_bytes, truncate_to_bytes
+from .projection import chosen_by, project_row
 
 CHUNK_SPARE = 3
 """Rows read from each group beyond its share of the page. Fewer cause more additional scans, more are often unused."""
@@ -105,6 +106,7 @@ class QuerySpec:
 
     If there are `ranges`, only these parts of `bounds` are read. `declared` has the ids that the gateway has assumed
     for declared indexes. `counted_fields` makes a count by that many leading fields, or by the WHOLE_VALUE.
+    Records are cut to `fields`. With `once` a record matches only with its first entry in the last item of `where`.
     """
 
     index: str
@@ -122,6 +124,8 @@ class QuerySpec:
     hash_tag: bytes = b""
     declared: Mapping[str, int] = field(default_factory=dict)
     counted_fields: int = 0
+    fields: Sequence[str] = ()
+    once: bool = False
 
     def parts(self) -> list["QuerySpec"]:
         """One query for each of the ranges that are within the bounds, in the order of the matches."""
@@ -203,8 +207,21 @@ def query_in_slices(
         if size > spec.bytes_max:
             matches = truncate_to_bytes(matches, spec.bytes_max)
             break
+    if spec.fields and spec.with_records:
+        matches = yield from _projected(matches, spec.fields)
     has_more = len(matches) < len(found)
     return NodeMatches(matches, has_more, examined, b"" if has_more else read_until)
+
+
+def _projected(matches: Sequence[Match], fields: Sequence[str]) -> Generator[None, None, list[Match]]:
+    chosen, size = chosen_by(fields), 0
+    projected: list[Match] = []
+    for pair, row in matches:
+        projected.append((pair, project_row(row, chosen)))
+        if (size := size + len(row) + BYTES_PER_SLICE // PAIRS_PER_SLICE) >= BYTES_PER_SLICE:
+            size = 0
+            yield
+    return projected
 
 
 def _read_ahead(
@@ -445,7 +462,11 @@ def _matching(
         start += len(matches)
         for key, (_, row) in zip(some, matches, strict=False):
             size += len(row)
-            if (time is None or time.as_read(row) is not None) and _meets(group, row, spec.where):
+            if (
+                (time is None or time.as_read(row) is not None)
+                and _meets(group, row, spec.where)
+                and (not spec.once or _is_first(key, row, spec.where[-1]))
+            ):
                 live.append(key)
         matches.clear()  # or each query that waits for its turn would keep them
         yield
@@ -458,6 +479,12 @@ def _meets(group: int, row: bytes, where: Sequence[Edges]) -> bool:
     except ValueError as error:
         raise RowsDamaged(group, f"the index entries of a row can't be read: {error}") from error
     return all(any(bisect_right(edges, entry) % 2 for entry in entries) for edges in where)
+
+
+def _is_first(key: bytes, row: bytes, selected: Edges) -> bool:
+    """Whether a stored index key is that of the first selected entry of its row."""
+    entries = [entry for entry in split_indexes(row[ROW_HEAD_BYTES:]) if bisect_right(selected, entry) % 2]
+    return key.startswith(min(entries, default=b""), PREFIX_BYTES)
 
 
 def _slices_of(groups: Sequence[int]) -> Iterator[Sequence[int]]:

@@ -18,11 +18,12 @@ from ..views.records import (
     indexes_view,
     match_json,
     match_table,
+    query_explanation_view,
     record_plain,
     scan_view,
     value_counts_view,
 )
-from .records import PANEL, KeySelection, Stale, consistency_of
+from .records import PANEL, KeySelection, Stale, consistency_of, is_deletion_confirmed
 
 if TYPE_CHECKING:
     from ...client import Results
@@ -84,6 +85,14 @@ class IndexConditions(NamedTuple):
         if self.hash_tag is not None:
             selected["hash_tag"] = os.fsencode(self.hash_tag)
         return {**selected, "where": conditions_of(self.where or [], self.typed_where or [])}
+
+
+class ValueRange(NamedTuple):
+    """The options that select a range of index values."""
+
+    prefix: Annotated[str | None, option("--prefix P", "Match values that start with P.")] = None
+    start: Annotated[str | None, option("--from A", "Match values from A, inclusive.")] = None
+    end: Annotated[str | None, option("--to B", "Match values up to B, exclusive.")] = None
 
 
 class Paging(NamedTuple):
@@ -181,11 +190,13 @@ def find_records(
     name: Annotated[str, argument("INDEX", "The name of the index.")],
     value: IndexValueArgument = None,
     *,
-    prefix: Annotated[str | None, option("--prefix P", "Match values that start with P.")] = None,
-    start: Annotated[str | None, option("--from A", "Match values from A, inclusive.")] = None,
-    end: Annotated[str | None, option("--to B", "Match values up to B, exclusive.")] = None,
+    selected: ValueRange,
     conditions: IndexConditions,
     values: Annotated[bool, option("--values", "Also show the values of the records.")] = False,
+    fields: Annotated[
+        list[str] | None, option("--field PATH", "Show only this field of JSON values. Repeatable.")
+    ] = None,
+    explain: Annotated[bool, option("--explain", "Show how the first page is found, instead of the matches.")] = False,
     paging: Paging,
 ) -> None:
     """Find records by an index.
@@ -193,11 +204,50 @@ def find_records(
     Give a VALUE, a prefix or a range. If omitted, finds the whole index. Matches are sorted by index value, then by
     key.
     """
-    query = conditions.arguments(value, prefix, start, end)
+    query = conditions.arguments(value, *selected)
     with options.connect() as client:
-        matches = client.find(name, **query, with_records=values, **paging.arguments())
+        if explain:
+            explained = client.explain_query(name, **query, limit=paging.limit or 100, descending=paging.descending)
+            options.show(query_explanation_view(explained))
+            return
+        matches = client.find(
+            name, **query, fields=fields or None, with_records=values or bool(fields), **paging.arguments()
+        )
         view = ListView(match_json, lambda match: record_plain(match.record or match.key), match_table)
         show_results(options.output, matches, view, "matches", paging)
+
+
+@app.subcommand(
+    "delete-matches",
+    "ringhold delete-matches status cancelled",
+    "ringhold delete-matches age --to 18 --dry-run",
+    cls=RecordCommand,
+)
+def delete_matches(
+    options: ClientOptions,
+    name: Annotated[str, argument("INDEX", "The name of the index.")],
+    value: IndexValueArgument = None,
+    *,
+    selected: ValueRange,
+    conditions: IndexConditions,
+    dry_run: Annotated[bool, option("--dry-run", "Only count the selected records.")] = False,
+    yes: Annotated[bool, option("--yes -y", "Delete the selected records without asking.")] = False,
+) -> None:
+    """Delete the records that `find` finds.
+
+    They are counted first, and deleted if you confirm it. Each is deleted only if it still matches then.
+    """
+    if not value and not conditions.any_of and selected == ValueRange():
+        raise UsageError("give a VALUE, --any, --prefix, --from or --to")
+    query = conditions.arguments(value, *selected)
+    with options.connect() as client:
+        if dry_run:
+            count = client.delete_matches(name, **query, dry_run=True)
+            options.show(number_view(count, f"would delete {count_text(count, 'record')}", {"count": count}))
+        else:
+            is_confirmed = yes or is_deletion_confirmed(client.delete_matches(name, **query, dry_run=True))
+            count = client.delete_matches(name, **query) if is_confirmed else 0
+            options.show(number_view(count, f"deleted {count_text(count, 'record')}", {"deleted": count}))
 
 
 def show_results(

@@ -102,7 +102,9 @@ class ShellCompleter(Completer):
             parameter, position = next(iter(arguments[len(split.positional) :] or repeated), None), 0
         if parameter is None or position:
             return {}
-        selects_keys = names != ["find"] and not any(option.startswith("--index") for option in split.options)
+        selects_keys = names not in (["find"], ["delete-matches"]) and not any(
+            option.startswith("--index") for option in split.options
+        )
         if parameter.opts[0] in KEY_RANGE_OPTIONS and not selects_keys:
             return {}
         return dict.fromkeys(self._values(parameter, typed), "")

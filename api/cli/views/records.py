@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from rich.table import Table
     from rich.text import Text
 
-    from ...client import IndexSize, Match, Record, Resolution, Results, ValueCount
+    from ...client import IndexSize, Match, QueryExplanation, Record, Resolution, Results, ValueCount
 
 Item = TypeVar("Item")
 
@@ -217,6 +217,25 @@ def value_counts_view(counts: Sequence["ValueCount"]) -> OutputView:
             [text if value is None or value >= TYPED_START else value, count]
             for (value, count), (text, _) in zip(encoded, rows, strict=True)
         ),
+    )
+
+
+def query_explanation_view(explained: "QueryExplanation") -> OutputView:
+    rows = [
+        ("fields", ", ".join(explained.fields) or "not declared"),
+        ("asked", f"{count_text(explained.partitions, 'partition')}, {count_text(explained.ranges, 'range')} in each"),
+        ("matches", f"{explained.matches:,}"),
+    ]
+    if explained.nodes:
+        rows += [
+            ("examined", f"{explained.examined:,}"),
+            ("time", f"{explained.gather_ms:.1f} ms for the nodes, {explained.merge_ms:.1f} ms to merge"),
+        ]
+    for each in explained.nodes:
+        work = f"{each.examined:,} examined, {each.matches:,} sent, {each.elapsed_ms:.1f} ms"
+        rows.append((f"node {each.node}", f"{count_text(each.partitions, 'partition')}, {work}"))
+    return OutputView(
+        table=lambda: field_table(rows), json=lambda: asdict(explained), plain=lambda: tab_separated(rows)
     )
 
 

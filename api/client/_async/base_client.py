@@ -12,17 +12,32 @@ from ...arguments import (
     NoDefault,
     Text,
     check_bool,
+    check_int,
     check_keys,
     check_updated,
     selector,
     to_bytes,
     wrong_type,
 )
-from ...errors import TRANSIENT_ERRORS, ConditionNotMet, Incomplete, InDoubt, KeyNotFound, Reason, RingholdError
+from ...errors import (
+    TRANSIENT_ERRORS,
+    ConditionNotMet,
+    Incomplete,
+    InDoubt,
+    InvalidRequest,
+    KeyNotFound,
+    Reason,
+    RingholdError,
+)
 from ...index_values import IndexValue, decode_index_value
 from ...proto.ringhold.v1.auth_pb2 import WhoAmIRequest
-from ...proto.ringhold.v1.kv_pb2 import ListIndexesRequest, SetRequest, TransactRequest, WatchRequest
-from ...selections import require_select
+from ...proto.ringhold.v1.kv_pb2 import (
+    DeleteMatchesRequest,
+    ListIndexesRequest,
+    SetRequest,
+    TransactRequest,
+    WatchRequest,
+)
 from .._core import wire
 from .._core.access import AuthenticatedUser, authenticated_user_of
 from .._core.calls import Call, Fail, Finish, SendRequest, SleepEnded
@@ -58,7 +73,17 @@ from ..operations import (
     fill_condition,
     fill_set,
 )
-from ..results import Found, IndexSize, Match, Record, Resolution, TransactionResult, ValueCount, WithPrevious
+from ..results import (
+    Found,
+    IndexSize,
+    Match,
+    QueryExplanation,
+    Record,
+    Resolution,
+    TransactionResult,
+    ValueCount,
+    WithPrevious,
+)
 from .connections import AsyncConnections
 from .watch import AsyncWatch, PresentPage
 
@@ -454,6 +479,7 @@ class AsyncBaseClient:
         end: IndexValue | None = None,
         where: Where | None = None,
         hash_tag: Text | None = None,
+        fields: Iterable[str] | None = None,
         limit: int | None = None,
         descending: bool = False,
         with_records: bool = True,
@@ -478,13 +504,18 @@ class AsyncBaseClient:
         partition and adds it to `missing_partitions`. With consistency="stale" any replica of a partition may answer;
         see `behind_ms` of the iterator.
 
+        With `fields`, such as ["name", "address.city"], the value of each record is a JSON object with only these.
+
         `page_token` continues the same query after the `next_page_token` of an iterator, also in another process.
         """
         self._connections.check_usable()
         page_timeout_s = self._core.call_timeout_s(timeout)
         pages = Pages(
-            query=wire.query_request(
-                name, selector("value", value, prefix, start, end), prefix, start, end, where, hash_tag
+            query=wire.with_fields(
+                wire.query_request(
+                    name, selector("value", value, prefix, start, end), prefix, start, end, where, hash_tag
+                ),
+                fields,
             ),
             page_size=page_size,
             limit=limit,
@@ -586,13 +617,8 @@ class AsyncBaseClient:
 
         They are counted like those of `count_matches`. A record with several entries counts once for each.
         """
-        if unknown := options.keys() - MatchOptions.__optional_keys__:
-            raise TypeError(f"count_by_value() got an unexpected keyword argument {min(unknown)!r}")
-        bounds = options.get("prefix"), options.get("start"), options.get("end")
-        selected = selector("value", value, *bounds)
-        request = wire.query_request(name, selected, *bounds, options.get("where"), options.get("hash_tag"))
+        request = wire.options_request(name, value, options)
         request.count_by_value = True
-        require_select(request)
         sums: dict[tuple[bool, bytes], int] = {}
         async for page in self._all_pages(request, options.get("timeout")):
             for each in page.value_counts:
@@ -602,6 +628,50 @@ class AsyncBaseClient:
             ValueCount(decode_index_value(encoded) if is_set else None, count)
             for (is_set, encoded), count in sorted(sums.items())
         ]
+
+    async def explain_query(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        limit: int = 100,
+        descending: bool = False,
+        **options: Unpack[MatchOptions],
+    ) -> QueryExplanation:
+        """Fetches the first page of `find`, with at most `limit` matches, and returns how it was found."""
+        pages = Pages(
+            query=wire.options_request(name, value, options),
+            page_size=check_int("limit", limit),
+            descending=descending,
+            with_records=True,
+            explain=True,
+        )
+        request = pages.next_request()
+        assert request is not None, "there is always a first page"
+        page = await self._run(self._core.bulk_read(request, options.get("timeout")))
+        return wire.result_of(QueryExplanation, page.explanation, matches=len(page.matches), examined=page.examined)
+
+    async def delete_matches(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        key_prefix: Text = b"",
+        dry_run: bool = False,
+        **options: Unpack[MatchOptions],
+    ) -> int:
+        """Removes the records that `find` has, if their keys start with `key_prefix`. Returns their number.
+
+        Each is removed only if it still matches then. It needs a selection; `Between()` is the whole index. See
+        `delete_range` for `dry_run` and Incomplete.
+        """
+        query = wire.options_request(name, value, options)
+        if isinstance(value, NoDefault) and all(options.get(each) is None for each in ("prefix", "start", "end")):
+            raise InvalidRequest(Reason.QUERY_INVALID, "delete_matches needs a value or a range; Between() is all")
+        request = DeleteMatchesRequest(
+            query=query, key_prefix=to_bytes("key_prefix", key_prefix), dry_run=check_bool("dry_run", dry_run)
+        )
+        return await self._delete_pages(request, self._core.call_timeout_s(options.get("timeout")))
 
     async def indexes(self, *, timeout: Duration | None = None) -> dict[str, IndexSize]:
         """Returns the indexes that have entries, by name. All entries are counted, like the records of `count`."""
@@ -627,12 +697,15 @@ class AsyncBaseClient:
         written in the meantime may be removed or not. Raises Incomplete if only some may be removed: call it again.
         """
         timeout_s = self._core.call_timeout_s(timeout)
-        request, count = wire.delete_range_request(prefix, start, end, dry_run), 0
+        return await self._delete_pages(wire.delete_range_request(prefix, start, end, dry_run), timeout_s)
+
+    async def _delete_pages(self, request: Any, timeout_s: float) -> int:
+        count = 0
         try:
             async for page in self._all_pages(request, timeout_s):
                 count += page.count
         except TRANSIENT_ERRORS as error:
-            if dry_run or not request.page_token:
+            if request.dry_run or not request.page_token:
                 raise
             message = f"at least {count} records were deleted, and others may be left ({error.reason})"
             raise Incomplete(Reason.INCOMPLETE, message, {**error.details, "deleted": str(count)}) from error

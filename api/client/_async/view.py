@@ -37,7 +37,7 @@ from ..operations import (
     UpdateOptions,
     WatchOptions,
 )
-from ..results import Change, Match, Record, TransactionResult, ValueCount
+from ..results import Change, Match, QueryExplanation, Record, TransactionResult, ValueCount
 from .base_client import AsyncMatches, AsyncResults
 from .indexes import AsyncIndexMethods
 from .watch import AsyncWatch
@@ -281,6 +281,29 @@ class AsyncView(Generic[Decoded]):
                 before = counts.get(encoded := encode_index_value(fields), ValueCount(None, 0))
                 counts[encoded] = ValueCount(fields if is_tuple else fields[-1], before.matches + 1)
         return list(counts.values())
+
+    async def delete_matches(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        dry_run: bool = False,
+        **options: Unpack[MatchOptions],
+    ) -> int:
+        """Removes the records of the view that `find` has, and returns their number."""
+        return await self.client.delete_matches(name, value, key_prefix=self.prefix, dry_run=dry_run, **options)
+
+    async def explain_query(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        limit: int = 100,
+        descending: bool = False,
+        **options: Unpack[MatchOptions],
+    ) -> QueryExplanation:
+        """Like `AsyncClient.explain_query`. The page includes the matches of other namespaces."""
+        return await self.client.explain_query(name, value, limit=limit, descending=descending, **options)
 
     async def watch(
         self,

@@ -15,6 +15,7 @@ from ...arguments import (
     check_int,
     check_request_id,
     check_str,
+    selector,
     to_bytes,
     wrong_type,
 )
@@ -24,7 +25,7 @@ from ...index_values import IndexValue, UntypedText, encode_index_range, encode_
 from ...proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ...selections import require_select
 from ...status import from_operation_error
-from ..operations import AnyOf, Between, IndexSelection, OperationRequest, StartsWith, Where
+from ..operations import AnyOf, Between, IndexSelection, MatchOptions, OperationRequest, StartsWith, Where
 from ..results import (
     Change,
     ChangeKind,
@@ -37,6 +38,7 @@ from ..results import (
     Node,
     NodeLoad,
     NodeStatus,
+    NodeWork,
     OutcomeTables,
     Partition,
     PlannedMove,
@@ -184,6 +186,29 @@ def query_request(
         raise wrong_type("where", 'a mapping like {"city": "Paris"}', where)
     for other, wanted in (where or {}).items():
         select_values(query.where.add(index=check_index_name(other)), wanted, f"where[{other!r}]")
+    return query
+
+
+def with_fields(query: kv_pb2.GetByIndexRequest, paths: Iterable[str] | None) -> kv_pb2.GetByIndexRequest:
+    if paths is not None:
+        if isinstance(paths, str | bytes) or not isinstance(paths, Iterable):
+            raise wrong_type("fields", 'a list like ["name", "address.city"]', paths)
+        query.fields.extend([check_str("a path in fields", path) for path in paths])
+        if not query.fields:
+            raise InvalidRequest(Reason.QUERY_INVALID, "fields is empty: with_records=False returns only the keys")
+        require_select(query)
+    return query
+
+
+def options_request(name: str, value: object, options: MatchOptions) -> kv_pb2.GetByIndexRequest:
+    """The query of a method that takes `MatchOptions`, which needs feature level 2."""
+    if unknown := options.keys() - MatchOptions.__optional_keys__:
+        raise TypeError(f"unexpected keyword argument {min(unknown)!r}")
+    bounds = options.get("prefix"), options.get("start"), options.get("end")
+    query = query_request(
+        name, selector("value", value, *bounds), *bounds, options.get("where"), options.get("hash_tag")
+    )
+    require_select(query)
     return query
 
 
@@ -397,6 +422,7 @@ NESTED: Mapping[str, type[Any]] = {
         Node,
         NodeLoad,
         NodeStatus,
+        NodeWork,
         OutcomeTables,
         PlannedMove,
         UnhealthyReplica,

@@ -5,7 +5,7 @@ from collections.abc import Coroutine, Sequence
 from typing import Any
 
 from ....api.errors import RingholdError
-from ....api.index_definitions import FIELDS_MAX
+from ....api.index_definitions import FIELDS_MAX, PATH_BYTES_MAX
 from ....api.limits import MIB, Limits
 from ....api.proto.ringhold.internal.v1.peer_pb2 import (
     IndexCount,
@@ -24,6 +24,7 @@ from ...statemachine.assumed_indexes import CatalogDiffers
 from ...statemachine.contract import UnknownCommand
 from ...statemachine.encoding import NO_INDEXES, decode_indexes, value_of
 from ...statemachine.operations import LEADER_KINDS, SET, ParsedCommand, parse_command, record_content
+from ...statemachine.projection import PATHS_MAX
 from ...statemachine.queries import FILTERS_MAX, RANGES_MAX, QuerySpec
 from ...storage.keyspace import Bounds
 from ..peer_service import in_task
@@ -138,7 +139,9 @@ def query_spec(request: QueryRequest) -> QuerySpec:
     """Raises RingholdError for a query that no gateway sends."""
     if not 0 < request.limit <= MATCHES_MAX or not 0 < request.bytes_max <= BYTES_MAX:
         raise RingholdError("UNKNOWN_REQUEST", "the query has an invalid limit")
-    if len(request.where) > FILTERS_MAX or (request.all_indexes and (request.index or not request.count_only)):
+    if not request.once <= len(request.where) <= FILTERS_MAX + request.once or (
+        request.all_indexes and (request.index or not request.count_only)
+    ):
         raise RingholdError("UNKNOWN_REQUEST", "the query has invalid conditions")
     if request.key_prefixes and (request.count_only or not request.index):
         raise RingholdError("UNKNOWN_REQUEST", "only the matches of an index query are selected by prefixes of keys")
@@ -146,6 +149,8 @@ def query_spec(request: QueryRequest) -> QuerySpec:
         raise RingholdError("UNKNOWN_REQUEST", "the query has too many ranges or fields")
     if not request.index and (request.ranges or request.hash_tag or request.counted_fields):
         raise RingholdError("UNKNOWN_REQUEST", "a scan has no ranges, hash tag or fields")
+    if len(request.fields) > PATHS_MAX or any(len(path) > PATH_BYTES_MAX for path in request.fields):
+        raise RingholdError("UNKNOWN_REQUEST", "the query has invalid paths")
     return QuerySpec(
         index=request.index,
         bounds=Bounds(request.start, request.end),
@@ -159,6 +164,8 @@ def query_spec(request: QueryRequest) -> QuerySpec:
         hash_tag=request.hash_tag,
         declared=dict(request.declared),
         counted_fields=request.counted_fields,
+        fields=tuple(request.fields),
+        once=request.once,
         examined_max=request.examined_max,
         all_indexes=request.all_indexes,
         key_prefixes=tuple(request.key_prefixes),

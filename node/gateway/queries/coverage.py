@@ -57,6 +57,8 @@ class GatheredPage:
     answers: list[NodeMatches] = field(default_factory=list)
     behind_ms: int | None = 0
     counts: dict[int, GroupCount] = field(default_factory=dict)
+    sources: list[tuple[str, int, float]] = field(default_factory=list)
+    """For each of `answers` its node, the number of its groups, and the seconds since its round began."""
 
     @property
     def examined(self) -> int:
@@ -121,6 +123,7 @@ class PageQuestion(Question):
         self._gathering = gathering
         self._lost_replicas = LostReplicas(self.router.clock, self.router.leader_cache)
         self._nodes_in_round = 0
+        self._round_began_at = 0.0
         self._asked: dict[int, list[str]] = {}
         """The nodes that were queried for each group of a stale page, once per query."""
 
@@ -129,7 +132,7 @@ class PageQuestion(Question):
             assigned = self._by_replica(groups)
         else:
             assigned = by_leader(self.router, groups, self._lost_replicas.pick_other_replica)
-        self._nodes_in_round = len(assigned)
+        self._nodes_in_round, self._round_began_at = len(assigned), self.router.clock.now()
         # This node goes last: its read blocks the loop, and the requests to the others should be under way by then.
         return dict(sorted(assigned.items(), key=lambda item: item[0] == self.router.node_id))
 
@@ -181,7 +184,9 @@ class PageQuestion(Question):
             all_indexes=spec.all_indexes,
             key_prefixes=spec.key_prefixes,
         )
-        if spec.ranges or spec.declared or spec.hash_tag or spec.counted_fields:
+        if spec.ranges or spec.declared or spec.hash_tag or spec.counted_fields or spec.fields or spec.once:
+            query.fields.extend(spec.fields)
+            query.once = spec.once
             query.ranges.extend([EntryRange(start=start, end=end) for start, end in spec.ranges])
             query.declared.update(spec.declared)
             query.hash_tag, query.counted_fields = spec.hash_tag, spec.counted_fields
@@ -219,6 +224,7 @@ class PageQuestion(Question):
         if answered:
             self._gathering.add(response_bytes(answer.answer.matches))
             page.answers.append(answer.answer)
+            page.sources.append((node, len(answered), self.router.clock.now() - self._round_began_at))
             page.counts.update({count.group: count for count in answer.counts if count.group in answered})
             page.behind_ms = max_behind_ms((page.behind_ms, answer.behind_ms))
         named, lost = dict(zip(answer.refused, leaders, strict=False)), set(answer.lost)

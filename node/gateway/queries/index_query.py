@@ -52,19 +52,33 @@ async def index_page(
         key_prefixes=prefixes or (),
     )
     whole = GatheredPage(is_stale(request.consistency))
-    response = kv_pb2.GetByIndexResponse()
+    response, now = kv_pb2.GetByIndexResponse(), coverage.router.clock.now
+    began_at = now()
 
     async def read(part: QuerySpec) -> Page:
         gathered = await coverage.gather(groups, part, request, deadline)
         whole.missing = sorted({*whole.missing, *gathered.missing})
         whole.behind_ms = max_behind_ms((whole.behind_ms, gathered.behind_ms))
         response.examined = gathered.examined if prefixes is None else 0  # it would count the entries of hidden keys
+        if request.explain and prefixes is None:
+            explain_gathering(response.explanation, gathered, topology, now() - began_at)
         return gathered.merge(part, groups)
 
     if prefixes is None:
         page = await read(spec)
     else:
         page = await visible_page(spec, read, coverage.router.clock, deadline) if prefixes else Page([], False, None)
+    await fill_matches(response, page, groups, with_records=spec.with_records)
+    response.next_page_token = next_token(page, checksum)
+    whole.describe(response, topology)
+    if request.explain:
+        explain_plan(response.explanation, plan, now() - began_at if prefixes is None else 0)
+    return response
+
+
+async def fill_matches(
+    response: kv_pb2.GetByIndexResponse, page: Page, groups: Sequence[int], *, with_records: bool
+) -> None:
     add = response.matches.add
     try:
         for number, (pair, row) in enumerate(page.matches):
@@ -72,13 +86,26 @@ async def index_page(
                 await next_slice()
             value, key = keyspace.split_pair(pair)
             match = add(key=key, index_value=value)  # in place: protobuf copies a message that is added to another
-            if spec.with_records:
+            if with_records:
                 fill_record(match.record, key, decode_row(row))
     except ValueError as error:  # a pair or a row that another node has sent
         raise incomplete_error(groups) from error
-    response.next_page_token = next_token(page, checksum)
-    whole.describe(response, topology)
-    return response
+
+
+def explain_gathering(
+    explanation: kv_pb2.QueryExplanation, gathered: GatheredPage, topology: Topology, elapsed_s: float
+) -> None:
+    explanation.gather_ms = 1000 * elapsed_s
+    for answer, (node_id, groups, seconds) in zip(gathered.answers, gathered.sources, strict=True):
+        node = topology.node(node_id)
+        work = explanation.nodes.add(node=node.name if node else node_id, partitions=groups, elapsed_ms=1000 * seconds)
+        work.examined, work.matches = answer.examined, len(answer.matches)
+
+
+def explain_plan(explanation: kv_pb2.QueryExplanation, plan: Plan, elapsed_s: float) -> None:
+    explanation.fields.extend(map(str, plan.definition.fields) if plan.definition else ())
+    explanation.ranges, explanation.partitions = len(plan.spec.ranges) or 1, len(plan.groups)
+    explanation.merge_ms = max(0, 1000 * elapsed_s - explanation.gather_ms)
 
 
 def groups_of(topology: Topology) -> Sequence[int]:

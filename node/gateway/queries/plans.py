@@ -5,10 +5,10 @@ Each partition checks what was assumed, so a page never mixes partitions that di
 
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import chain
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from ....api.errors import InvalidRequest, Reason, RingholdError, error_for, format_key
-from ....api.index_definitions import IndexDefinition
+from ....api.index_definitions import IndexDefinition, IndexField
 from ....api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.hashing import partition_of
@@ -21,6 +21,8 @@ from ...storage.keyspace import Bounds, entry_range
 from .coverage import Coverage
 from .page_token import check_intact
 from .selections import check_combinations, check_lengths, invalid, selected_ranges
+
+Answer = TypeVar("Answer")
 
 SELECTION_LEVEL = 2
 PLANS_MAX = 3
@@ -55,8 +57,8 @@ class Planner:
         request: kv_pb2.GetByIndexRequest,
         topology: Topology,
         deadline: float,
-        answer: Callable[[Plan], Awaitable[kv_pb2.GetByIndexResponse]],
-    ) -> kv_pb2.GetByIndexResponse:
+        answer: Callable[[Plan], Awaitable[Answer]],
+    ) -> Answer:
         """Return the answer to a plan that all partitions agree with. Raises INDEX_NOT_READY, and as `answer`."""
         self._check(request, topology)
         names = [request.index, *(each.index for each in request.where)]
@@ -92,8 +94,15 @@ class Planner:
             each.HasField("select") for each in (request, *request.where)
         ):
             raise not_enabled(SELECTION_LEVEL, topology.feature_level)
-        if (request.hash_tag or request.count_by_value) and not request.HasField("select"):
-            raise invalid("hash_tag and count_by_value need `select`")
+        if (request.hash_tag or request.count_by_value or request.fields or request.explain) and not request.HasField(
+            "select"
+        ):
+            raise invalid("hash_tag, count_by_value, fields and explain need `select`")
+        for path in request.fields:
+            try:
+                IndexField(path)
+            except InvalidRequest as error:
+                raise invalid(error.message) from error
         start, end = request.range.start, request.range.end
         if request.range.HasField("end") and start > end and not start.lstrip(b"+-")[:1].isdigit():
             raise invalid("the range ends before it starts")  # no conversion changes the order of such bounds
@@ -122,6 +131,7 @@ class Planner:
             ranges=ranges if len(ranges) > 1 else (),
             hash_tag=request.hash_tag,
             declared=declared,
+            fields=tuple(request.fields),
         )
         return Plan(spec, asked_groups(request, topology), definitions.get(request.index))
 

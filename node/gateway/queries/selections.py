@@ -20,6 +20,7 @@ from ....api.json_forms import TypeName, parse_index_value
 from ....api.keys import prefix_end
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
+from ...statemachine.projection import PATHS_MAX
 from ...statemachine.queries import FILTERS_MAX, RANGES_MAX
 from ...storage import keyspace
 from ...storage.keyspace import Bounds
@@ -36,6 +37,8 @@ def check_lengths(request: kv_pb2.GetByIndexRequest, _limits: Limits) -> None:
     if len(request.where) > FILTERS_MAX:
         message = f"a query has at most {FILTERS_MAX} further conditions, this one has {len(request.where)}"
         raise InvalidRequest(Reason.QUERY_INVALID, message, {"limit": str(FILTERS_MAX)})
+    if len(request.fields) > PATHS_MAX:
+        raise invalid(f"a query chooses at most {PATHS_MAX} fields, this one has {len(request.fields)}")
     for fields in (request.select.fields, *(each.select.fields for each in request.where)):
         if len(fields) > FIELDS_MAX:
             raise invalid(f"an index has at most {FIELDS_MAX} fields, the query has {len(fields)}")

@@ -13,6 +13,7 @@ from ....api.errors import Reason, RingholdError, error_for, format_key
 from ....api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ....api.transactions import keys_of_transaction
 from ....ring.access import Permissions, Right
+from ...gateway.delete_matches import affected_prefixes
 from ...gateway.queries.scan import RangeRequest, selected_keys
 from ...storage.keyspace import keys_with_prefix
 
@@ -97,6 +98,14 @@ def check_index_creation(permissions: Permissions, request: indexes_pb2.CreateIn
     """A build tells something about all records under the prefix."""
     require(permissions, Right.INDEX, request.definition.name.encode())
     require(permissions, Right.READ, request.definition.prefix)
+
+
+def check_delete_matches(permissions: Permissions, request: kv_pb2.DeleteMatchesRequest) -> None:
+    """It deletes what the user would find, so the user must be allowed to write all of that."""
+    check_query(permissions, request.query)
+    for prefix in affected_prefixes(permissions, request.key_prefix) or (request.key_prefix,):
+        require(permissions, Right.READ, prefix)
+        require(permissions, Right.WRITE, prefix)
 
 
 def check_watch(permissions: Permissions, request: kv_pb2.WatchRequest) -> None:

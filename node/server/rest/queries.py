@@ -147,12 +147,16 @@ async def delete_range(call: RestCall, given: DeleteRangeParameters) -> CountJso
     selects_all = not (given.prefix or given.start or given.end is not None)
     if selects_all != given.all:  # an empty prefix is often a variable of a shell that was not set
         raise InvalidRequest(Reason.QUERY_INVALID, "give either a prefix or a range that is not empty, or all=true")
-    request, deleted = kv_pb2.DeleteRangeRequest(dry_run=given.dry_run, **key_selection(given)), 0
+    return await delete_pages(call, kv_pb2.DeleteRangeRequest(dry_run=given.dry_run, **key_selection(given)))
+
+
+async def delete_pages(call: RestCall, request: kv_pb2.DeleteRangeRequest | kv_pb2.DeleteMatchesRequest) -> CountJson:
+    deleted = 0
     try:
         async for page in pages(call, request):
             deleted += page.count
     except TRANSIENT_ERRORS as error:
-        if given.dry_run or not request.page_token:
+        if request.dry_run or not request.page_token:
             raise
         message = f"{deleted} records were deleted before {error.reason}; continue with the page_token in the metadata"
         progress = {"count": str(deleted), "page_token": token_text(request.page_token)}
@@ -299,11 +303,76 @@ async def count_matches(call: RestCall, given: MatchParameters) -> CountJson:
     return await count_pages(call, request)
 
 
+class DeleteMatchesParameters(MatchParameters, kw_only=True):
+    all: Annotated[bool, Meta(description="Required to select the whole index.")] = False
+    dry_run: Annotated[bool, Meta(description="Only count the records.")] = False
+
+
+async def delete_matches(call: RestCall, given: DeleteMatchesParameters) -> CountJson:
+    """Delete the records that an index finds.
+
+    This is not atomic. Each record is deleted only if it still matches.
+    """
+    query = query_of(given)
+    selects_all = not (
+        given.prefix
+        or given.start
+        or given.end is not None
+        or given.eq is not None
+        or (query.select.fields[:1] and query.select.fields[0].HasField("any_of"))
+    )
+    if selects_all != given.all:
+        raise InvalidRequest(Reason.QUERY_INVALID, "give either a selection that is not empty, or all=true")
+    request = kv_pb2.DeleteMatchesRequest(query=query, page_token=query.page_token, dry_run=given.dry_run)
+    request.query.ClearField("page_token")
+    return await delete_pages(call, request)
+
+
 class QueryParameters(MatchParameters, kw_only=True):
     desc: Descending = False
     limit: Limit = 0
     allow_partial: AllowPartial = False
     values: Annotated[bool, Meta(description="Include the record of each match.")] = False
+    fields: (
+        Annotated[str, Meta(description="Include only these dotted paths of each record, separated by commas.")] | None
+    ) = None
+    explain: Annotated[bool, Meta(description="Include how the page was found.")] = False
+
+
+class NodeWorkJson(models.AnswerModel, kw_only=True):
+    """One answer of a node."""
+
+    node: str
+    partitions: int
+    examined: int
+    matches: int
+    elapsed_ms: float
+
+
+class ExplanationJson(models.AnswerModel, kw_only=True):
+    """How a page was found. A user who may not read all keys gets no nodes and no times."""
+
+    fields: list[str]
+    ranges: int
+    partitions: int
+    nodes: list[NodeWorkJson]
+    gather_ms: float
+    merge_ms: float
+
+
+def explanation_json(explained: kv_pb2.QueryExplanation) -> ExplanationJson:
+    nodes = [
+        NodeWorkJson(**{name: getattr(each, name) for name in NodeWorkJson.__struct_fields__})
+        for each in explained.nodes
+    ]
+    return ExplanationJson(
+        fields=list(explained.fields),
+        ranges=explained.ranges,
+        partitions=explained.partitions,
+        nodes=nodes,
+        gather_ms=explained.gather_ms,
+        merge_ms=explained.merge_ms,
+    )
 
 
 class MatchJson(models.AnswerModel, kw_only=True):
@@ -319,6 +388,7 @@ class MatchesJson(PageModel, kw_only=True):
 
     matches: list[MatchJson]
     examined: int
+    explanation: ExplanationJson | UnsetType = UNSET
 
 
 async def find(call: RestCall, given: QueryParameters) -> MatchesJson:
@@ -326,9 +396,16 @@ async def find(call: RestCall, given: QueryParameters) -> MatchesJson:
     request = query_of(given)
     request.descending, request.limit = given.desc, given.limit
     request.with_records, request.allow_partial = given.values, given.allow_partial
+    if given.fields is not None:
+        request.with_records = True
+        request.fields.extend(raw_bytes(given.fields).decode(errors="replace").split(","))
+    if given.fields is not None or given.explain:
+        request.explain = given.explain
+        require_select(request)
     page = await call.run(request)
+    explanation = explanation_json(page.explanation) if given.explain else UNSET
     matches = await models.in_slices(match_json, page.matches)
-    return MatchesJson(matches=matches, examined=page.examined, **page_fields(page))
+    return MatchesJson(matches=matches, examined=page.examined, explanation=explanation, **page_fields(page))
 
 
 def match_json(match: kv_pb2.Match) -> MatchJson:
@@ -371,6 +448,7 @@ ROUTES: Final = (
     Route("GET", "/v1/count", "Scan", count),
     Route("DELETE", "/v1/range", "DeleteRange", delete_range),
     Route("GET", "/v1/index/{name}", "GetByIndex", find),
+    Route("DELETE", "/v1/index/{name}", "DeleteMatches", delete_matches),
     Route("GET", "/v1/count/{name}", "GetByIndex", count_matches),
     Route("GET", "/v1/values/{name}", "GetByIndex", count_by_value),
     Route("GET", "/v1/indexes", "ListIndexes", list_indexes),

@@ -24,6 +24,7 @@ from ringhold import (
     InvalidRequest,
     Set,
 )
+from ringhold.api.client.operations import MatchOptions
 
 WRONG: Any = {"age": None}
 INDEX_VALUE = "bytes, str, a number, a bool, a date, a datetime or a UUID"
@@ -45,6 +46,8 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
     "count": {},
     "count_matches": {"name": "i"},
     "count_by_value": {"name": "i"},
+    "explain_query": {"name": "i"},
+    "delete_matches": {"name": "i", "value": "v"},
     "indexes": {},
     "delete_range": {},
     "watch": {},
@@ -91,6 +94,9 @@ def methods() -> dict[str, Any]:
 
 def named_arguments() -> list[tuple[str, str]]:
     found = [(name, parameter) for name, method in methods().items() for parameter in parameters_of(method)]
+    for name in [name for name, parameter in found if parameter == "options"]:
+        found.remove((name, "options"))
+        found += [(name, option) for option in sorted(MatchOptions.__optional_keys__)]
     found.remove(("get", "default"))  # can be any object
     found.remove(("update", "default"))
     assert len(found) > 50

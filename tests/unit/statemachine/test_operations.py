@@ -24,7 +24,7 @@ OPERANDS = {
     Operand.BRANCHES: bytes(4),
     Operand.BYTES: b"z",
 }
-UNUSED_KIND = CONDITIONAL - 1
+UNUSED_KIND = CONDITIONAL - 2
 
 
 def rest_of(opcode: Opcode) -> bytes:
@@ -40,7 +40,7 @@ def test_the_kinds_keep_their_numbers() -> None:
     """Logs store them. A kind without a row is not valid, and a row needs no level that this release lacks."""
     stored = (
         "SET DELETE INCREMENT SET_WITH_TTL TOUCH CHECK CHECK_VALUE READ TRANSACT DELETE_RANGE KEEP_HISTORY "
-        "SET_KEEPING_TTL INCREMENT_WITH_TTL KEEP_ELASTIC_HISTORY"
+        "SET_KEEPING_TTL INCREMENT_WITH_TTL KEEP_ELASTIC_HISTORY DELETE_MATCHING"
     )
     assert [getattr(operations, name) for name in stored.split()] == list(OPCODES) == list(range(1, len(OPCODES) + 1))
     valid = {kind for kind in range(CONDITIONAL) for size in range(17) if is_valid_operation(kind, bytes(size))}
@@ -56,7 +56,8 @@ def test_an_operation_does_what_its_row_says(kind: int) -> None:
     assert not opcode.has_ttl or not is_valid_operation(kind, rest_of(opcode)[:7])
     group.run(set_of(b"k", b"1"))
     before, size = contents(group), group.state_machine.state.bytes
-    group.run(encode_operation(kind, b"k", rest_of(opcode)))
+    # Without conditions, every record matches.
+    group.run(encode_operation(kind, b"k", b"" if kind == operations.DELETE_MATCHING else rest_of(opcode)))
     assert (contents(group) == before) == (opcode.acts is Acts.NEVER)
     state = group.state_machine.state
     assert opcode.needs_space or (state.bytes <= size and not state.expiring_keys)

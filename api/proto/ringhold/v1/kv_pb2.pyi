@@ -285,7 +285,7 @@ class IndexFilter(_message.Message):
     def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., infer_types: bool = ...) -> None: ...
 
 class GetByIndexRequest(_message.Message):
-    __slots__ = ("index", "equals", "prefix", "range", "select", "descending", "limit", "page_token", "with_records", "allow_partial", "consistency", "where", "count_only", "infer_types", "hash_tag", "count_by_value")
+    __slots__ = ("index", "equals", "prefix", "range", "select", "descending", "limit", "page_token", "with_records", "allow_partial", "consistency", "where", "count_only", "infer_types", "hash_tag", "count_by_value", "fields", "explain")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     EQUALS_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
@@ -302,6 +302,8 @@ class GetByIndexRequest(_message.Message):
     INFER_TYPES_FIELD_NUMBER: _ClassVar[int]
     HASH_TAG_FIELD_NUMBER: _ClassVar[int]
     COUNT_BY_VALUE_FIELD_NUMBER: _ClassVar[int]
+    FIELDS_FIELD_NUMBER: _ClassVar[int]
+    EXPLAIN_FIELD_NUMBER: _ClassVar[int]
     index: str
     equals: bytes
     prefix: bytes
@@ -318,7 +320,9 @@ class GetByIndexRequest(_message.Message):
     infer_types: bool
     hash_tag: bytes
     count_by_value: bool
-    def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., with_records: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., where: _Optional[_Iterable[_Union[IndexFilter, _Mapping]]] = ..., count_only: bool = ..., infer_types: bool = ..., hash_tag: _Optional[bytes] = ..., count_by_value: bool = ...) -> None: ...
+    fields: _containers.RepeatedScalarFieldContainer[str]
+    explain: bool
+    def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., with_records: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., where: _Optional[_Iterable[_Union[IndexFilter, _Mapping]]] = ..., count_only: bool = ..., infer_types: bool = ..., hash_tag: _Optional[bytes] = ..., count_by_value: bool = ..., fields: _Optional[_Iterable[str]] = ..., explain: bool = ...) -> None: ...
 
 class Match(_message.Message):
     __slots__ = ("key", "index_value", "record")
@@ -339,7 +343,7 @@ class ValueCount(_message.Message):
     def __init__(self, value: _Optional[bytes] = ..., count: _Optional[int] = ...) -> None: ...
 
 class GetByIndexResponse(_message.Message):
-    __slots__ = ("matches", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "count", "examined", "value_counts")
+    __slots__ = ("matches", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "count", "examined", "value_counts", "explanation")
     MATCHES_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     MISSING_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -349,6 +353,7 @@ class GetByIndexResponse(_message.Message):
     COUNT_FIELD_NUMBER: _ClassVar[int]
     EXAMINED_FIELD_NUMBER: _ClassVar[int]
     VALUE_COUNTS_FIELD_NUMBER: _ClassVar[int]
+    EXPLANATION_FIELD_NUMBER: _ClassVar[int]
     matches: _containers.RepeatedCompositeFieldContainer[Match]
     next_page_token: bytes
     missing_partitions: _containers.RepeatedScalarFieldContainer[int]
@@ -358,7 +363,57 @@ class GetByIndexResponse(_message.Message):
     count: int
     examined: int
     value_counts: _containers.RepeatedCompositeFieldContainer[ValueCount]
-    def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ..., value_counts: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ...) -> None: ...
+    explanation: QueryExplanation
+    def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ..., value_counts: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ..., explanation: _Optional[_Union[QueryExplanation, _Mapping]] = ...) -> None: ...
+
+class QueryExplanation(_message.Message):
+    __slots__ = ("fields", "ranges", "partitions", "nodes", "gather_ms", "merge_ms")
+    class NodeWork(_message.Message):
+        __slots__ = ("node", "partitions", "examined", "matches", "elapsed_ms")
+        NODE_FIELD_NUMBER: _ClassVar[int]
+        PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+        EXAMINED_FIELD_NUMBER: _ClassVar[int]
+        MATCHES_FIELD_NUMBER: _ClassVar[int]
+        ELAPSED_MS_FIELD_NUMBER: _ClassVar[int]
+        node: str
+        partitions: int
+        examined: int
+        matches: int
+        elapsed_ms: float
+        def __init__(self, node: _Optional[str] = ..., partitions: _Optional[int] = ..., examined: _Optional[int] = ..., matches: _Optional[int] = ..., elapsed_ms: _Optional[float] = ...) -> None: ...
+    FIELDS_FIELD_NUMBER: _ClassVar[int]
+    RANGES_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    NODES_FIELD_NUMBER: _ClassVar[int]
+    GATHER_MS_FIELD_NUMBER: _ClassVar[int]
+    MERGE_MS_FIELD_NUMBER: _ClassVar[int]
+    fields: _containers.RepeatedScalarFieldContainer[str]
+    ranges: int
+    partitions: int
+    nodes: _containers.RepeatedCompositeFieldContainer[QueryExplanation.NodeWork]
+    gather_ms: float
+    merge_ms: float
+    def __init__(self, fields: _Optional[_Iterable[str]] = ..., ranges: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[QueryExplanation.NodeWork, _Mapping]]] = ..., gather_ms: _Optional[float] = ..., merge_ms: _Optional[float] = ...) -> None: ...
+
+class DeleteMatchesRequest(_message.Message):
+    __slots__ = ("query", "key_prefix", "page_token", "dry_run")
+    QUERY_FIELD_NUMBER: _ClassVar[int]
+    KEY_PREFIX_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    query: GetByIndexRequest
+    key_prefix: bytes
+    page_token: bytes
+    dry_run: bool
+    def __init__(self, query: _Optional[_Union[GetByIndexRequest, _Mapping]] = ..., key_prefix: _Optional[bytes] = ..., page_token: _Optional[bytes] = ..., dry_run: bool = ...) -> None: ...
+
+class DeleteMatchesResponse(_message.Message):
+    __slots__ = ("count", "next_page_token")
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    count: int
+    next_page_token: bytes
+    def __init__(self, count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ...) -> None: ...
 
 class Segment(_message.Message):
     __slots__ = ("number", "total")

@@ -85,6 +85,11 @@ class KVStub(object):
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteRangeRequest.SerializeToString,
                 response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteRangeResponse.FromString,
                 _registered_method=True)
+        self.DeleteMatches = channel.unary_unary(
+                '/ringhold.v1.KV/DeleteMatches',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteMatchesRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteMatchesResponse.FromString,
+                _registered_method=True)
         self.ListIndexes = channel.unary_unary(
                 '/ringhold.v1.KV/ListIndexes',
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.ListIndexesRequest.SerializeToString,
@@ -181,6 +186,14 @@ class KVServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DeleteMatches(self, request, context):
+        """DeleteMatches removes the records that an index query finds, in pages like DeleteRange. Each record is removed only
+        if it still matches at that moment. It needs feature level 2.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListIndexes(self, request, context):
         """ListIndexes counts the stored entries of all indexes. The numbers of all pages must be added.
         """
@@ -257,6 +270,11 @@ def add_KVServicer_to_server(servicer, server):
                     servicer.DeleteRange,
                     request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteRangeRequest.FromString,
                     response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteRangeResponse.SerializeToString,
+            ),
+            'DeleteMatches': grpc.unary_unary_rpc_method_handler(
+                    servicer.DeleteMatches,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteMatchesRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteMatchesResponse.SerializeToString,
             ),
             'ListIndexes': grpc.unary_unary_rpc_method_handler(
                     servicer.ListIndexes,
@@ -545,6 +563,33 @@ class KV(object):
             '/ringhold.v1.KV/DeleteRange',
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteRangeRequest.SerializeToString,
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteRangeResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DeleteMatches(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ringhold.v1.KV/DeleteMatches',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteMatchesRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.DeleteMatchesResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -44,7 +44,8 @@ async def test_each_route_needs_a_token_and_a_right() -> None:
     needed = {"Touch": ["Ringhold-TTL: 1s"], "Resolve": ["Ringhold-Request-Id: 01", "Ringhold-Anchor: 1"]}
     async with rest_node(rules=RULES) as node:
         for route in ROUTES:
-            line = f"{route.method} {route.path.format(key='k', name='i')}{'?all=true' * (route.rpc == 'DeleteRange')}"
+            line = f"{route.method} {route.path.format(key='k', name='i')}"
+            line += "?all=true" * (route.rpc in ("DeleteRange", "DeleteMatches"))
             body, headers = bodies.get(route.rpc), needed.get(route.rpc, [])
             stranger, known = [await node.ask(line, body, [*headers, *user]) for user in ([], NOBODY)]
             if not route.rpc:

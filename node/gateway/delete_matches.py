@@ -1,0 +1,169 @@
+"""Answers DeleteMatches: each call deletes the keys in its token if they still match, and finds those of the next one.
+
+As in delete_range.py, the token determines the commands completely. So a repeated page finds their outcomes (P3), and
+reports the same number.
+"""
+
+import asyncio
+import random
+from dataclasses import replace
+from functools import partial
+from itertools import chain
+from typing import Annotated
+
+import msgspec
+
+from ...api.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
+from ...api.errors import DataLoss, InvalidRequest, Reason, RingholdError, error_for
+from ...api.limits import KIB, MIB
+from ...api.proto.ringhold.v1 import kv_pb2
+from ...ring.access import Permissions, Right
+from ...ring.hashing import partition_of
+from ...ring.topology import Topology, group_of_partition
+from ..statemachine.entry_conditions import encode_conditions
+from ..statemachine.levels import not_enabled, owner_at
+from ..statemachine.operations import DELETE_MATCHING, Command, encode_operation
+from ..storage.keyspace import entry_range
+from .outcomes import applied_outcome
+from .queries import page_token
+from .queries.coverage import Coverage
+from .queries.index_query import index_page
+from .queries.plans import NOTHING, SELECTION_LEVEL, Plan, Planner
+
+KEYS_PER_PAGE_MAX = 256
+TOKEN_KEY_BYTES_MAX = 24 * KIB
+"""A token must fit into a URL."""
+
+
+class PendingKeys(msgspec.Struct, array_like=True):
+    """The content of a page token: the keys to delete, each after its anchor, and the token of the next matches."""
+
+    request_id: Annotated[bytes, msgspec.Meta(max_length=REQUEST_ID_BYTES)]
+    keys: Annotated[
+        list[tuple[Annotated[int, msgspec.Meta(ge=1, le=2**62)], bytes]], msgspec.Meta(max_length=KEYS_PER_PAGE_MAX)
+    ]
+    following: bytes
+
+
+def affected_prefixes(user: Permissions | None, key_prefix: bytes) -> tuple[bytes, ...]:
+    """The prefixes of the keys under `key_prefix` that the user may read."""
+    readable = (b"",) if user is None else user.prefixes[Right.READ]
+    return tuple(
+        max(each, key_prefix) for each in readable if each.startswith(key_prefix) or key_prefix.startswith(each)
+    )
+
+
+class MatchDeletes:
+    """Deletes the records that index queries find."""
+
+    def __init__(self, *, coverage: Coverage, planner: Planner, rng: random.Random) -> None:
+        self._coverage = coverage
+        self._planner = planner
+        self._rng = rng
+
+    async def delete_page(
+        self, request: kv_pb2.DeleteMatchesRequest, topology: Topology, deadline: float, user: Permissions | None
+    ) -> kv_pb2.DeleteMatchesResponse:
+        """Raises as an index query. Raises Incomplete if the same request should be repeated."""
+        if topology.feature_level < SELECTION_LEVEL:
+            raise not_enabled(SELECTION_LEVEL, topology.feature_level)
+        if request.key_prefix:
+            self._coverage.limits.check_key(request.key_prefix)
+        query = kv_pb2.GetByIndexRequest()
+        query.CopyFrom(request.query)
+        for option in ("descending", "page_token", "with_records", "allow_partial", "consistency", "explain"):
+            query.ClearField(option)
+        return await self._planner.run(
+            query, topology, deadline, partial(self._page, request, query, topology, deadline, user)
+        )
+
+    async def _page(
+        self,
+        request: kv_pb2.DeleteMatchesRequest,
+        query: kv_pb2.GetByIndexRequest,
+        topology: Topology,
+        deadline: float,
+        user: Permissions | None,
+        plan: Plan,
+    ) -> kv_pb2.DeleteMatchesResponse:
+        spec, limits, prefixes = plan.spec, self._coverage.limits, affected_prefixes(user, request.key_prefix)
+        selected = tuple(chain.from_iterable(entry_range(spec.index, each) for each in spec.ranges or [spec.bounds]))
+        spec = replace(spec, where=[*spec.where, selected], once=True, limit=limits.page_examined_max)
+        reader = Permissions("", {Right.READ: prefixes})
+        find = partial(index_page, self._coverage, query, topology, deadline, reader)
+        if request.dry_run:
+            query.page_token, query.limit = request.page_token, limits.page_items_max
+            page = await find(plan._replace(spec=spec))
+            return kv_pb2.DeleteMatchesResponse(count=len(page.matches), next_page_token=page.next_page_token)
+        checksum = page_token.query_checksum(
+            spec.index, "delete", *plan.identity(), [request.key_prefix], descending=False
+        )
+        position = (
+            self._decode(request.page_token, checksum, prefixes) if request.page_token else PendingKeys(b"", [], b"")
+        )
+        operand = encode_conditions(spec.where)
+        count, is_last = 0, bool(request.page_token) and not position.following
+        if position.keys:
+            # Nothing is deleted unless the indexes are still those that have found the keys.
+            await self._coverage.gather(
+                plan.groups[:1], replace(spec, bounds=NOTHING, ranges=(), limit=1), query, deadline
+            )
+            count = await self._delete(position, operand, topology, deadline, user)
+        if is_last:
+            return kv_pb2.DeleteMatchesResponse(count=count)
+        # The operation of each key carries the conditions.
+        query.page_token, query.limit = (
+            position.following,
+            max(1, min(KEYS_PER_PAGE_MAX, limits.page_items_max, MIB // len(operand))),
+        )
+        page = await find(plan._replace(spec=replace(spec, bytes_max=TOKEN_KEY_BYTES_MAX)))
+        if not page.matches and not page.next_page_token:
+            return kv_pb2.DeleteMatchesResponse(count=count)
+        keys = {match.key: group_of_partition(partition_of(match.key, topology.partitions)) for match in page.matches}
+        groups = sorted(set(keys.values()))
+        reads = await asyncio.gather(*(self._coverage.router.read(group, (), deadline) for group in groups))
+        anchors = {group: max(1, read.log_time_ms) for group, read in zip(groups, reads, strict=True)}
+        anchored = [(anchors[group], key) for key, group in keys.items()]
+        following = PendingKeys(self._rng.randbytes(REQUEST_ID_BYTES), anchored, page.next_page_token)
+        token = page_token.encode(msgspec.msgpack.encode(following), checksum)
+        return kv_pb2.DeleteMatchesResponse(count=count, next_page_token=token)
+
+    def _decode(self, token: bytes, checksum: bytes, prefixes: tuple[bytes, ...]) -> PendingKeys:
+        try:
+            position = msgspec.msgpack.decode(page_token.decode_position(token, checksum), type=PendingKeys)
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise page_token.invalid_token("the page token is damaged") from error
+        for _, key in position.keys:
+            if not key.startswith(prefixes) or not 0 < len(key) <= self._coverage.limits.key_bytes_max:
+                raise page_token.invalid_token("the page token has keys that this request may not delete")
+        return position
+
+    async def _delete(
+        self, position: PendingKeys, operand: bytes, topology: Topology, deadline: float, user: Permissions | None
+    ) -> int:
+        """Run the commands of a page, and return the number of deleted records."""
+        operations: dict[tuple[int, int], list[bytes]] = {}
+        for anchor_ms, key in position.keys:
+            group = group_of_partition(partition_of(key, topology.partitions))
+            operations.setdefault((group, anchor_ms), []).append(encode_operation(DELETE_MATCHING, key, operand))
+        commands: list[tuple[int, Command]] = []
+        owner = owner_at(topology.feature_level, user)
+        for (group, anchor_ms), of_group in operations.items():
+            for first in range(0, len(of_group), MUTATIONS_PER_COMMAND_MAX):
+                some, request_id = (
+                    of_group[first : first + MUTATIONS_PER_COMMAND_MAX],
+                    command_id(position.request_id, first),
+                )
+                commands.append((group, Command(request_id, anchor_ms, b"".join(some), len(some), owner=owner)))
+        count = 0
+        try:
+            for applied in await self._coverage.router.propose_many(commands, deadline):
+                if isinstance(applied, RingholdError):
+                    raise applied
+                count += sum(result.version > 0 for result in applied_outcome(applied, changes=None).results)
+        except (InvalidRequest, DataLoss):
+            raise
+        except RingholdError as error:  # its class may say that nothing was applied, which holds for one partition only
+            message = f"the page may be deleted in part ({error.reason}); repeat it with the same token"
+            raise error_for(Reason.INCOMPLETE, message, {"missing": error.details.get("partition", "")}) from error
+        return count

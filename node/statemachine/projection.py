@@ -1,0 +1,55 @@
+"""Cuts JSON records to chosen fields. The values that are kept are not parsed, so they keep their bytes."""
+
+from collections.abc import Iterable
+from typing import TypeAlias
+
+import msgspec
+from msgspec import Raw
+
+from ...api.index_derivation import is_too_deep
+from .encoding import ROW_HEAD_BYTES, split_expiry, value_of, with_expiry
+
+PATHS_MAX = 32
+
+Chosen: TypeAlias = dict[str, "Chosen | None"]
+"""The chosen names of an object, each with what is chosen within it, or None for all."""
+
+_MEMBERS = msgspec.json.Decoder(dict[str, Raw])
+
+
+def chosen_by(paths: Iterable[str]) -> Chosen:
+    """A path includes all longer ones.
+
+    >>> chosen_by(["a.b", "c.d", "a"])
+    {'a': None, 'c': {'d': None}}
+    """
+    rests: dict[str, list[str]] = {}
+    for path in paths:
+        name, _, rest = path.partition(".")
+        rests.setdefault(name, []).append(rest)
+    return {name: chosen_by(inner) if all(inner) else None for name, inner in rests.items()}
+
+
+def project_row(row: bytes, chosen: Chosen) -> bytes:
+    """The row with its value cut. A value that is no JSON object, or is nested too deeply for an index, becomes {}."""
+    plain, expiry_ms = split_expiry(row)
+    value = value_of(plain[ROW_HEAD_BYTES:])
+    try:
+        cut = b"{}" if is_too_deep(value) else _project(value, chosen)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        cut = b"{}"
+    return with_expiry(plain[: len(plain) - len(value)] + cut, expiry_ms)
+
+
+def _project(text: bytes, chosen: Chosen) -> bytes:
+    """An array on the way is kept whole, because cutting each element would not be bounded by the paths (P8)."""
+    members = _MEMBERS.decode(text)
+    kept: dict[str, Raw] = {}
+    for name, inner in chosen.items():
+        if name in members:
+            member = bytes(members[name])
+            if inner is None or member.startswith(b"["):
+                kept[name] = members[name]
+            elif member.startswith(b"{"):
+                kept[name] = Raw(_project(member, inner))
+    return msgspec.json.encode(kept)

@@ -1,0 +1,94 @@
+"""Chosen fields, explanations and deletion by a query."""
+
+from contextlib import suppress
+from random import Random
+
+import pytest
+from google.protobuf.message import DecodeError
+from support.client_core import set_request
+from support.small_cluster import small_cluster
+from support.virtual_time import virtual_time
+
+from ringhold import AnyOf, Between, RingholdError
+from ringhold.api.client._core.wire import options_request, with_fields
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.ring.access import Permissions, Right
+
+
+@pytest.mark.parametrize(
+    ("value", "cut"),
+    [
+        (b'{"a": 1.50, "b": {"c": [ 1 ], "d": 2}, "e": 3}', b'{"a":1.50,"b":{"c":[ 1 ]}}'),
+        (b'{"b": 5}', b"{}"),
+        (b'{"a": 1', b"{}"),
+        (b'{"a":' + b"[" * 5_000 + b"]" * 5_000 + b"}", b"{}"),
+    ],
+    ids=["nested", "scalar", "invalid", "deep"],
+)
+@virtual_time
+async def test_records_are_cut_to_the_chosen_fields(value, cut):
+    """Through every gateway, and they keep their entries."""
+    async with small_cluster() as cluster:
+        await cluster.store(set_request("k", value, {"i": 1}))
+        request = with_fields(options_request("i", 1, {}), ["a", "b.c"])
+        request.with_records = True
+        for node in cluster.nodes.values():
+            (match,) = (await node.gateway.get_by_index(request, cluster.deadline)).matches
+            assert (match.record.value, len(match.record.indexes)) == (cut, 1)
+
+
+@virtual_time
+async def test_an_explanation_shows_no_hidden_entries():
+    """Others see the work of each node. A hash tag asks one partition."""
+    async with small_cluster() as cluster:
+        await cluster.store(*(set_request(f"{{t}}{n}", "", {"i": n}) for n in range(9)))
+        request, ask = options_request("i", AnyOf(1, 5), {"hash_tag": "t"}), cluster.nodes["a"].gateway.get_by_index
+        request.explain = True
+        explained = (await ask(request, cluster.deadline)).explanation
+        assert (explained.partitions, explained.ranges, [each.examined for each in explained.nodes]) == (1, 2, [2])
+        page = await ask(request, cluster.deadline, Permissions("u", {Right.READ: (b"{t}1",)}))
+        assert page.explanation == kv_pb2.QueryExplanation(partitions=1, ranges=2)
+
+
+@virtual_time
+async def test_only_records_that_still_match_are_deleted():
+    """A repeated page reports the same number, and a record with two entries counts once."""
+    async with small_cluster() as cluster:
+        await cluster.store(
+            set_request("other", "", {"i": 1}), *(set_request(f"k{n}", "", {"i": [n, n + 0.5]}) for n in range(310))
+        )
+        request = kv_pb2.DeleteMatchesRequest(
+            query=options_request("i", Between(0, 300), {}), key_prefix=b"k", dry_run=True
+        )
+        gateway = cluster.nodes["a"].gateway
+        assert (await gateway.delete_matches(request, cluster.deadline)).count == 300
+        request.dry_run, count = False, 0
+        request.page_token = (await gateway.delete_matches(request, cluster.deadline)).next_page_token
+        await cluster.store(set_request("k1", "", {"i": -1}), set_request("k2", "changed", {"i": 2}))
+        while request.page_token:
+            page = await gateway.delete_matches(request, cluster.deadline)
+            assert (await cluster.nodes["b"].gateway.delete_matches(request, cluster.deadline)).count == page.count
+            request.page_token, count = page.next_page_token, count + page.count
+        left = await gateway.scan(kv_pb2.ScanRequest(prefix=b"", keys_only=True), cluster.deadline)
+        assert count == 299
+        assert {each.key for each in left.records} == {b"other", b"k1", *(b"k%d" % n for n in range(300, 310))}
+
+
+@virtual_time
+async def test_a_damaged_query_gets_an_answer_or_an_error():
+    """No other exception leaves the gateway, and no node fails (P11)."""
+    rng = Random(1)
+    async with small_cluster() as cluster:
+        await cluster.store(*(set_request(f"{{t}}{n}", '{"a": 1}', {"i": n, "j": "x"}) for n in range(5)))
+        query = with_fields(
+            options_request("i", AnyOf(1, 2), {"hash_tag": "t", "where": {"j": AnyOf("x", "y")}}), ["a"]
+        )
+        gateway = cluster.nodes["a"].gateway
+        for _ in range(400):
+            query.with_records, query.count_by_value, query.explain = (rng.random() < 0.5 for _ in range(3))
+            encoded = bytearray(query.SerializeToString())
+            encoded[rng.randrange(len(encoded))] = rng.choice([0, 1, 0xFD, rng.randrange(256)])
+            with suppress(DecodeError, RingholdError):
+                damaged = kv_pb2.GetByIndexRequest.FromString(bytes(encoded))
+                await gateway.get_by_index(damaged, cluster.deadline)
+                await gateway.delete_matches(kv_pb2.DeleteMatchesRequest(query=damaged), cluster.deadline)
