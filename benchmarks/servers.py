@@ -7,6 +7,7 @@ import ssl
 import subprocess
 import sys
 import time
+import urllib.error
 import urllib.request
 from abc import ABC, abstractmethod
 from collections import Counter
@@ -240,7 +241,10 @@ class Cluster(CountingServers):
         try:
             with opener.open(f"{scheme}://{self._http[server.address]}/health/ready", timeout=1.0) as answer:
                 return bool(answer.status == 200)
-        except OSError:  # connection refused, or status 503
+        except urllib.error.HTTPError as error:  # status 503
+            error.close()
+            return False
+        except OSError:  # connection refused
             return False
 
     def finished_calls(self) -> Counter[tuple[str, str]]:
