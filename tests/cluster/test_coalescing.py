@@ -29,7 +29,7 @@ Outcome: TypeAlias = tuple[Any, ...]
 
 @pytest.fixture
 async def coalescing(shared_three: Sequence[NodeProcess]) -> AsyncIterator[AsyncClient]:
-    """A client with shared calls, which only gRPC has.
+    """A client with shared calls, also for Gets.
 
     Its attempts have long timeouts, so that a busy machine causes no unknown outcomes.
     """

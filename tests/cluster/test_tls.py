@@ -106,6 +106,19 @@ async def test_both_clients_connect(three_with_tls: Sequence[NodeProcess]) -> No
     assert {record.value for record in records} == {b"v"}
 
 
+def test_a_client_connects_directly(three_with_tls: Sequence[NodeProcess]) -> None:
+    """It finds the HTTP port in the topology, and is accepted there with its certificate."""
+    with Client([node.grpc for node in three_with_tls], tls=tls_of_user(three_with_tls)) as client:
+
+        def is_connected() -> bool:
+            client.get("k", default=None)
+            return any(each.has_answered for node in pool._by_address.values() for each in node.idle)
+
+        pool = client._connections._direct
+        wait_until(is_connected, "a call is answered over a direct connection")
+        assert any("ringhold_direct_connections 0" not in metrics_of(node) for node in three_with_tls)
+
+
 @pytest.mark.parametrize("is_async", [False, True])
 async def test_a_client_uses_changed_files(
     three_with_tls: Sequence[NodeProcess], tmp_path: Path, is_async: bool

@@ -15,7 +15,7 @@ from weakref import WeakSet, finalize
 import grpc
 
 from ...channels import ChannelTls, open_async_channel
-from ...proto.ringhold.v1.kv_pb2 import BatchRequest, WatchRequest
+from ...proto.ringhold.v1.kv_pb2 import GetRequest, WatchRequest
 from .._core.calls import AttemptFailed, Call, Effect, Event, ResponseReceived, SendRequest
 from .._core.config import ClientConfig
 from .._core.routing import Metadata, Routing
@@ -135,24 +135,23 @@ class AsyncConnections:
         """Returns the response or the error, within `send.timeout_s`."""
         if self._tokens is not None:
             return self._send_with_token(send, self._tokens)
-        here = self._by_loop.get(asyncio.get_running_loop()) or self._here()  # `start` has looked for a fork
-        return here.direct.send(send) or here.send_by_grpc(send)
+        return (self._by_loop.get(asyncio.get_running_loop()) or self._here()).send(send)  # `start` notices a fork
 
     async def _send_with_token(self, send: SendRequest, tokens: TokenSupply) -> Event:
         outcome: SendRequest | Event = tokens.authorize(send)
         while isinstance(outcome, SendRequest):
-            sent_at, here = now_s(), self._here()
-            outcome = tokens.after(outcome, await (here.direct.send(outcome) or here.send_by_grpc(outcome)), sent_at)
+            sent_at = now_s()
+            outcome = tokens.after(outcome, await self._here().send(outcome), sent_at)
         return outcome
 
 
 class LoopConnections:
-    """The connections of a client on the running event loop. Concurrent requests to a node can share a gRPC call."""
+    """The connections of a client on the running event loop. Concurrent requests to a node can share a call."""
 
     def __init__(self, *, config: ClientConfig, routing: Routing, tls: ClientTls | None) -> None:
         self._config = config
-        self.direct = DirectLinks(DirectPool(config=config, routing=routing, tls=tls), config)
-        finalize(self, self.direct.end_from_any_thread).atexit = False  # the loop would keep them open
+        self._direct = DirectLinks(DirectPool(config=config, routing=routing, tls=tls), config)
+        finalize(self, self._direct.end_from_any_thread).atexit = False  # the loop would keep them open
         self._pool = ChannelPool(tls, self._connect)
         self._metadata: Metadata = ()
         self._converted_metadata = grpc.aio.Metadata()
@@ -177,7 +176,7 @@ class LoopConnections:
     async def aclose(self) -> None:
         """The loop ends. Running calls continue, because the program's own generators may be cleaning up."""
         self._pool.take_all()
-        self.direct.end()
+        self._direct.end()
         FORKS.has_garbage = True
         await self._let_cancelled_calls_end()
 
@@ -186,12 +185,12 @@ class LoopConnections:
         self._is_closed = FORKS.has_garbage = True
         self.watches.end_all(ValueError("the client is closed"))
         self._pool.take_all()
-        self.direct.end()
+        self._direct.end()
 
     async def close(self) -> None:
         connections = self._pool.take_all()
         self.end()
-        self.direct.close()
+        self._direct.close()
         for connection in connections:
             await connection.close()
         if self.background is not None:
@@ -232,10 +231,16 @@ class LoopConnections:
         finally:
             self._calls.discard(call)
 
-    def send_by_grpc(self, send: SendRequest) -> Awaitable[Event]:
-        if send.may_coalesce and self._config.coalesce and type(send.request) in OPERATION_KINDS:
-            return (self._pool.opened.get(send.address) or self._pool.open(send.address)).coalescer.send(send)
-        return self._run_stream(send) if type(send.request) is WatchRequest else self._send_alone(send)
+    def send(self, send: SendRequest) -> Awaitable[Event]:
+        """On a direct connection only mutations share calls, which lets them share entries and write cycles."""
+        kind = type(send.request)
+        may_share = send.may_coalesce and self._config.coalesce and kind in OPERATION_KINDS
+        if (kind is GetRequest or not may_share) and (answer := self._direct.send(send)) is not None:
+            return answer
+        if kind is WatchRequest:
+            return self._run_stream(send)
+        connection = self._pool.opened.get(send.address) or self._pool.open(send.address)
+        return connection.coalescer.send(send) if may_share else self._call_stub(connection.stubs, send)
 
     async def _run_stream(self, send: SendRequest) -> Event:
         """Passes the messages of `watches`, for as long as they need the stream."""
@@ -265,19 +270,17 @@ class LoopConnections:
             stream.cancel()
             unsent.put_nowait(None)
 
-    async def _send_alone(self, send: SendRequest) -> Event:
-        stub = (self._pool.opened.get(send.address) or self._pool.open(send.address)).stubs[type(send.request)]
+    def _send_call(self, stubs: Stubs, send: SendRequest) -> Awaitable[Event]:
+        return self._direct.send(send) or self._call_stub(stubs, send)
+
+    async def _call_stub(self, stubs: Stubs, send: SendRequest) -> Event:
         if send.metadata is not self._metadata:
             self._metadata, self._converted_metadata = send.metadata, grpc.aio.Metadata(*send.metadata)
-        call = stub(send.request, timeout=send.timeout_s, metadata=self._converted_metadata)
+        call = stubs[type(send.request)](send.request, timeout=send.timeout_s, metadata=self._converted_metadata)
         try:
             return ResponseReceived(await self._answer(call, call))
         except grpc.RpcError as error:
             return AttemptFailed(self._pool.record_failure(send.address, error))
-
-    def _send_batch(self, stub: Callable[..., Any], request: BatchRequest, **options: object) -> Awaitable[Any]:
-        call = stub(request, **options)
-        return self._answer(call, call)
 
     def _connect(self, address: str, tls: ChannelTls | None) -> Connection:
         if self._is_closed:
@@ -285,12 +288,7 @@ class LoopConnections:
         channel = open_async_channel(address, channel_options(self._config), tls=tls, use_proxy=self._config.use_proxy)
         FORKS.add_channel(channel, is_blocking=False)
         stubs = stubs_on(channel)
-        coalescer = Coalescer(
-            config=self._config,
-            batch=partial(self._send_batch, stubs[BatchRequest]),
-            send_alone=self._send_alone,
-            to_error=partial(self._pool.record_failure, address),
-        )
+        coalescer = Coalescer(config=self._config, address=address, send_call=partial(self._send_call, stubs))
         return Connection(channel, stubs, coalescer)
 
 

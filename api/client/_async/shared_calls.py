@@ -1,14 +1,10 @@
-"""Sends the shared calls of coalescing.py to one node over grpc.aio, with futures and timers."""
+"""Sends the shared calls of coalescing.py to one node, with futures and timers."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from math import inf
-from typing import Any
 
-import grpc
-
-from ...errors import RingholdError
-from .._core.calls import ATTEMPT_S_MIN, Event, SendRequest
+from .._core.calls import ATTEMPT_S_MIN, AttemptFailed, Event, ResponseReceived, SendRequest
 from .._core.coalescing import CoalescedOperation, CoalescingQueue, SharedCall
 from .._core.config import ClientConfig
 from .._transport.channels import now_s
@@ -20,22 +16,15 @@ TIMER_S_MIN = 0.001
 class Coalescer:
     """Sends operations to one node and lets concurrent ones share a call.
 
-    `batch` is the stub of the Batch method. `send_alone` sends an operation as a call of its own. `to_error` converts
-    the error of a failed call.
+    `send_call` sends a Batch, or an operation as a call of its own.
     """
 
     def __init__(
-        self,
-        *,
-        config: ClientConfig,
-        batch: Callable[..., Any],
-        send_alone: Callable[[SendRequest], Awaitable[Event]],
-        to_error: Callable[[grpc.RpcError], RingholdError],
+        self, *, config: ClientConfig, address: str, send_call: Callable[[SendRequest], Awaitable[Event]]
     ) -> None:
         self._config = config
-        self._batch = batch
-        self._send_alone = send_alone
-        self._to_error = to_error
+        self._address = address
+        self._send_call = send_call
         self._queue = CoalescingQueue(config)
         self._metadata: Sequence[tuple[str, str]] = ()
         self._loop = asyncio.get_running_loop()
@@ -49,7 +38,7 @@ class Coalescer:
         self._metadata = send.metadata
         operation = self._queue.add(send.request, send.timeout_s, future, now_s())
         if operation is None:
-            return await self._send_alone(send)
+            return await self._send_call(send)
         self._schedule_flush()
         # The timeout of the shared call ends an attempt that has the full attempt timeout. A shorter one needs a timer.
         timer = None
@@ -57,7 +46,7 @@ class Coalescer:
             timer = self._loop.call_later(send.timeout_s, operation.expire)
         try:
             event = await future
-            return event if event is not None else await self._send_alone(_with_remaining_time(send, operation))
+            return event if event is not None else await self._send_call(_with_remaining_time(send, operation))
         finally:
             if timer is not None:
                 timer.cancel()
@@ -95,9 +84,11 @@ class Coalescer:
 
     async def _run(self, call: SharedCall) -> None:
         try:
-            call.complete(await self._batch(call.request(), timeout=call.timeout_s, metadata=self._metadata))
-        except grpc.RpcError as error:
-            call.fail(self._to_error(error))
+            event = await self._send_call(SendRequest(self._address, call.request(), call.timeout_s, self._metadata))
+            if isinstance(event, ResponseReceived):
+                call.complete(event.response)
+            elif isinstance(event, AttemptFailed):
+                call.fail(event.error)
         finally:
             call.cancel()  # has an effect only if the channel was closed during the call
             self._record_finished(len(call.operations))

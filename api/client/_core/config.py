@@ -69,8 +69,8 @@ class ClientConfig:
     """The largest size of the headers of a response. They carry the details of errors."""
 
     coalesce: bool = True
-    """Whether concurrent get, set and delete operations of an AsyncClient share gRPC calls to a node. If false, each
-    is a call of its own: it costs several times the CPU, and is never delayed by a slow operation in the same call."""
+    """Whether concurrent get, set and delete operations of an AsyncClient share calls to a node. If false, each is a
+    call of its own: over gRPC it costs several times the CPU, but no slow operation in the same call delays it."""
 
     coalesced_operations_max: int = 256
     """Operations in one shared call. Nodes accept 1,000. Raising it: less CPU per operation, but all of them wait for

@@ -60,7 +60,8 @@ class Node:
         return kv_pb2.SetResponse(version=1)
 
     async def batch(self, front: str, request: kv_pb2.BatchRequest, deadline) -> kv_pb2.BatchResponse:
-        results = [{"get": await self.get(front, each.get, deadline)} for each in request.operations]
+        kinds = [(each.WhichOneof("kind"), each) for each in request.operations]
+        results = [{kind: await getattr(self, kind)(front, getattr(each, kind), deadline)} for kind, each in kinds]
         return kv_pb2.BatchResponse(results=results)
 
 
@@ -235,6 +236,15 @@ async def test_one_thread_has_several_requests_in_flight(node: Node, monkeypatch
         await poll_until(are_all_direct)
         monkeypatch.delattr("ringhold.api.client._blocking.connections.in_thread")
         assert await are_all_direct()
+
+
+async def test_concurrent_mutations_share_a_direct_call(node: Node) -> None:
+    """Each keeps its own request id."""
+    async with AsyncClient(node.address, timeout=120, config=PATIENT) as client:
+        await until_direct(client)
+        assert await asyncio.gather(*(client.set(f"k{number}", "v") for number in range(20))) == [1] * 20
+    assert node.direct.counters.finished[f"{KV}/Batch", "OK"] == 1
+    assert len({request.request_id for _, request in node.sets}) == 20
 
 
 async def test_tasks_share_a_connection_and_can_be_cancelled(node: Node) -> None:
