@@ -1,4 +1,4 @@
-"""A small disk for one node, which can be filled, and whose syncs can be slow or fail. Needs root and a C compiler."""
+"""A small disk for one node, which can be filled, and whose syncs can be slow, hang or fail. Needs root and `cc`."""
 
 import os
 import shutil
@@ -13,17 +13,24 @@ from ringhold.api.limits import MIB
 
 DISK_BYTES = 512 * MIB
 RESERVE_BYTES = 128 * MIB
-SLOW_SYNC, FAILING_SYNC = "CHAOS_SLOW_SYNC", "CHAOS_FAILING_SYNC"
+SLOW_SYNC, HANGING_SYNC, FAILING_SYNC = SWITCHES = "CHAOS_SLOW_SYNC", "CHAOS_HANGING_SYNC", "CHAOS_FAILING_SYNC"
 """The variables of sync_faults.c."""
+
+
+def preload_sync_faults(node: NodeProcess) -> None:
+    """Prepare a node that has not started yet for `sync_fault`. This alone needs no root."""
+    folder = node.data_dir.parent
+    library = folder / "sync_faults.so"
+    if not library.exists():
+        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("sync_faults.c")], check=True)
+    node.environment = {"LD_PRELOAD": str(library), **{name: str(folder / f"{node.name}.{name}") for name in SWITCHES}}
+    node.command_prefix = node.command_prefix or ["env"]  # a forked node would preload nothing
 
 
 @contextmanager
 def faulty_disk(node: NodeProcess) -> Iterator[None]:
     """Put the data folder of a node that has not started yet on such a disk."""
-    folder = node.data_dir.parent
-    library = folder / "sync_faults.so"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("sync_faults.c")], check=True)
-    node.environment = {"LD_PRELOAD": str(library), **{name: str(folder / name) for name in (SLOW_SYNC, FAILING_SYNC)}}
+    preload_sync_faults(node)
     node.arguments = [*node.arguments, "--disk-reserve-bytes", str(RESERVE_BYTES)]
     node.data_dir.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES},mode=700", "none", node.data_dir], check=True)

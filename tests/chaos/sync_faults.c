@@ -1,5 +1,5 @@
-// Preloaded into a node, makes its syncs slow or lets them fail, while the file $CHAOS_SLOW_SYNC or
-// $CHAOS_FAILING_SYNC exists.
+// Preloaded into a node, makes its syncs slow or lets them hang or fail, while the file $CHAOS_SLOW_SYNC,
+// $CHAOS_HANGING_SYNC or $CHAOS_FAILING_SYNC exists.
 #define _GNU_SOURCE
 #include <errno.h>
 #include <stdlib.h>
@@ -7,6 +7,7 @@
 #include <unistd.h>
 
 #define SLOW_SYNC_S 2
+#define HANG_CHECK_US 20000
 
 static int is_on(const char *variable) {
     const char *path = getenv(variable);
@@ -20,6 +21,9 @@ static int sync_with_faults(long call, int file) {
     }
     if (is_on("CHAOS_SLOW_SYNC")) {
         sleep(SLOW_SYNC_S);
+    }
+    while (is_on("CHAOS_HANGING_SYNC")) {
+        usleep(HANG_CHECK_US);
     }
     return (int)syscall(call, file);
 }
