@@ -77,8 +77,9 @@ def is_valid_derived(entries: bytes) -> bool:
 
 def _has_only(content: bytes, mark: int) -> bool:
     """Every replica calls this for every record, so it checks what `split_indexes` does without collecting entries."""
+    start = SIZE_BYTES
     try:
-        start, end = SIZE_BYTES, SIZE_BYTES + _read_size(content)[0]
+        end: int = start + _read_size(content)[0]
         while start < end:
             entry_start = start + SIZE_BYTES
             start = entry_start + (_read_size(content, start)[0] ^ mark)  # with the wrong mark, far beyond the end
