@@ -74,17 +74,18 @@ LONG_TESTS_ONLY = frozenset(
 
 
 LIKELY_SEEDS = {
-    "conflicting_entries_kept": 3,
+    "conflicting_entries_kept": 1,
     "election_restriction_ignored": 1,
-    "lease_not_checked": 2,
-    "lease_without_drift_margin": 1,
+    "lease_not_checked": 3,
     "lost_batches_not_noticed": 1,
-    "mark_written_before_sync": 1,
+    "mark_written_before_sync": 4,
     "resolve_answers_without_logging": 3,
-    "term_not_persisted": 3,
+    "snapshot_without_index_entries": 1,
+    "stale_epoch_accepted": 7,
+    "staleness_bound_before_first_commit": 1,
     "tombstones_ignored": 6,
-    "visible_before_commit": 1,
-    "vote_granted_while_supporting": 1,
+    "visible_before_commit": 2,
+    "vote_granted_while_supporting": 4,
 }
 """The seed to try first, if it is not 0. An outdated one costs only time: `make sim-bugs` prints the right one."""
 
