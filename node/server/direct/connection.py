@@ -78,8 +78,8 @@ class DirectConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
-        self._transport.set_write_buffer_limits(high=1)
         self._outbox = Outbox(self._transport)
+        self._transport.set_write_buffer_limits(high=1)  # may pause writing at once, if TLS has tickets to send
         certificate, peer = transport.get_extra_info("peercert"), transport.get_extra_info("peername") or ("", 0)
         address, subject = peer_address(peer[0], peer[1]), Subject.find(uris_in(certificate))
         self._caller = Caller((), lambda: address, lambda: subject, self._transport.is_closing)
