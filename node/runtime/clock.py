@@ -19,8 +19,7 @@ class Clock(Protocol):
 class BootClock:
     """The machine's clock: CLOCK_BOOTTIME on Linux."""
 
-    def now(self) -> float:
-        return now_s()
+    now = staticmethod(now_s)  # a method around it would double the cost, and every request reads it several times
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

@@ -13,6 +13,7 @@ from functools import cached_property
 from typing import Any, Generic, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
+from msgspec import Struct
 
 from ...backoff import longest_pause_s
 from ...errors import ClusterMismatch, KeyNotFound, Reason, RingholdError, error_for, number_in
@@ -59,11 +60,10 @@ ENDPOINT_CHECK_S_MAX = 0.5
 busy node of another cluster is noticed later."""
 
 
-# The effects and events are not frozen, because creating a frozen dataclass costs three times as much.
+# Every call creates a request, a response and a result. Creating a dataclass costs four times as much as a struct.
 
 
-@dataclass(slots=True)
-class SendRequest:
+class SendRequest(Struct):
     """Effect: send `request` to `address`. ResponseReceived or AttemptFailed must follow within `timeout_s`.
 
     `metadata` names the client's cluster. `may_coalesce` is true if a quick answer is expected. Then the request may
@@ -84,8 +84,7 @@ class Sleep:
     seconds: float
 
 
-@dataclass(slots=True)
-class Finish(Generic[Result]):
+class Finish(Struct, Generic[Result]):
     """Effect: return the result to the caller."""
 
     result: Result
@@ -98,8 +97,7 @@ class Fail:
     error: RingholdError
 
 
-@dataclass(slots=True)
-class ResponseReceived:
+class ResponseReceived(Struct):
     response: Any
 
 

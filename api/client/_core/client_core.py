@@ -71,10 +71,12 @@ class ClientCore:
         self._context = CallContext(self.routing, self.config, rng)
 
     def get(self, key: Text, timeout: Duration | None, consistency: Consistency = "linearizable") -> Call[Record]:
-        key, level = to_bytes("key", key), consistency_of(consistency)
+        key = key if type(key) is bytes else to_bytes("key", key)
+        request = kv_pb2.GetRequest()  # faster than with keywords
+        request.key, request.consistency = key, (level := consistency_of(consistency))
         kind = StaleReadCall if level == kv_pb2.CONSISTENCY_STALE else ReadCall
-        request = kv_pb2.GetRequest(key=key, consistency=level)
-        return kind(self._context, key, self.call_timeout_s(timeout), request, partial(wire.record_of, key))
+        timeout_s = self._timeout_s if timeout is None else self.call_timeout_s(timeout)
+        return kind(self._context, key, timeout_s, request, partial(wire.record_of, key))
 
     def mutate(
         self, mutation: Mutation, timeout: Duration | None = None, return_previous: bool = False

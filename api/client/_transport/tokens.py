@@ -1,7 +1,6 @@
 """Tokens that change while a client runs: those of a function, or of a file. See docs/reference/python.md."""
 
 from collections.abc import Callable
-from dataclasses import replace
 from math import inf
 
 from ...arguments import wrong_type
@@ -58,7 +57,7 @@ class TokenSupply:
             self._new_tokens_refused = 0
             return event if self._failure is None else self._denied(event.error.message)
         timeout_s = max(ATTEMPT_S_MIN, sent_at + sent.timeout_s - now_s())
-        return replace(sent, metadata=(*self._credentials, *rest), timeout_s=timeout_s, may_coalesce=False)
+        return SendRequest(sent.address, sent.request, timeout_s, (*self._credentials, *rest))
 
     def _renew(self) -> None:
         self._fetched_at = now_s()
