@@ -4,7 +4,6 @@ The command line uses the same file. See docs/reference/python.md.
 """
 
 import os
-import tomllib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from pathlib import Path
@@ -102,6 +101,8 @@ def read_context(name: str | None) -> dict[str, Any]:
 
 def read_contexts(path: Path) -> tuple[str | None, dict[str, dict[str, Any]]]:
     """The name of the default context, and the settings of all contexts. Raises InvalidRequest."""
+    import tomllib  # most programs have no such file, and it would slow down their start
+
     try:
         document = tomllib.loads(read_text(path, FILE_BYTES_MAX))
     except (ValueError, RecursionError) as error:  # as in node/cli/settings.py
