@@ -30,7 +30,8 @@ CHECK_S_PER_CALL = 5e-6
 WRITE_BYTES = 64 * KIB
 """Further requests wait unsent until the socket has taken this much, so they can still expire without an effect."""
 
-READS_PER_TURN_MAX = 16
+READS_PER_TURN_MAX = 64
+"""With TLS a read returns one record, which may be a single response."""
 
 DirectCall: TypeAlias = tuple["asyncio.Future[Event]", float, tuple[int, Any], bytes, Metadata]
 """The future of the caller, the deadline, the row of `DirectSocket.methods`, the request, and its headers."""
@@ -128,16 +129,16 @@ class DirectLink:
             self._will_write = True
             self._loop.call_soon(self._write)
 
-    def _read(self) -> None:
+    def _read(self, reads_max: int = READS_PER_TURN_MAX) -> None:
         if self.is_closed:
             return
         taken = self._socket
         try:
-            for _ in range(READS_PER_TURN_MAX):
+            for _ in range(reads_max):
                 if not taken.read():
                     break
                 self._handle_frames()
-                if not taken.reader.unread_bytes:
+                if not (taken.reader.unread_bytes or (taken.is_encrypted and self._sent)):
                     break
         except (OSError, InvalidFrame) as error:
             self._fail(error)
@@ -179,7 +180,7 @@ class DirectLink:
 
     def _check(self) -> None:
         """Ends the calls that were cancelled or are late, and the connection if it is silent, idle or old."""
-        self._read()  # if this loop is behind, the responses have arrived in time
+        self._read(READS_PER_TURN_MAX + len(self._sent))  # if this loop is behind, the responses have arrived in time
         if self.is_closed:
             return
         now, config = now_s(), self._config

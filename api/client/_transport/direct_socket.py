@@ -53,6 +53,7 @@ class DirectSocket:
     def __init__(self, connected: socket.socket, message_bytes_max: int) -> None:
         connected.setblocking(False)
         self.descriptor = connected.fileno()
+        self.is_encrypted = hasattr(connected, "cipher")  # gevent has an SSLSocket of its own
         self.reader = FrameReader(HELLO_BYTES_MAX)
         self.methods: Mapping[type, tuple[int, Any]] = {}
         """By the type of a request: the number of its method, and what parses its response."""
