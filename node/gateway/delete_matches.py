@@ -13,6 +13,7 @@ from typing import Annotated
 
 import msgspec
 
+from ...api import page_token
 from ...api.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
 from ...api.errors import DataLoss, InvalidRequest, Reason, RingholdError, error_for
 from ...api.limits import KIB, MIB
@@ -25,7 +26,6 @@ from ..statemachine.levels import not_enabled, owner_at
 from ..statemachine.operations import DELETE_MATCHING, Command, encode_operation
 from ..storage.keyspace import entry_range
 from .outcomes import applied_outcome
-from .queries import page_token
 from .queries.coverage import Coverage
 from .queries.index_query import index_page
 from .queries.plans import NOTHING, SELECTION_LEVEL, Plan, Planner

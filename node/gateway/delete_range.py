@@ -11,6 +11,7 @@ from typing import Annotated
 
 import msgspec
 
+from ...api import page_token
 from ...api.commands import REQUEST_ID_BYTES
 from ...api.errors import DataLoss, InvalidRequest, Reason, RingholdError, error_for
 from ...api.limits import Limits
@@ -22,7 +23,6 @@ from ..statemachine.operations import DELETE_RANGE, Command, encode_operation
 from ..statemachine.records import RANGE_KEYS_MAX
 from ..storage.keyspace import Bounds
 from .outcomes import applied_outcome
-from .queries import page_token
 from .queries.scan import NO_INDEX, check_selection, selected_keys
 from .routing.router import Router
 

@@ -13,6 +13,7 @@ from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
 
 from ...api.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
+from ...api.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 from ...ring.hashing import hashed_part
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import EngineView, KeyRange
@@ -31,7 +32,6 @@ from ..storage.keyspace import (
 )
 from .encoding import ROW_HEAD_BYTES, split_indexes
 from .expiry import ReadTime
-from .merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 from .projection import chosen_by, project_row
 
 CHUNK_SPARE = 3

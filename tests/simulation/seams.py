@@ -11,11 +11,13 @@ from sys import modules
 from types import ModuleType
 from typing import Any
 
+from ringhold.api import merge, page_token
 from ringhold.api.client._core import watch_stream
+from ringhold.api.merge import merge_page
 from ringhold.node.datadir import verification
 from ringhold.node.gateway.delete_range import RangeDeletes
 from ringhold.node.gateway.leader.local_query import LocalQueries
-from ringhold.node.gateway.queries import coverage, page_token
+from ringhold.node.gateway.queries import coverage
 from ringhold.node.gateway.queries.coverage import PageQuestion
 from ringhold.node.gateway.routing.leader_cache import LeaderCache
 from ringhold.node.gateway.routing.retries import Attempts
@@ -53,12 +55,11 @@ from ringhold.node.snapshots import chunks
 from ringhold.node.snapshots.chunks import SnapshotRows
 from ringhold.node.snapshots.installer import SnapshotInstaller
 from ringhold.node.snapshots.source import SnapshotSource
-from ringhold.node.statemachine import history, merge, queries, records
+from ringhold.node.statemachine import history, queries, records
 from ringhold.node.statemachine.dedupe import DedupeTable
 from ringhold.node.statemachine.evaluation import to_plain_operation
 from ringhold.node.statemachine.expiry import ExpiryIndex
 from ringhold.node.statemachine.history import History
-from ringhold.node.statemachine.merge import merge_page
 from ringhold.node.statemachine.operations import Condition
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.storage import keyspace

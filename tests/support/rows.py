@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 
+from ringhold.api.merge import NodeMatches
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as records
 from ringhold.node.statemachine.contract import StateMachine
-from ringhold.node.statemachine.merge import NodeMatches
 from ringhold.node.statemachine.operations import (
     Command,
     Condition,

@@ -7,13 +7,13 @@ from functools import partial
 from typing import NamedTuple, TypeAlias
 
 from ....api.errors import Overloaded, Reason
+from ....api.merge import NodeMatches
 from ...replication.groups import Groups
 from ...replication.pending import NotLeader
 from ...replication.replicas import ReplicaSet
 from ...runtime.backlog_limit import BacklogLimit
 from ...runtime.event_loop import next_slice
 from ...statemachine.assumed_indexes import check_assumed
-from ...statemachine.merge import NodeMatches
 from ...statemachine.queries import GroupCount, QuerySpec, RowsDamaged, count_in_slices, query_in_slices
 from ...storage.engine import ViewClosed
 

@@ -8,13 +8,13 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
+from ....api import page_token
 from ....api.index_values import split_fields
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology
 from ...statemachine.queries import WHOLE_VALUE, QuerySpec, sum_indexes
 from ...storage.keyspace import Bounds, bounds_after
 from ..records import incomplete_error
-from . import page_token
 from .coverage import Coverage, GatheredPage, PageRequest
 from .plans import Plan
 from .scan import NO_INDEX, check_selection, segment_name, selected_groups, selected_keys

@@ -16,13 +16,13 @@ from typing import TypeAlias
 
 from ....api.errors import InvalidRequest
 from ....api.limits import Limits
+from ....api.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
 from ....api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryRequest, Reply, Request
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology, partition_of_group
 from ...runtime.event_loop import next_slice
 from ...statemachine.assumed_indexes import CatalogDiffers
 from ...statemachine.catalog import decode_catalog
-from ...statemachine.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
 from ...statemachine.queries import GroupCount, IndexCount, QuerySpec
 from ..gathering import Gathering, GatheringRoom
 from ..leader.local_query import MATCHES_PER_SLICE, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms

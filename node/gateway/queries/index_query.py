@@ -3,19 +3,19 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
+from ....api import page_token
 from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
+from ....api.merge import Page
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import Permissions, Right
 from ....ring.topology import Topology, group_of_partition
 from ...runtime.event_loop import next_slice
 from ...statemachine.encoding import decode_row
-from ...statemachine.merge import Page
 from ...statemachine.queries import QuerySpec
 from ...storage import keyspace
 from ..leader.local_query import MATCHES_PER_SLICE, max_behind_ms
 from ..records import fill_record, incomplete_error, is_stale
-from . import page_token
 from .coverage import Coverage, GatheredPage
 from .plans import Plan
 from .visible_matches import bounds_of_keys, visible_page

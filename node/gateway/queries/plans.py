@@ -9,6 +9,7 @@ from typing import NamedTuple, TypeVar
 
 from ....api.errors import InvalidRequest, Reason, RingholdError, error_for, format_key
 from ....api.index_definitions import IndexDefinition, IndexField
+from ....api.page_token import check_intact
 from ....api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.hashing import partition_of
@@ -19,7 +20,6 @@ from ...statemachine.levels import not_enabled
 from ...statemachine.queries import Edges, QuerySpec
 from ...storage.keyspace import Bounds, entry_range
 from .coverage import Coverage
-from .page_token import check_intact
 from .selections import check_combinations, check_lengths, invalid, selected_ranges
 
 Answer = TypeVar("Answer")

@@ -7,6 +7,7 @@ A scan is a query whose pairs are keys. Nodes are queried, and their answers mer
 from collections.abc import Sequence
 from typing import TypeAlias
 
+from ....api import page_token
 from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.v1 import kv_pb2
@@ -16,7 +17,6 @@ from ...statemachine.encoding import decode_row
 from ...statemachine.queries import QuerySpec
 from ...storage.keyspace import Bounds, bounds_after, keys_between, keys_with_prefix
 from ..records import fill_record, incomplete_error
-from . import page_token
 from .coverage import Coverage, PageRequest
 from .index_query import groups_of, next_token, page_limit
 

@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 
 from ....api.keys import prefix_end
+from ....api.merge import Match, Page, response_bytes, truncate_to_bytes
 from ...runtime.clock import Clock
-from ...statemachine.merge import Match, Page, response_bytes, truncate_to_bytes
 from ...statemachine.queries import QuerySpec, has_key_prefix
 from ...storage.keyspace import END, Bounds, bounds_after, make_pair, split_pair
 

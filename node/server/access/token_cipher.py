@@ -10,9 +10,9 @@ from contextlib import suppress
 from copy import copy
 from typing import TYPE_CHECKING, Any
 
+from ....api.page_token import invalid_token
 from ....gossip.cluster_secrets import ClusterSecrets, prove
 from ....ring.access import Permissions
-from ...gateway.queries.page_token import invalid_token
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESSIV

@@ -3,8 +3,8 @@
 import pytest
 from xxhash import xxh3_64_digest
 
+from ringhold.api import page_token
 from ringhold.api.errors import InvalidRequest
-from ringhold.node.gateway.queries import page_token
 from ringhold.node.storage.keyspace import Bounds, equals_bounds, make_pair, prefix_bounds, range_bounds
 
 CHECKSUM = page_token.query_checksum("city", "equals", equals_bounds(b"Paris"), descending=False)

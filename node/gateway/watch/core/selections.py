@@ -7,13 +7,13 @@ from typing import Literal, NamedTuple
 
 from .....api.errors import InvalidRequest, Reason
 from .....api.limits import Limits
+from .....api.page_token import query_checksum
 from .....api.proto.ringhold.v1 import kv_pb2
 from .....api.watch_token import decode_watch_token, token_bytes
 from .....ring.hashing import partition_of
 from .....ring.topology import Topology, group_of_partition, partition_of_group
 from ....statemachine.history import StoredChange
 from ....storage.keyspace import Bounds
-from ...queries.page_token import query_checksum
 
 INDEXED_PREFIX_BYTES_MAX = 64
 """Longer prefixes are indexed by their beginning. It limits the lookups for one change (P8)."""

@@ -1,7 +1,7 @@
-"""Merges the answers of several nodes into one page of an index query.
+"""Merges the answers of several nodes into one page of an index query or a scan, in a gateway or in a client.
 
-Each node returns its matches in the order of pairs (storage/keyspace.py), and may have more. What it omitted comes
-after its last match, so the page must not go beyond the earliest last match of such a node.
+Each node returns its matches in the order of pairs (node/storage/keyspace.py), and may have more. What it omitted
+comes after its last match, so the page must not go beyond the earliest last match of such a node.
 """
 
 from collections.abc import Iterable, Sequence
@@ -11,6 +11,9 @@ from typing import NamedTuple, TypeAlias
 
 Match: TypeAlias = tuple[bytes, bytes]
 """(pair, stored row without its envelope; empty if no records were requested)."""
+
+VALUE_END = b"\x00\x01"
+"""Ends the escaped index value in a pair. The key follows."""
 
 MATCH_OVERHEAD_BYTES = 24
 """Maximum size of a match on the wire in addition to its contents: the tags and lengths of its fields."""

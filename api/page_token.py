@@ -2,7 +2,8 @@
 
     format (1 byte) | checksum of the query (8 bytes) | position | xxh3_64 of all before (8 bytes, big-endian)
 
-The position is the last pair of the page (storage/keyspace.py); for that of a count see counts.py.
+The position is the last pair of the page (node/storage/keyspace.py). That of a count is the next group (4 bytes), and
+the last pair that was counted there, if there is one.
 
 The checksums detect damage and mistakes, not forgery. That is sufficient: a forged token can only change where a page
 starts within the bounds of the query.
@@ -14,8 +15,8 @@ from struct import pack
 
 from xxhash import xxh3_64_digest
 
-from ....api.errors import InvalidRequest, Reason
-from ...storage.keyspace import split_pair
+from .errors import InvalidRequest, Reason
+from .merge import VALUE_END
 
 FORMAT = 1
 HEADER_BYTES = 9
@@ -58,10 +59,8 @@ def decode_position(token: bytes, checksum: bytes) -> bytes:
 def decode(token: bytes, checksum: bytes) -> bytes:
     """Return the last pair of the previous page of an index query. Raises InvalidRequest like `decode_position`."""
     pair = decode_position(token, checksum)
-    try:
-        split_pair(pair)
-    except ValueError as error:
-        raise invalid_token("the page token is damaged") from error
+    if VALUE_END not in pair:
+        raise invalid_token("the page token is damaged")
     return pair
 
 
