@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Iterable
 
-from ...arguments import Duration, Text
+from ...arguments import Duration, Text, check_bool
 from ...proto.ringhold.v1.indexes_pb2 import DropIndexRequest, ListDefinitionsRequest
 from .._core.declared_indexes import (
     DeclaredIndex,
@@ -35,6 +35,7 @@ class AsyncIndexMethods(AsyncBaseClient):
         With `wait` it returns when existing records are indexed, and raises Conflict if some can't be. The same
         definition can be created again, which repeats a failed build. Raises ChangeRefused if the name is in use.
         """
+        check_bool("wait", wait)
         request = create_request(name, prefix, fields)
         response = await self._run(self._core.change_indexes(request, timeout))
         index: DeclaredIndex | None = declared_index_of(response.index)
@@ -46,6 +47,7 @@ class AsyncIndexMethods(AsyncBaseClient):
 
     async def drop_index(self, name: str, *, wait: bool = True, timeout: Duration | None = None) -> bool:
         """Drops a declared index, and returns whether it existed. With `wait` it returns when the name is free."""
+        check_bool("wait", wait)
         response = await self._run(self._core.change_indexes(DropIndexRequest(name=checked_name(name)), timeout))
         while wait and response.existed:
             index = await self._index_after_pause(name, timeout)

@@ -53,6 +53,8 @@ def checked_name(name: str) -> str:
 
 def create_request(name: str, prefix: Text, fields: Iterable[str]) -> indexes_pb2.CreateIndexRequest:
     """Raises InvalidRequest and TypeError."""
+    if not isinstance(fields, Iterable):
+        raise wrong_type("fields", "a list of str", fields)
     texts = [fields] if isinstance(fields, str) else list(fields)
     for text in texts:
         if not isinstance(text, str):
