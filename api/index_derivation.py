@@ -4,8 +4,10 @@ Only the fields that definitions name are decoded. They are taken as they are wr
 """
 
 from collections.abc import Iterable, Sequence
+from functools import cache, lru_cache
 from itertools import accumulate, product
 from math import prod
+from operator import add, itemgetter
 from typing import Any
 
 import msgspec
@@ -13,12 +15,14 @@ from msgspec import Raw
 from msgspec.structs import astuple
 
 from .errors import InvalidRequest
-from .index_definitions import Conversion, IndexDefinition, IndexField, convert_text
+from .index_definitions import DEFINITIONS_MAX, Conversion, IndexDefinition, IndexField, convert_text
 from .index_values import encode_index_value, join_fields
 
 DEPTH_MAX = 64
 ELEMENTS_MAX = 1_000
 """The elements of all arrays on the path of one field."""
+READ_BYTES_MAX = 4 * 1_024 * 1_024
+"""The sizes of all arrays and objects on the path of one field. Each is parsed again, also if it is within another."""
 ENTRIES_MAX = 128
 VALUE_BYTES_MAX = 1_024
 ENTRIES_BYTES_MAX = 16_384
@@ -26,8 +30,11 @@ ENTRIES_BYTES_MAX = 16_384
 
 _NULL = Raw(b"null")
 _QUOTE, _ARRAY, _OBJECT, _N, _T, _F = b'"[{ntf'
-_STEPS = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
+_BITS = bytes.maketrans(b"[{]}", b"1100")
 _NO_STRUCTURE = bytes(set(range(256)) - set(b'"[]{}'))
+_DEPTHS = [list(accumulate(1 if bit == "1" else -1 for bit in f"{byte:08b}")) for byte in range(256)]
+_RISE, _PEAK = (bytes(pick(depths) % 256 for depths in _DEPTHS) for pick in (itemgetter(-1), max))
+"""For eight brackets as the bits of a byte: the depth after them, and the greatest among them. Both are signed."""
 _decode_array = msgspec.json.Decoder(list[Raw]).decode
 _decode_text = msgspec.json.Decoder(str).decode
 
@@ -84,12 +91,14 @@ class Deriver:
         if not names and text[0] != _ARRAY:
             return (_encode(text, field.conversion),)
         values: dict[bytes | None, None] = {}
-        waiting, elements = [(text, 0)], 0
+        waiting, elements, size = [(text, 0)], 0, 0
         while waiting:
             text, depth = waiting.pop()
+            if text[0] in (_ARRAY, _OBJECT) and (size := size + len(text)) > READ_BYTES_MAX:
+                raise NotIndexable(f"the arrays and objects on its path add up to more than {READ_BYTES_MAX} bytes")
             if text[0] == _ARRAY:
-                array = _decode_array(text)
-                if (elements := elements + len(array)) > ELEMENTS_MAX:
+                array = None if _has_too_many_elements(text) else _decode_array(text)
+                if array is None or (elements := elements + len(array)) > ELEMENTS_MAX:
                     raise NotIndexable(f"its arrays have more than {ELEMENTS_MAX} elements")
                 waiting += [(bytes(element), depth) for element in reversed(array)]
             elif depth == len(names):
@@ -99,6 +108,23 @@ class Deriver:
             else:
                 values[None] = None
         return list(values) or (None,)
+
+
+@lru_cache(maxsize=2 * DEFINITIONS_MAX)
+def deriver_of(*definitions: IndexDefinition) -> Deriver:
+    """A shared Deriver, because creating one takes as long as deriving from dozens of records."""
+    return Deriver(definitions)
+
+
+def _has_too_many_elements(array: bytes) -> bool:
+    """Skips the elements beyond the limit, which is much faster than decoding them."""
+    return array.count(b",") >= ELEMENTS_MAX and _first_elements_decoder().decode(array).beyond is not _NULL
+
+
+@cache
+def _first_elements_decoder() -> "msgspec.json.Decoder[Any]":
+    names = [*(f"element_{position}" for position in range(ELEMENTS_MAX)), "beyond"]
+    return msgspec.json.Decoder(msgspec.defstruct("Elements", [(each, Raw, _NULL) for each in names], array_like=True))
 
 
 def _decoder_of(names: Sequence[str]) -> "msgspec.json.Decoder[Any]":
@@ -111,9 +137,15 @@ def is_too_deep(value: bytes) -> bool:
     """Counts brackets outside of strings. The parser's own limit depends on the depth of the caller's stack."""
     if value.count(b"{") + value.count(b"[") <= DEPTH_MAX:
         return False
-    structure = value.replace(b"\\\\", b"").replace(b'\\"', b"").translate(_STEPS, _NO_STRUCTURE)
-    steps = b"".join(structure.replace(b'""', b"").split(b'"')[::2])
-    return max(accumulate(memoryview(steps).cast("b")), default=0) > DEPTH_MAX
+    if b"\\" in value:
+        value = value.replace(b"\\\\", b"").replace(b'\\"', b"")
+    marks = value.translate(None, _NO_STRUCTURE)
+    bits = b"".join(marks.replace(b'""', b"").split(b'"')[::2]).translate(_BITS)
+    size = len(bits) // 8 + 1
+    packed = int(bits.ljust(8 * size, b"0"), 2).to_bytes(size)
+    rises, peaks = (memoryview(packed.translate(table)).cast("b") for table in (_RISE, _PEAK))
+    depth: int = max(map(add, accumulate(rises, initial=0), peaks))
+    return depth > DEPTH_MAX
 
 
 def _encode(text: bytes, conversion: Conversion | None) -> bytes | None:
@@ -135,6 +167,8 @@ def _encode(text: bytes, conversion: Conversion | None) -> bytes | None:
 
 def _combine(definition: IndexDefinition, columns: Sequence[Sequence[bytes | None]]) -> list[tuple[str, bytes]]:
     """An entry for each combination of the values of the fields, unless its first is null. Raises NotIndexable."""
+    if len(columns) == 1 == len(columns[0]) and (only := columns[0][0]) and len(only) <= VALUE_BYTES_MAX:
+        return [(definition.name, only)]  # the most common case: as below, but faster
     values = [value for value in columns[0] if value is not None]
     if (count := len(values) * prod(map(len, columns[1:]))) > ENTRIES_MAX:
         raise _beyond_limit(definition, f"the record has {count} entries, at most {ENTRIES_MAX} are allowed")

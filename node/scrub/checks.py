@@ -8,13 +8,11 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from enum import Enum, auto
-from functools import lru_cache
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from google.protobuf.message import DecodeError
 
-from ...api.index_definitions import IndexDefinition
-from ...api.index_derivation import Deriver, NotIndexable
+from ...api.index_derivation import NotIndexable, deriver_of
 from ...api.keys import prefix_end
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, GroupState, HardState, LogEntry, ReplicaRecord
@@ -240,11 +238,6 @@ def derived_entries(stored: bytes) -> list[IndexEntry]:
         return decode_indexes(stored[HEADER_BYTES + ROW_HEAD_BYTES :], DERIVED)
     except ValueError:
         return []  # their index keys are then reported as having no record
-
-
-@lru_cache(maxsize=64)
-def deriver_of(definition: IndexDefinition) -> Deriver:
-    return Deriver([definition])
 
 
 def derivation_problem(catalog: GroupCatalog, key: bytes, value: bytes, derived: Sequence[IndexEntry]) -> str:

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from support.record_group import GROUP, START_MS, Group
 
 from ringhold.api.index_definitions import IndexDefinition
-from ringhold.api.index_derivation import Deriver, NotIndexable
+from ringhold.api.index_derivation import DEPTH_MAX, ELEMENTS_MAX, Deriver, NotIndexable, is_too_deep
 from ringhold.api.index_values import encode_index_value
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, IndexCommand
 from ringhold.node.indexes.builder import next_step
@@ -46,6 +46,22 @@ def test_a_value_beyond_the_limits_is_refused(field):
     """The message names the index."""
     with pytest.raises(NotIndexable, match="index 'i'"):
         DERIVER.entries(b"k", b'{"a": {"b": %b}}' % field)
+
+
+@given(st.integers(1, 2 * DEPTH_MAX), st.integers(0, 80), st.text('[]{}"\\a', max_size=9))
+def test_only_brackets_outside_of_strings_count_for_the_depth(depth, before, text):
+    """Wherever the deepest one is."""
+    nested = text
+    for _ in range(depth):
+        nested = [text, nested]
+    assert is_too_deep(json.dumps([*[[]] * before, nested]).encode()) == (depth + 1 > DEPTH_MAX)
+
+
+def test_the_work_for_one_field_is_limited():
+    """An array may have exactly the most elements, and a large value is not parsed again at each of many levels."""
+    assert DERIVER.entries(b"k", json.dumps({"a": {"b": [","] * ELEMENTS_MAX}}).encode()) == [("i", b",")]
+    with pytest.raises(NotIndexable, match="add up to more than"):
+        DERIVER.entries(b"k", b'{"a": %b{"c": "%b"}%b}' % (b"[" * 50, b"x" * 100_000, b"]" * 50))
 
 
 @pytest.mark.parametrize("field", [b'"\\ud800"', b'"\xff"', b"NaN", b"null", b"[]", b'1, "b": null'])
