@@ -1,7 +1,8 @@
 """`python -m benchmarks declared`: the cost of declared indexes, on three nodes with rocksdb.
 
 A large cluster imports orders with `ringhold import` and then builds an index, next to a caller that reads and writes.
-A small one has that index and two more. A third has no definitions.
+A small one has that index and two more. Two further ones begin empty and get the same Sets: one has definitions for
+other prefixes, and one has none.
 """
 
 import time
@@ -33,6 +34,7 @@ DIFFICULT_JSON = {
     "nested 100,000 deep": b'{"customer": ' + b"[" * 100_000 + b"]" * 100_000 + b"}",
     "1 MB of numbers in another field": b'{"other": [' + b"1," * (JSON_BYTES // 2) + b'1], "customer": "ann"}',
     "1 MB of numbers in the indexed field": b'{"customer": [%s]}' % b",".join(b"%d" % n for n in range(150_000)),
+    "1 MB of empty arrays": b'{"other": [' + b"[]," * (JSON_BYTES // 3) + b'[]], "customer": "ann"}',
     "1 MB without its end": b'{"customer": "ann", "other": [' + b"1," * (JSON_BYTES // 2),
 }
 
@@ -48,7 +50,7 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
                 contestant.reopen()
             return contestant
 
-        large, small, plain = start("large"), start("small"), start("plain")
+        large, small, beside, plain = map(start, ("large", "small", "beside", "plain"))
         baseline = start("baseline", plan.baseline) if plan.baseline else None
         with large.turn():
             progress(f"importing {orders:,} orders")
@@ -61,14 +63,19 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
             import_orders(small, FEW_ORDERS)
             with small.client() as client:
                 build_index(client)
-                for field in ("customer", "status"):
-                    client.create_index(f"declared_{field}", prefix="declared/", fields=[field], wait=True)
+                declare_two(client)
             small.reopen()
+        with beside.turn():
+            with beside.client() as client:
+                declare_two(client)
+            beside.reopen()
+        with plain.turn():
+            plain.reopen()
         sizes = ((large, orders), (small, FEW_ORDERS))
         cases = [ClientCase(each.name, each, Task("newest", 1, count)) for each, count in sizes]
         newest = Comparison("newest", f"Newest {records.NEWEST} orders of a customer", cases)
         report.rows += measure_rounds([newest], plan.pace, progress)  # before the Sets make the small store larger
-        report.rows += measure_rounds(list(set_rows(small, plain, baseline)), plan.pace, progress)
+        report.rows += measure_rounds(list(set_rows(small, beside, plain, baseline)), plan.pace, progress)
         with small.turn(), small.client() as client:
             report.facts |= {f"Set of JSON, {title}": outcome(client, each) for title, each in DIFFICULT_JSON.items()}
     report.figures += figures_of(report.rows, orders)
@@ -80,6 +87,12 @@ def import_orders(contestant: Contestant, count: int) -> Run:
         lines.writelines(f"{records.order(number, count)}\n" for number in range(count))
     arguments = ("import", str(file), "--key", "id", "--prefix", "order/")
     return measured(cluster, count, lambda: run_command(cluster, count, *arguments))
+
+
+def declare_two(client: Client) -> None:
+    """The names are as long as those of the explicit entries, so both kinds store as many bytes."""
+    for field in ("customer", "status"):
+        client.create_index(field.upper(), prefix="declared/", fields=[field], wait=True)
 
 
 def build_index(client: Client) -> float:
@@ -128,11 +141,13 @@ def foreground(large: Contestant, client: Client, is_over: Callable[[], bool]) -
     return percentiles(latencies_us).p99_ms, memory
 
 
-def set_rows(small: Contestant, plain: Contestant, baseline: Contestant | None) -> Iterator[Comparison]:
+def set_rows(
+    small: Contestant, beside: Contestant, plain: Contestant, baseline: Contestant | None
+) -> Iterator[Comparison]:
     """Both kinds of entries are written to one cluster, so that its store and its leaders are the same."""
     cases = [ClientCase(kind, small, Task(f"set_{kind}", CALLERS, ORDERS)) for kind in ("declared", "explicit")]
     yield Comparison("indexed", f"Set of an order with two index entries, {CALLERS} callers", cases)
-    clusters = {"other prefixes": small, "no definitions": plain, "baseline": baseline}
+    clusters = {"other prefixes": beside, "no definitions": plain, "baseline": baseline}
     cases = [ClientCase(name, each, Task("set", CALLERS, ORDERS)) for name, each in clusters.items() if each]
     yield Comparison("plain", f"Set under no definition, {CALLERS} callers", cases)
 

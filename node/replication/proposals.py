@@ -10,7 +10,7 @@ from ..raft.support import Support
 from ..runtime.clock import Clock
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
 from ..statemachine.derivation import additions_to
-from ..statemachine.operations import Command, ParsedCommand, needs_space, parse_command, wrap_command
+from ..statemachine.operations import Command, ParsedCommand, needs_space, parse_command, parse_operations, wrap_command
 from ..statemachine.records import RecordStateMachine
 from ..storage.checksums import Damaged
 from .leader_transfer import LeaderTransfers
@@ -72,8 +72,8 @@ class Proposals:
             if self._replica_set.rebuild_from_peers(group, str(error)):
                 raise self._replica_set.not_leader(group) from error
             raise only_copy_damaged(group, error) from error
-        parsed = command if isinstance(command, ParsedCommand) else parse_command(encoded)
-        return wrap_command(encoded, machine.state.catalog_stamp, additions_to(parsed.operations, deriver, declared))
+        operations = command.operations if isinstance(command, ParsedCommand) else parse_operations(command.operations)
+        return wrap_command(encoded, machine.state.catalog_stamp, additions_to(operations, deriver, declared))
 
     def propose(
         self, group: int, command: bytes, anchor_ms: int, mutations: int = 1, *, ahead_ms_max: int = ANCHOR_AHEAD_MS_MAX

@@ -73,6 +73,7 @@ CONDITIONAL = 0x80
 """Added to the kind of an operation that has a condition."""
 
 _COMMAND_HEAD = Struct(">BQI")
+_HEAD_BYTES = _COMMAND_HEAD.size
 _OPERATION_HEAD = Struct(">BII")
 _ADDITION_HEAD = Struct(">IBI")
 _CONDITION = Struct(">BQ")
@@ -225,23 +226,34 @@ def parse_command(encoded: bytes) -> ParsedCommand:
     Leaders call it before they append the command of another node, because a command in the log that can't be parsed
     stops every replica.
     """
+    if encoded[:1] == INDEX_COMMAND:
+        parsed = parse_index_command(encoded)
+        keys = [(CHECK, record.key, b"") for record in parsed.step.records]
+        return ParsedCommand(b"", 0, keys, bytes(8), is_resolve=False, index_command=parsed)
+    stamp, additions = 0, b""
     try:
-        if encoded[:1] in LEADER_KINDS:
-            return _parse_leader_command(encoded)
         kind, anchor_ms, size = _COMMAND_HEAD.unpack_from(encoded)
-        start = _COMMAND_HEAD.size + size
-        request_id, owner = encoded[_COMMAND_HEAD.size : start], None
+        if kind == WRAPPED:
+            if (end := _HEAD_BYTES + size) > len(encoded):
+                raise UnknownCommand("the wrapped command is incomplete")
+            stamp, encoded, additions = anchor_ms, encoded[_HEAD_BYTES:end], encoded[end:]
+            kind, anchor_ms, size = _COMMAND_HEAD.unpack_from(encoded)
+        start = _HEAD_BYTES + size
+        request_id, owner = encoded[_HEAD_BYTES:start], None
         if kind in (OWNED_MUTATE, OWNED_RESOLVE):
             owner, _ = split_owner(encoded[start : start + OWNER_MARK])
             if owner is None:
                 raise UnknownCommand("the command lacks its owner")
             kind, start = MUTATE if kind == OWNED_MUTATE else RESOLVE, start + 1 + len(owner)
         operations = parse_operations(encoded, start)
+        if additions:
+            _merge_additions(operations, additions)
     except error as problem:
         raise UnknownCommand(f"{len(encoded)} bytes are not a valid command") from problem
     if kind not in (MUTATE, RESOLVE) or (kind == RESOLVE and operations):
         raise UnknownCommand("the command has parts that this version does not know")
-    return ParsedCommand(request_id, anchor_ms, operations, xxh3_64_digest(encoded[start:]), kind == RESOLVE, owner)
+    fingerprint = xxh3_64_digest(encoded[start:])
+    return ParsedCommand(request_id, anchor_ms, operations, fingerprint, kind == RESOLVE, owner, stamp)
 
 
 def wrap_command(encoded: bytes, catalog_stamp: int, additions: Iterable[Addition]) -> bytes:
@@ -252,19 +264,9 @@ def wrap_command(encoded: bytes, catalog_stamp: int, additions: Iterable[Additio
     return b"".join(parts)
 
 
-def _parse_leader_command(encoded: bytes) -> ParsedCommand:
-    """Raises UnknownCommand and struct.error."""
-    if encoded[0] != WRAPPED:
-        parsed = parse_index_command(encoded)
-        keys = [(CHECK, record.key, b"") for record in parsed.step.records]
-        return ParsedCommand(b"", 0, keys, bytes(8), is_resolve=False, index_command=parsed)
-    _, stamp, size = _COMMAND_HEAD.unpack_from(encoded)
-    start = _COMMAND_HEAD.size + size
-    inner = encoded[_COMMAND_HEAD.size : start]
-    if inner[:1] in LEADER_KINDS:
-        raise UnknownCommand("the wrapped command is not that of a client")
-    command = parse_command(inner)
-    operations, last = list(command.operations), -1
+def _merge_additions(operations: list[Operation], encoded: bytes) -> None:
+    """Put the additions of a wrapped command into its operations. Raises UnknownCommand and struct.error."""
+    start, last = 0, -1
     while start != len(encoded):
         position, addition, size = _ADDITION_HEAD.unpack_from(encoded, start)
         start += _ADDITION_HEAD.size + size
@@ -279,9 +281,6 @@ def _parse_leader_command(encoded: bytes) -> ParsedCommand:
             operations[position] = kind, key, rest[: -len(content)] + with_derived(content, added)
         else:
             raise UnknownCommand("the command has an addition that this version does not know")
-    return ParsedCommand(
-        command.request_id, command.anchor_ms, operations, command.fingerprint, command.is_resolve, command.owner, stamp
-    )
 
 
 def with_owner(owner: bytes, rest: bytes) -> bytes:
