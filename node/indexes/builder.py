@@ -4,11 +4,10 @@ A step is made from the leader's rows, which may be outdated: the replicas check
 """
 
 import asyncio
-from collections import deque
 from contextlib import suppress
 
 from ...api.errors import Reason, RingholdError
-from ...api.index_derivation import Deriver, NotIndexable
+from ...api.index_derivation import NotIndexable, deriver_of
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep, LocalIndex
 from ...ring.topology import partition_of_group
@@ -22,14 +21,19 @@ from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Reader
 
-STEP_RECORDS_MAX = 96
-STEP_BYTES_MAX = 128 * KIB
+STEP_RECORDS_MAX = 32
+STEP_BYTES_MAX = 64 * KIB
 """What a step reads, and what it adds. Raising them delays the commands of clients for longer."""
 
-STEPS_IDLE, STEPS_BUSY = 4, 1
-"""The partitions that take a step together, without and with commands of clients in progress."""
+PAUSE_FACTOR = 12
+"""The pause after a step, as a multiple of the time that it took to make it. Each replica needs about as long to apply
+it. Lowering it makes builds faster, and more commands of clients wait for a step."""
+BUSY_COMMANDS = 4
+"""With more commands of clients in progress, the pause is twice as long."""
+PAUSE_S_MIN, PAUSE_S_MAX = 0.001, 0.25
 
-RETRY_S = 0.25
+PARTITIONS_AT_ONCE_MAX = 8
+"""A node works on one partition at a time, unless a commit takes longer than a pause."""
 
 
 class IndexBuilder:
@@ -40,49 +44,60 @@ class IndexBuilder:
         self._context = context
         self._replication = replication
         self._groups = replication.groups
-        self._waiting: deque[int] = deque()
-        self._active: set[int] = set()
+        self._unfinished: dict[int, None] = {}
+        """The groups that may have work, in the order in which it is done."""
+        self._steps: dict[int, asyncio.Future[Applied]] = {}
+        """The step that each group is committing."""
 
     def wake(self, group: int) -> None:
         """Look for work in a group whose leader or catalog has changed."""
-        if group in self._active or not self._has_indexes(group):
-            return
-        if not self._active:
-            self._context.supervisor.spawn("index_builder", self._run())
-        self._active.add(group)
-        self._waiting.append(group)
+        if self._has_work(group):
+            if not self._unfinished:
+                self._context.supervisor.spawn("index_builder", self._run())
+            self._unfinished[group] = None
 
-    def _has_indexes(self, group: int) -> bool:
-        return self._groups.is_leader(group) and self._groups.state_machine(group).state.catalog_stamp > 0
+    def _has_work(self, group: int) -> bool:
+        return self._groups.is_leader(group) and self._groups.state_machine(group).state.has_unfinished_index
 
     async def _run(self) -> None:
         clock, admission = self._context.clock, self._replication.admission
-        while self._active:
-            began, count = clock.now(), STEPS_BUSY if admission.pending_commands else STEPS_IDLE
-            steps = {}
-            for _ in range(min(count, len(self._waiting))):
-                group = self._waiting.popleft()
-                self._waiting.append(group)
-                try:
-                    steps[group] = self._propose_step(group)
-                except PEER_ERRORS:  # the disk is full or the node is overloaded: the position stays
-                    await clock.sleep(RETRY_S)
-                    continue
-                if steps[group] is None:
-                    self._waiting.pop()
-                    self._active.remove(group)
-                    if not self._active:
-                        return
-                await asyncio.sleep(0)
-            for applied in filter(None, steps.values()):
-                with suppress(*PEER_ERRORS):  # the next leader continues from the stored position
-                    await applied
-            if admission.pending_commands:
-                await clock.sleep(min(RETRY_S, clock.now() - began))
+        while True:
+            self._forget_ended_steps()
+            began = clock.now()
+            try:
+                self._start_step()
+            except PEER_ERRORS:  # the disk is full or the node is overloaded: the position stays
+                pause_s = PAUSE_S_MAX
+            else:
+                is_busy = admission.pending_commands - len(self._steps) > BUSY_COMMANDS
+                pause_s = (clock.now() - began) * PAUSE_FACTOR * (2 if is_busy else 1)
+            if not self._unfinished:
+                return
+            await clock.sleep(min(max(pause_s, PAUSE_S_MIN), PAUSE_S_MAX))
+
+    def _forget_ended_steps(self) -> None:
+        for group in [group for group, step in self._steps.items() if step.done()]:
+            with suppress(*PEER_ERRORS):  # the next leader continues from the stored position
+                self._steps.pop(group).result()
+
+    def _start_step(self) -> None:
+        """Propose a step in the first group that has work and waits for none. Raises one of the PEER_ERRORS."""
+        if len(self._steps) >= PARTITIONS_AT_ONCE_MAX:
+            return
+        for group in [group for group in self._unfinished if group not in self._steps]:
+            try:
+                step = self._propose_step(group)
+            except PEER_ERRORS:
+                self._unfinished[group] = self._unfinished.pop(group)  # it must not hold up the others
+                raise
+            if step is not None:
+                self._steps[group] = step
+                return
+            del self._unfinished[group]
 
     def _propose_step(self, group: int) -> "asyncio.Future[Applied] | None":
         """None if there is nothing to do here."""
-        if not self._has_indexes(group):
+        if not self._has_work(group):
             return None
         engine, stamp = self._context.engine, self._groups.state_machine(group).state.catalog_stamp
         try:
@@ -105,7 +120,7 @@ class IndexBuilder:
 def next_step(reader: Reader, group: int, stamp: int, index: LocalIndex) -> IndexStep:
     """The step at the position of an index that is being built or dropped. Raises Damaged."""
     entry = index.entry
-    deriver = Deriver([definition_of(entry)] if index.state == BUILDING else [])
+    deriver = deriver_of(definition_of(entry)) if index.state == BUILDING else deriver_of()
     bounds = keyspace.Bounds(index.position, keyspace.keys_with_prefix(entry.prefix).end)
     ((start, end),) = keyspace.row_ranges([group], bounds)
     step, size = IndexStep(stamp=stamp, id=entry.id, start=index.position), 0

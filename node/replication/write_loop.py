@@ -365,10 +365,17 @@ class WriteLoop:
             self.publish(LeaderChanged(replica.group, replica.leader, replica.term))
         if ready.must_write:
             self.schedule(replica.group)
-        if ready.unapplied_count >= DEFERRED_ENTRIES_MAX or (ready.unapplied_count and replica.is_leader):
+        if not ready.unapplied_count:
+            return
+        if (
+            replica.is_leader
+            or ready.unapplied_count >= DEFERRED_ENTRIES_MAX
+            # Many steps of a build at once would hold up the commands of all other groups.
+            or self._applier.state_machines[replica.group].state.has_unfinished_index
+        ):
             self._to_apply[replica.group] = None
             self._wake.set()
-        elif ready.unapplied_count:  # no caller waits at a follower, so it applies in bulk
+        else:  # no caller waits at a follower, so it applies in bulk
             self._deferred[replica.group] = None
 
     def schedule(self, group: int) -> None:

@@ -5,6 +5,7 @@ docs/internals/declared-indexes.md.
 """
 
 from collections.abc import Container
+from functools import lru_cache
 
 from google.protobuf.message import DecodeError
 
@@ -27,10 +28,13 @@ NAME_TAKEN, DROPPING, DROPPED = LocalIndex.STATE_NAME_TAKEN, LocalIndex.STATE_DR
 MAINTAINED = (BUILDING, READY, FAILED)
 """The states in which writes derive entries."""
 
+_parse_definition = lru_cache(maxsize=4 * DEFINITIONS_MAX)(IndexDefinition.parse)
+"""Each step of a build reads the whole catalog, on every replica."""
+
 
 def definition_of(entry: CatalogEntry) -> IndexDefinition:
     """Raises InvalidRequest, but not for an entry of a catalog that was checked."""
-    return IndexDefinition.parse(entry.name, entry.prefix, entry.fields)
+    return _parse_definition(entry.name, entry.prefix, tuple(entry.fields))
 
 
 def definitions_in(catalog: GroupCatalog, states: Container[int]) -> list[IndexDefinition]:

@@ -68,6 +68,7 @@ class DeclaredIndexes:
             self._step(stored, command.step, staged)
         elif command.catalog.version >= stored.catalog.version:
             self._adopt(stored, command.catalog, staged)
+        self._state.has_unfinished_index = next_unfinished(stored) is not None
         staged.changes[keyspace.catalog_key(self._group)] = add_checksum(stored.SerializeToString())
 
     def _adopt(self, stored: GroupCatalog, catalog: Catalog, staged: StagedBatch) -> None:

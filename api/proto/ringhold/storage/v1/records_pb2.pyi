@@ -51,7 +51,7 @@ class Configuration(_message.Message):
     def __init__(self, voters: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., learners: _Optional[_Iterable[_Union[Member, _Mapping]]] = ...) -> None: ...
 
 class GroupState(_message.Message):
-    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp")
+    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp", "has_unfinished_index")
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     APPLIED_TERM_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -70,6 +70,7 @@ class GroupState(_message.Message):
     DEDUPE_BYTES_FIELD_NUMBER: _ClassVar[int]
     CATALOGS_ADOPTED_FIELD_NUMBER: _ClassVar[int]
     CATALOG_STAMP_FIELD_NUMBER: _ClassVar[int]
+    HAS_UNFINISHED_INDEX_FIELD_NUMBER: _ClassVar[int]
     applied_index: int
     applied_term: int
     revision: int
@@ -88,7 +89,8 @@ class GroupState(_message.Message):
     dedupe_bytes: int
     catalogs_adopted: int
     catalog_stamp: int
-    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ...) -> None: ...
+    has_unfinished_index: bool
+    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ...) -> None: ...
 
 class Catalog(_message.Message):
     __slots__ = ("version", "entries")
