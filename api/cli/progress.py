@@ -12,7 +12,7 @@ from .views.moves import copied_text
 
 if TYPE_CHECKING:
     from ..bulk import ExportCounts
-    from ..client import ClusterStatus, Move
+    from ..client import ClusterStatus, DeclaredIndex, Move
 
 
 def progress_bar(before: str, *after: str | ProgressColumn) -> Progress:
@@ -73,3 +73,11 @@ def export_progress() -> "Iterator[Callable[[ExportCounts], None]]":
         yield lambda done: progress.update(
             task, total=done.partitions, completed=done.partitions_done, records=done.records, visible=True
         )
+
+
+@contextmanager
+def index_progress(index: "DeclaredIndex") -> "Iterator[Callable[[DeclaredIndex], None]]":
+    """A bar that shows how many records a build or a drop has passed. Yields the function that updates it."""
+    with progress_bar(index.state.lower(), "{task.completed:,.0f} records", TimeRemainingColumn()) as progress:
+        task = progress.add_task("index", total=None)
+        yield lambda now: progress.update(task, total=now.records_total or None, completed=now.records_done)

@@ -6,6 +6,7 @@ import socket
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 from typing import Any, cast
 
 from aiohttp import web
@@ -13,6 +14,7 @@ from multidict import CIMultiDict
 
 from ringhold.api.limits import Limits
 from ringhold.gossip.cluster_secrets import ClusterSecrets
+from ringhold.node.indexes.service import IndexService
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.http_connections import serving_http
@@ -35,6 +37,13 @@ class Unused:
         return None
 
 
+def indexes_at_level_1(router: Any) -> IndexService:
+    """Its requests are checked, and then rejected, so it needs no system group."""
+    context: Any = SimpleNamespace(topology_store=SimpleNamespace(current=None))
+    replication: Any = SimpleNamespace(groups=None, replica_set=None)
+    return IndexService(context=context, replication=replication, router=router)
+
+
 class RestNode:
     """Node "a" of a cluster. Tests may replace `rules`, and set `refusal` to make it not ready."""
 
@@ -44,7 +53,8 @@ class RestNode:
         self.refusal: Exception | None = None
         self.audit: list[tuple[str, Mapping[str, object]]] = []
         self.port = 0
-        others = dict.fromkeys(("status", "explainer", "admin", "access", "indexes", "scrubs"), cast("Any", Unused()))
+        others = dict.fromkeys(("status", "explainer", "admin", "access", "scrubs"), cast("Any", Unused()))
+        others["indexes"] = indexes_at_level_1(cluster.nodes["a"].gateway.router)
         backends = Backends(gateway=cluster.nodes["a"].gateway, secrets=ClusterSecrets([b"secret"]), **others)
         self.calls = dispatcher_of(
             handlers_of(backends),

@@ -285,7 +285,7 @@ def show_results(
 def list_indexes(options: ClientOptions) -> None:
     """Show all indexes with their number of entries and their size.
 
-    The nodes count every entry, so this takes longer the more there are.
+    The nodes count every entry, so this takes longer the more there are. `ringhold index list` shows definitions.
     """
     with options.connect() as client:
         options.show(indexes_view(client.indexes()))

@@ -8,6 +8,7 @@ import typer
 
 from ...durations import NEVER, parse_ttl
 from ...errors import format_key
+from ...escaping import escaped
 from ...json_forms import TypeName
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, UsageError
@@ -247,13 +248,18 @@ def is_deletion_confirmed(count: int) -> bool:
     """Ask whether to delete `count` records. False if there are none. Raises CommandFailed unless the answer is yes."""
     if not count:
         return False
-    typer.echo(f"Delete {count_text(count, 'record')}? [y/N] ", nl=False, err=True)
+    confirm_or_fail(f"Delete {count_text(count, 'record')}?", "nothing was deleted")
+    return True
+
+
+def confirm_or_fail(question: str, refusal: str) -> None:
+    """Ask on stderr. Raises CommandFailed with `refusal` unless the answer is yes."""
+    typer.echo(f"{escaped(question)} [y/N] ", nl=False, err=True)
     answer = sys.stdin.buffer.readline(ANSWER_BYTES_MAX)
     if not sys.stdin.isatty() or not answer.endswith(b"\n"):
         typer.echo(err=True)
     if answer.strip().lower() not in (b"y", b"yes"):
-        raise CommandFailed("nothing was deleted" if answer else "nothing was deleted: confirm it, or add --yes")
-    return True
+        raise CommandFailed(refusal if answer else f"{refusal}: confirm it, or add --yes")
 
 
 @app.subcommand(

@@ -10,6 +10,7 @@ from prompt_toolkit.document import Document
 
 from ...client import Client
 from ...errors import RingholdError
+from ...index_definitions import Conversion
 from ..commands.transactions import verbs
 from ..errors import CommandFailed
 from ..options import CONNECTION_OPTIONS
@@ -51,6 +52,13 @@ class ClusterNames:
             self._listing.start()
         self._listing.join(self._wait_s)
         return self._indexes
+
+    def declared_indexes(self) -> list[str]:
+        """These may have no entries."""
+        try:
+            return [each.name for each in self._client.index_definitions(timeout=self._wait_s)]
+        except RingholdError:
+            return []
 
     def _list_indexes(self) -> None:
         try:
@@ -102,6 +110,8 @@ class ShellCompleter(Completer):
             parameter, position = next(iter(arguments[len(split.positional) :] or repeated), None), 0
         if parameter is None or position:
             return {}
+        if names[:1] == ["index"] and parameter.metavar == "INDEX":
+            return dict.fromkeys(self._names.declared_indexes(), "")
         selects_keys = names not in (["find"], ["delete-matches"]) and not any(
             option.startswith("--index") for option in split.options
         )
@@ -118,6 +128,8 @@ class ShellCompleter(Completer):
             return self._names.indexes()
         if placeholder.startswith("NAME="):
             return [f"{name}=" for name in self._names.indexes()]
+        if placeholder == "PATH[:TYPE]" and ":" in typed:
+            return [f"{typed.partition(':')[0]}:{each}" for each in Conversion]
         if placeholder == "FILE":
             return [typed + path.text for path in PathCompleter().get_completions(Document(typed), CompleteEvent())]
         return [choice.value for choice in parameter.shell_complete(None, typed)]

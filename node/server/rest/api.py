@@ -16,7 +16,7 @@ from ....api.durations import parse_duration
 from ....api.errors import CLUSTER_ID_KEY, Reason, RingholdError, error_for
 from ....api.limits import Limits, too_large
 from ..dispatcher import Dispatcher
-from ..methods import KV, METHODS, Method
+from ..methods import METHODS, Method
 from ..unread_answers import SMALL_ANSWER_BYTES_MAX
 from .browsers import PROTECTIVE_HEADERS, BrowserPolicy
 from .call import JSON_TYPE, RestCall, Route
@@ -78,7 +78,7 @@ class RestApi:
         """By the path up to its parameter, and by the HTTP method."""
         for route in ROUTES:
             by_method = self._routes.setdefault(route.path.partition("{")[0], {})
-            method = METHODS[f"{KV}/{route.rpc}"] if route.rpc else None
+            method = METHODS[f"{route.service}/{route.rpc}"] if route.rpc else None
             by_method[route.method] = ServedRoute(route, ParameterParser(route), method)
             if route.method == "GET":
                 by_method["HEAD"] = by_method["GET"]  # RFC 9110, section 9.1

@@ -14,7 +14,7 @@ from ...tls.credentials import uris_in
 from ...tls.subject import Subject
 from ..access.caller import Caller, peer_address
 from ..dispatcher import Dispatcher, Release
-from ..methods import Method
+from ..methods import KV, Method
 from ..unread_answers import SMALL_ANSWER_BYTES_MAX
 from .models import AnswerModel
 
@@ -89,7 +89,7 @@ class RestCall:
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """`rpc` is the method of ringhold.v1.KV whose rights and limits apply. A route without one has no data of users.
+    """`rpc` is the method of `service` whose rights and limits apply. A route without one has no data of users.
 
     The handler translates its parameters, runs the method, and translates the response. It raises RingholdError. Its
     annotations and its docstring go into api/openapi.json, and so do the `headers` of its response. `body` is the
@@ -101,6 +101,7 @@ class Route:
     rpc: str
     handler: Callable[[RestCall, Any], Awaitable[web.StreamResponse | AnswerModel]]
     _: KW_ONLY
+    service: str = KV
     body: type | None = None
     headers: tuple[str, ...] = ()
 

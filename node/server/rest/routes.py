@@ -6,7 +6,7 @@ from typing import Final
 
 from aiohttp import web
 
-from . import batches, events, queries, records
+from . import batches, definitions, events, queries, records
 from .call import JSON_TYPE, RestCall, Route
 from .models import AnswerModel
 from .parameters import Parameters
@@ -53,6 +53,7 @@ ROUTES: Final = (
     *batches.ROUTES,
     *queries.ROUTES,
     *events.ROUTES,
+    *definitions.ROUTES,
     Route("GET", OPENAPI_PATH, "", openapi),
     Route("GET", "/", "", about),
 )

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-GUIDES = ("start", "records", "queries", "watches", "recipes", "retries", "import-and-export")
+GUIDES = ("start", "records", "declared-indexes", "queries", "watches", "recipes", "retries", "import-and-export")
 PAGES = (ROOT / "README.md", *(ROOT / "docs" / "guide" / f"{name}.md" for name in GUIDES))
 
 WITHOUT_RECORDS = """

@@ -10,7 +10,7 @@ from support.virtual_time import eventually
 
 from ringhold.api.errors import CLASS_BY_REASON, error_for
 from ringhold.api.limits import KIB, MIB, Limits
-from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.node.server import http_connections
 from ringhold.node.server.methods import METHODS
 from ringhold.node.server.rest.problems import STATUS_BY_REASON, problem_json
@@ -29,9 +29,10 @@ ROOT, ANN, NOBODY = ([f"Authorization: Bearer {user}"] for user in ("root", "ann
 
 def test_the_routes_cover_the_data_api() -> None:
     """Each method has a route, each route the rule of its method, and each reason a status."""
-    methods = {method.name for method in kv_pb2.DESCRIPTOR.services_by_name["KV"].methods}
-    assert {route.rpc for route in ROUTES if route.rpc} == methods
-    assert {f"ringhold.v1.KV/{method}" for method in methods} <= METHODS.keys()
+    services = kv_pb2.DESCRIPTOR.services_by_name["KV"], indexes_pb2.DESCRIPTOR.services_by_name["Indexes"]
+    methods = {f"{service.full_name}/{method.name}" for service in services for method in service.methods}
+    assert {f"{route.service}/{route.rpc}" for route in ROUTES if route.rpc} == methods
+    assert methods <= METHODS.keys()
     assert [route.path for route in ROUTES if not route.rpc] == ["/v1/openapi.json", "/"]
     assert STATUS_BY_REASON.keys() <= CLASS_BY_REASON.keys()
     assert all(problem_json(error_for(reason, "")).status >= 400 for reason in CLASS_BY_REASON)
@@ -40,7 +41,7 @@ def test_the_routes_cover_the_data_api() -> None:
 async def test_each_route_needs_a_token_and_a_right() -> None:
     """Refusals are in the audit log and the metrics, under the method of the route."""
     operation = [{"op": "delete", "key": "k"}]
-    bodies = {"Batch": {"operations": operation}, "Transact": {"then": operation}}
+    bodies = {"Batch": {"operations": operation}, "Transact": {"then": operation}, "Create": {"fields": ["a"]}}
     needed = {"Touch": ["Ringhold-TTL: 1s"], "Resolve": ["Ringhold-Request-Id: 01", "Ringhold-Anchor: 1"]}
     async with rest_node(rules=RULES) as node:
         for route in ROUTES:
@@ -52,8 +53,10 @@ async def test_each_route_needs_a_token_and_a_right() -> None:
                 assert stranger.status == 200
                 continue
             assert (stranger.status, stranger.headers["WWW-Authenticate"]) == (401, "Bearer"), line
+            if route.rpc == "List":  # each user may ask, and sees only the indexes for which it has a right
+                continue
             assert (known.json["results"][0]["error"]["status"] if route.rpc == "Batch" else known.status) == 403, line
-            method = f"ringhold.v1.KV/{route.rpc}"
+            method = f"{route.service}/{route.rpc}"
             assert node.calls.counters.finished[method, "UNAUTHENTICATED"] <= sum(
                 each.rpc == route.rpc for each in ROUTES
             )

@@ -1,0 +1,80 @@
+"""The output of the commands for declared indexes."""
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from ..output import Json, OutputView, borderless_table, count_text, printable, stacked, styled, tab_separated
+
+if TYPE_CHECKING:
+    from rich.console import RenderableType
+
+    from ...client import DeclaredIndex
+
+
+def definition_json(index: "DeclaredIndex") -> Json:
+    return {
+        "name": index.name,
+        "prefix": index.prefix,
+        "fields": index.fields,
+        "state": index.state,
+        "records_done": index.records_done,
+        "records_total": index.records_total,
+        "records_failed": index.records_failed,
+        "failures": [{"key": key, "reason": reason} for key, reason in index.failures.items()],
+    }
+
+
+def definition_row(index: "DeclaredIndex") -> list[object]:
+    counts = index.records_done, index.records_total, index.records_failed
+    return [index.name, index.prefix, ",".join(index.fields), index.state, *counts]
+
+
+def state_text(index: "DeclaredIndex") -> str:
+    if index.state in ("BUILDING", "DROPPING") and index.records_total:
+        return f"{index.state.lower()}, {index.records_done * 100 // index.records_total} %"
+    return f"failed at {count_text(index.records_failed, 'record')}" if index.records_failed else index.state.lower()
+
+
+def failure_lines(index: "DeclaredIndex") -> list["RenderableType"]:
+    lines: list[RenderableType] = [styled(f"{printable(key)}: {why}", "red") for key, why in index.failures.items()]
+    if lines and index.records_failed > len(lines):
+        lines.append(styled(f"and {index.records_failed - len(lines):,} more", "red"))
+    return lines
+
+
+def created_view(index: "DeclaredIndex") -> OutputView:
+    sentences = {
+        "READY": f"index {index.name} is ready",
+        "BUILDING": f"index {index.name} is being built; `ringhold index list` shows the progress",
+        "FAILED": f"the build of index {index.name} has failed",
+    }
+    return OutputView(
+        table=lambda: stacked(styled(sentences[index.state]), *failure_lines(index)),
+        json=lambda: definition_json(index),
+        plain=lambda: tab_separated([definition_row(index), *index.failures.items()]),
+    )
+
+
+def definitions_view(indexes: Sequence["DeclaredIndex"]) -> OutputView:
+    def table() -> "RenderableType":
+        if not indexes:
+            return styled("No index is declared.")
+        shown = borderless_table("index", "prefix", "fields", "state")
+        for each in indexes:
+            shown.add_row(*map(styled, (each.name, printable(each.prefix), ", ".join(each.fields), state_text(each))))
+        return stacked(shown, *(line for each in indexes for line in failure_lines(each)))
+
+    return OutputView(
+        table=table,
+        json=lambda: {"indexes": list(map(definition_json, indexes))},
+        plain=lambda: tab_separated(map(definition_row, indexes)),
+    )
+
+
+def dropped_view(name: str, *, is_complete: bool) -> OutputView:
+    state, rest = ("DROPPED", "") if is_complete else ("DROPPING", "; its entries are removed in the background")
+    return OutputView(
+        table=lambda: styled(f"index {name} dropped{rest}"),
+        json=lambda: {"name": name, "state": state},
+        plain=lambda: tab_separated([[name, state]]),
+    )

@@ -1,0 +1,115 @@
+"""The routes that create, list and drop declared indexes.
+
+They share no path with `/v1/index/{name}`, where DELETE removes records.
+"""
+
+from typing import Annotated, Final, Literal, cast
+
+from msgspec import Meta
+
+from ....api.index_definitions import FIELDS_MAX
+from ....api.json_forms import json_bytes, parse_bytes
+from ....api.proto.ringhold.v1 import indexes_pb2
+from ..methods import INDEXES
+from . import models
+from .call import RestCall, Route
+from .parameters import Parameters
+from .queries import IndexName
+from .values import decode_json, index_name
+
+StateName = Literal["BUILDING", "READY", "FAILED", "DROPPING"]
+
+
+class DefinitionParameters(Parameters, kw_only=True):
+    name: IndexName
+
+
+class DefinitionJson(models.RequestModel, kw_only=True):
+    """An index on `fields` of the JSON records whose keys start with `prefix`.
+
+    A field is a dotted path, which may end with `:datetime`, `:date`, `:uuid` or `:number`.
+    """
+
+    fields: Annotated[list[str], Meta(min_length=1, max_length=FIELDS_MAX)]
+    prefix: models.Bytes = ""
+
+
+class IndexFailureJson(models.AnswerModel, kw_only=True):
+    """A record that a build could not index."""
+
+    key: models.Written
+    reason: str
+
+
+class DeclaredIndexJson(models.AnswerModel, kw_only=True):
+    """A definition with its state. `failures` has the first of the `records_failed` that the user may read."""
+
+    name: str
+    prefix: models.Written
+    fields: list[str]
+    state: StateName
+    records_done: int
+    records_total: int
+    records_failed: int
+    failures: list[IndexFailureJson]
+
+
+class DeclaredIndexesJson(models.AnswerModel, kw_only=True):
+    """The declared indexes that the user may query or manage, by name."""
+
+    indexes: list[DeclaredIndexJson]
+
+
+class DroppedIndexJson(models.AnswerModel, kw_only=True):
+    """Whether an index of this name was declared."""
+
+    name: str
+    existed: bool
+
+
+def declared_index_json(index: indexes_pb2.DeclaredIndex) -> DeclaredIndexJson:
+    return DeclaredIndexJson(
+        name=index.definition.name,
+        prefix=json_bytes(index.definition.prefix),
+        fields=list(index.definition.fields),
+        state=cast("StateName", indexes_pb2.IndexState.Name(index.state).removeprefix("INDEX_STATE_")),
+        records_done=index.records_done,
+        records_total=index.records_total,
+        records_failed=index.records_failed,
+        failures=[IndexFailureJson(key=json_bytes(each.key), reason=each.reason) for each in index.failures],
+    )
+
+
+async def create_index(call: RestCall, given: DefinitionParameters) -> DeclaredIndexJson:
+    """Declare an index.
+
+    Existing records are indexed in the background. Repeating the request changes nothing, except that a failed build
+    starts again.
+    """
+    body = decode_json(call.body, DefinitionJson, "the body")
+    wanted = indexes_pb2.IndexDefinition(
+        name=index_name(given.name), prefix=parse_bytes(body.prefix), fields=body.fields
+    )
+    return declared_index_json((await call.run(indexes_pb2.CreateIndexRequest(definition=wanted))).index)
+
+
+async def list_definitions(call: RestCall, _given: Parameters) -> DeclaredIndexesJson:
+    """List the declared indexes with their state."""
+    response = await call.run(indexes_pb2.ListDefinitionsRequest())
+    return DeclaredIndexesJson(indexes=list(map(declared_index_json, response.indexes)))
+
+
+async def drop_index(call: RestCall, given: DefinitionParameters) -> DroppedIndexJson:
+    """Drop a declared index, and keep the records.
+
+    Its entries are removed in the background. Then its name is free.
+    """
+    name = index_name(given.name)
+    return DroppedIndexJson(name=name, existed=(await call.run(indexes_pb2.DropIndexRequest(name=name))).existed)
+
+
+ROUTES: Final = (
+    Route("GET", "/v1/definitions", "List", list_definitions, service=INDEXES),
+    Route("PUT", "/v1/definitions/{name}", "Create", create_index, service=INDEXES, body=DefinitionJson),
+    Route("DELETE", "/v1/definitions/{name}", "Drop", drop_index, service=INDEXES),
+)
