@@ -30,7 +30,9 @@ PAUSE_FACTOR = 12
 it. Lowering it makes builds faster, and more commands of clients wait for a step."""
 BUSY_COMMANDS = 4
 """With more commands of clients in progress, the pause is twice as long."""
-PAUSE_S_MIN, PAUSE_S_MAX = 0.001, 0.25
+PAUSE_S_MIN, PAUSE_S_MAX = 0.002, 0.25
+STEP_GROWTH_MAX = 1.25
+"""A step counts as at most so much longer than the one before: the process may have been waiting for a processor."""
 
 PARTITIONS_AT_ONCE_MAX = 8
 """A node works on one partition at a time, unless a commit takes longer than a pause."""
@@ -61,16 +63,19 @@ class IndexBuilder:
 
     async def _run(self) -> None:
         clock, admission = self._context.clock, self._replication.admission
+        step_s = PAUSE_S_MAX
         while True:
             self._forget_ended_steps()
             began = clock.now()
             try:
-                self._start_step()
+                has_started = self._start_step()
             except PEER_ERRORS:  # the disk is full or the node is overloaded: the position stays
                 pause_s = PAUSE_S_MAX
             else:
                 is_busy = admission.pending_commands - len(self._steps) > BUSY_COMMANDS
-                pause_s = (clock.now() - began) * PAUSE_FACTOR * (2 if is_busy else 1)
+                if has_started:
+                    step_s = min(clock.now() - began, max(step_s * STEP_GROWTH_MAX, PAUSE_S_MIN / PAUSE_FACTOR))
+                pause_s = step_s * PAUSE_FACTOR * (2 if is_busy else 1) if has_started else PAUSE_S_MIN
             if not self._unfinished:
                 return
             await clock.sleep(min(max(pause_s, PAUSE_S_MIN), PAUSE_S_MAX))
@@ -80,10 +85,10 @@ class IndexBuilder:
             with suppress(*PEER_ERRORS):  # the next leader continues from the stored position
                 self._steps.pop(group).result()
 
-    def _start_step(self) -> None:
-        """Propose a step in the first group that has work and waits for none. Raises one of the PEER_ERRORS."""
+    def _start_step(self) -> bool:
+        """Propose a step in the first group that has work and waits for none, if any. Raises the PEER_ERRORS."""
         if len(self._steps) >= PARTITIONS_AT_ONCE_MAX:
-            return
+            return False
         for group in [group for group in self._unfinished if group not in self._steps]:
             try:
                 step = self._propose_step(group)
@@ -92,8 +97,9 @@ class IndexBuilder:
                 raise
             if step is not None:
                 self._steps[group] = step
-                return
+                return True
             del self._unfinished[group]
+        return False
 
     def _propose_step(self, group: int) -> "asyncio.Future[Applied] | None":
         """None if there is nothing to do here."""
