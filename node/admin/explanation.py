@@ -7,7 +7,7 @@ from ...ring.topology import group_of_partition
 from ..gateway.routing.leader_cache import LeaderCache
 from ..gateway.routing.router import Router
 from ..own_records.topology_store import TopologyStore
-from ..statemachine.encoding import StoredRecord, decode_row
+from ..statemachine.encoding import DERIVED, ROW_HEAD_BYTES, StoredRecord, decode_indexes, decode_row
 from .status import node_name
 
 
@@ -31,6 +31,7 @@ class KeyExplainer:
         answer = await self._router.read(group, (key,), deadline)
         encoded, cached = answer.rows[0], self._leader_cache.get(group)
         record = StoredRecord(b"", 0, 0) if encoded is None else decode_row(encoded)
+        entries = [*record.indexes, *(decode_indexes(encoded[ROW_HEAD_BYTES:], DERIVED) if encoded else ())]
         return cluster_pb2.ExplainResponse(
             hash=key_hash(key),
             partition=partition,
@@ -40,6 +41,6 @@ class KeyExplainer:
             version=record.version,
             create_version=record.create_version,
             value_bytes=len(record.value),
-            indexes=[cluster_pb2.ExplainedEntry(name=name, value=value) for name, value in record.indexes],
+            indexes=[cluster_pb2.ExplainedEntry(name=name, value=value) for name, value in entries],
             topology_epoch=topology.epoch,
         )
