@@ -1,9 +1,10 @@
 """Reads and replaces the catalogs of groups through their leaders, and serves this for the groups of this node."""
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 
-from ...api.errors import Reason, RingholdError, error_for
+from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CatalogReply, CatalogRequest, Reply, Request
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, GroupCatalog, IndexCommand
 from ..context import NodeContext
@@ -37,6 +38,19 @@ class Catalogs:
 
     async def read(self, groups: Iterable[int], deadline: float) -> dict[int, GroupCatalog]:
         return await self._catalogs(groups, CatalogRequest(), deadline)
+
+    async def read_available(self, groups: Sequence[int], wait_s: float) -> dict[int, GroupCatalog]:
+        """The catalogs of those groups that answer. It waits for about `wait_s` in all."""
+        found: dict[int, GroupCatalog] = {}
+        starts = range(0, len(groups), GROUPS_AT_ONCE)
+
+        async def read_one(group: int) -> None:
+            with suppress(Unavailable, DataLoss):
+                found.update(await self.read([group], self._context.clock.now() + wait_s / len(starts)))
+
+        for start in starts:
+            await asyncio.gather(*map(read_one, groups[start : start + GROUPS_AT_ONCE]))
+        return found
 
     async def offer(
         self, groups: Iterable[int], catalog: Catalog, deadline: float, expected_version: int = 0

@@ -2,12 +2,13 @@
 
 from collections.abc import Sequence
 
-from ...api.errors import Reason, error_for
+from ...api.errors import DataLoss, Reason, Unavailable, error_for
 from ...api.index_definitions import DEFINITIONS_MAX, IndexDefinition
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
-from ...api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog
+from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupCatalog
 from ...api.proto.ringhold.v1 import indexes_pb2 as pb2
 from ...ring.access import Permissions, Right, permissions_of
+from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..gateway.routing.router import Router
 from ..replication.replication import Replication
@@ -17,6 +18,8 @@ from .catalogs import Catalogs
 from .coordinator import CatalogCoordinator
 
 FAILURES_SHOWN_MAX = 10
+LIST_WAIT_S_MAX = 2.0
+"""How long a List waits for all groups, and then again for those that answer."""
 
 
 class IndexService:
@@ -83,14 +86,27 @@ class IndexService:
         self, _request: pb2.ListDefinitionsRequest, deadline: float, user: Permissions | None = None
     ) -> pb2.ListDefinitionsResponse:
         self.catalogs.check_enabled()
-        catalog, copies = await self.coordinator.reconcile(deadline)
+        catalog, copies = await self._known_catalogs(deadline)
+        silent = len(self.coordinator.partitions) - len(copies)
         return pb2.ListDefinitionsResponse(
             indexes=[
-                describe(entry, copies, user)
+                describe(entry, copies, user, silent)
                 for entry in sorted(catalog.entries, key=lambda each: each.name)
                 if user is None or any(user.allows(right, entry.name.encode()) for right in (Right.QUERY, Right.INDEX))
             ]
         )
+
+    async def _known_catalogs(self, deadline: float) -> tuple[Catalog, Sequence[GroupCatalog]]:
+        """The newest catalog, and the copies of the partitions that answer. Fails only if no group does."""
+        now, partitions = self._context.clock.now(), self.coordinator.partitions
+        wait_s = min(LIST_WAIT_S_MAX, (deadline - now) / 3)
+        try:
+            return await self.coordinator.reconcile(now + wait_s)
+        except (Unavailable, DataLoss):
+            if not (found := await self.catalogs.read_available([SYSTEM_GROUP, *partitions], wait_s)):
+                raise
+        newest = max((copy.catalog for copy in found.values()), key=lambda each: each.version)
+        return newest, [found[group] for group in partitions if group in found]
 
     def _permissions(self, author: Author | None) -> Permissions | None:
         if author is None or not author.user:
@@ -100,8 +116,13 @@ class IndexService:
         )
 
 
-def describe(entry: CatalogEntry, copies: Sequence[GroupCatalog], user: Permissions | None) -> pb2.DeclaredIndex:
-    """The state of an index in the whole cluster. It is FAILED only when all partitions have ended their builds."""
+def describe(
+    entry: CatalogEntry, copies: Sequence[GroupCatalog], user: Permissions | None, silent: int = 0
+) -> pb2.DeclaredIndex:
+    """The state of an index in the whole cluster, of whose partitions `silent` did not answer.
+
+    It is FAILED only when all others have ended their builds.
+    """
     parts = [index for copy in copies for index in copy.indexes if index.entry.id == entry.id]
     described = pb2.DeclaredIndex(
         definition=pb2.IndexDefinition(name=entry.name, prefix=entry.prefix, fields=entry.fields)
@@ -110,9 +131,10 @@ def describe(entry: CatalogEntry, copies: Sequence[GroupCatalog], user: Permissi
         described.state = pb2.INDEX_STATE_DROPPING
     elif len(parts) < len(copies) or any(part.state in (BUILDING, DROPPING) for part in parts):
         described.state = pb2.INDEX_STATE_BUILDING
+    elif any(part.state in (FAILED, NAME_TAKEN) for part in parts):
+        described.state = pb2.INDEX_STATE_FAILED
     else:
-        has_failed = any(part.state in (FAILED, NAME_TAKEN) for part in parts)
-        described.state = pb2.INDEX_STATE_FAILED if has_failed else pb2.INDEX_STATE_READY
+        described.state = pb2.INDEX_STATE_UNKNOWN if silent else pb2.INDEX_STATE_READY
     for part in parts:
         total = part.records_total if part.state in (BUILDING, DROPPING) else 0
         described.records_done += part.records_done

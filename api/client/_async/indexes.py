@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from ...arguments import Duration, Text, check_bool
 from ...proto.ringhold.v1.indexes_pb2 import DropIndexRequest, ListDefinitionsRequest
 from .._core.declared_indexes import (
+    MAY_BE_BUILDING,
     DeclaredIndex,
     DeclaredIndexState,
     checked_name,
@@ -39,7 +40,7 @@ class AsyncIndexMethods(AsyncBaseClient):
         request = create_request(name, prefix, fields)
         response = await self._run(self._core.change_indexes(request, timeout))
         index: DeclaredIndex | None = declared_index_of(response.index)
-        while wait and index is not None and index.state is DeclaredIndexState.BUILDING:
+        while wait and index is not None and index.state in MAY_BE_BUILDING:
             index = await self._index_after_pause(name, timeout)
         if index is None or (wait and index.state is not DeclaredIndexState.READY):
             raise not_built(name, index)

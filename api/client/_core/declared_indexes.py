@@ -11,12 +11,19 @@ from ...proto.ringhold.v1 import indexes_pb2
 
 
 class DeclaredIndexState(StrEnum):
-    """The state of a declared index. Only one that is `READY` can be queried."""
+    """The state of a declared index. Only one that is `READY` can be queried.
+
+    `UNKNOWN`: some partitions did not answer, and the index is complete in all others.
+    """
 
     BUILDING = "BUILDING"
     READY = "READY"
     FAILED = "FAILED"
     DROPPING = "DROPPING"
+    UNKNOWN = "UNKNOWN"
+
+
+MAY_BE_BUILDING = (DeclaredIndexState.BUILDING, DeclaredIndexState.UNKNOWN)
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +46,8 @@ class DeclaredIndex:
 
 def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:
     definition = message.definition
-    state = DeclaredIndexState(indexes_pb2.IndexState.Name(message.state).removeprefix("INDEX_STATE_"))
+    states = {indexes_pb2.IndexState.Value(f"INDEX_STATE_{each}"): each for each in DeclaredIndexState}
+    state = states.get(message.state, DeclaredIndexState.UNKNOWN)  # a newer node may send others
     counts = message.records_done, message.records_total, message.records_failed
     failures = {each.key: each.reason for each in message.failures}
     return DeclaredIndex(definition.name, definition.prefix, tuple(definition.fields), state, *counts, failures)

@@ -14,11 +14,13 @@ class IndexState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     INDEX_STATE_READY: _ClassVar[IndexState]
     INDEX_STATE_FAILED: _ClassVar[IndexState]
     INDEX_STATE_DROPPING: _ClassVar[IndexState]
+    INDEX_STATE_UNKNOWN: _ClassVar[IndexState]
 INDEX_STATE_UNSPECIFIED: IndexState
 INDEX_STATE_BUILDING: IndexState
 INDEX_STATE_READY: IndexState
 INDEX_STATE_FAILED: IndexState
 INDEX_STATE_DROPPING: IndexState
+INDEX_STATE_UNKNOWN: IndexState
 
 class IndexDefinition(_message.Message):
     __slots__ = ("name", "prefix", "fields")

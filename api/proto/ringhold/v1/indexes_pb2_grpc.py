@@ -26,7 +26,8 @@ if _version_not_supported:
 
 
 class IndexesStub(object):
-    """Indexes creates, lists and drops declared indexes. It needs feature level 2, and a leader in every partition.
+    """Indexes creates, lists and drops declared indexes. It needs feature level 2. Create and Drop also need a leader in
+    every partition.
     """
 
     def __init__(self, channel):
@@ -53,7 +54,8 @@ class IndexesStub(object):
 
 
 class IndexesServicer(object):
-    """Indexes creates, lists and drops declared indexes. It needs feature level 2, and a leader in every partition.
+    """Indexes creates, lists and drops declared indexes. It needs feature level 2. Create and Drop also need a leader in
+    every partition.
     """
 
     def Create(self, request, context):
@@ -66,7 +68,8 @@ class IndexesServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def List(self, request, context):
-        """List returns the declared indexes for whose names the user has RIGHT_QUERY or RIGHT_INDEX.
+        """List returns the declared indexes for whose names the user has RIGHT_QUERY or RIGHT_INDEX. Partitions that do
+        not answer are left out of the state and the progress.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -107,7 +110,8 @@ def add_IndexesServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Indexes(object):
-    """Indexes creates, lists and drops declared indexes. It needs feature level 2, and a leader in every partition.
+    """Indexes creates, lists and drops declared indexes. It needs feature level 2. Create and Drop also need a leader in
+    every partition.
     """
 
     @staticmethod
