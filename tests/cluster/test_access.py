@@ -9,7 +9,7 @@ from urllib.error import HTTPError
 import grpc
 import pytest
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
-from support.nodes import NodeProcess, node_processes, running_nodes
+from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
 
 from ringhold import AccessDenied, ChangeRefused, Client, DeleteUser, Get, Grant, RevokeToken, Right, Role, Set, User
 from ringhold.api.proto.api import distributed_storage_engine_pb2
@@ -125,3 +125,30 @@ def test_the_rules_survive_a_restart(tmp_path: Path) -> None:
             client.admin.change_access(RevokeToken(known.id), User("other", ("admin",)))
             with pytest.raises(AccessDenied):
                 client.admin.status()
+
+
+def test_an_index_needs_rights_for_its_name_and_its_records(nodes: Sequence[NodeProcess], root: str) -> None:
+    """Users see only the definitions that they may use, and the audit log has each change."""
+    with Client([nodes[0].grpc], token=root, timeout=30) as admin:
+        admin.create_index("own_wide", fields=["a"], prefix="secret/")
+        admin.create_index("foreign", fields=["a"], prefix="own/")
+        admin.admin.change_access(Role("own", (Grant(Right.READ, b"own/"), Grant(Right.INDEX, b"own_"))))
+        token = admin.admin.create_user("indexer", roles=["own"])
+    with Client([nodes[0].grpc], token=token, timeout=30) as client:
+        for call in (
+            lambda: client.create_index("other", fields=["a"], prefix="own/"),
+            lambda: client.create_index("own_all", fields=["a"]),
+            lambda: client.drop_index("foreign"),
+            lambda: client.drop_index("own_wide"),
+        ):
+            with pytest.raises(AccessDenied):
+                call()
+        client.create_index("own_a", fields=["a"], prefix="own/")
+        assert [each.name for each in client.index_definitions()] == ["own_a", "own_wide"]
+        assert client.drop_index("own_a")
+    for method in ("Indexes/Create", "Indexes/Drop"):
+
+        def is_audited(words: Sequence[str] = (method, "indexer", "own_a")) -> bool:
+            return any(all(word in line for word in words) for node in nodes for line in node.output.splitlines())
+
+        wait_until(is_audited, f"the audit log has {method}")

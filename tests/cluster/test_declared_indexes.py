@@ -1,8 +1,14 @@
 """Declared indexes through the client."""
 
-import pytest
+from itertools import islice
 
-from ringhold import ChangeRefused, Client, Conflict, InvalidRequest, Set
+import grpc
+import pytest
+from support.nodes import run_ringhold
+
+from ringhold import AsyncClient, ChangeRefused, Client, Conflict, InvalidRequest, Set
+from ringhold.api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
+from ringhold.api.proto.api.distributed_storage_engine_pb2_grpc import DistributedStorageEngineStub
 
 
 def test_an_index_is_built_maintained_and_dropped(shared_three):
@@ -24,3 +30,53 @@ def test_an_index_is_built_maintained_and_dropped(shared_three):
         assert view.drop_index("declared_tag")
         assert view.index_definitions() == []
         assert list(client.find("declared_tag", "t1")) == []
+
+
+def test_every_kind_of_write_maintains_an_index(shared_three):
+    """Transactions, the older contract and records that expire; watches and `explain` have the derived entries."""
+    with Client([node.grpc for node in shared_three], timeout=30) as client:
+        client.create_index("writes", prefix="{w}", fields=["a"])
+        with client.watch(index=("writes", "x"), timeout=30) as watch:
+            client.transact().then(Set("{w}1", '{"a": "x"}'), Set("{w}2", '{"a": "y"}', ttl=600)).commit()
+            client.set("{w}1", '{"a": "y"}')
+            changes = [(change.key, change.record.value) for change in islice(watch, 2)]
+        assert changes == [(b"{w}1", b'{"a": "x"}'), (b"{w}1", b'{"a": "y"}')]
+        with pytest.raises(InvalidRequest, match="'writes', field 'a'"):
+            client.transact().then(Set("{w}3", '{"a": "y"}'), Set("{w}4", '{"a": {}}')).commit()
+        good, bad = client.batch([Set("{w}5", '{"a": "y"}', {"other": "o"}), Set("{w}6", '{"a": {}}')])
+        assert (good > 0, bad.reason) == (True, "RECORD_NOT_INDEXABLE")
+        client.touch("{w}2", 900)
+        client.set("{w}2", '{"a": ["y", "z"]}', keep_ttl=True)
+        with grpc.insecure_channel(shared_three[0].grpc) as channel:
+            legacy = DistributedStorageEngineStub(channel)
+            legacy.Set(legacy_pb2.SetRequest(key=b"{w}7", value=b'{"a": "y"}'))
+            with pytest.raises(grpc.RpcError, match="takes no explicit entries"):
+                legacy.Set(legacy_pb2.SetRequest(key=b"{w}8", index="writes", index_value=b"y"))
+            keys = legacy.GetByIndex(legacy_pb2.GetByIndexRequest(index="writes", value=b"y")).keys
+        assert keys == [b"{w}1", b"{w}2", b"{w}5", b"{w}7"]
+        assert client.admin.explain("{w}5").indexes == {"other": [b"o"], "writes": [b"y"]}
+
+
+def test_an_export_can_be_imported_under_the_same_definition(shared_three, tmp_path):
+    """It has only the explicit entries."""
+    endpoints, file = ("--endpoints", shared_three[0].grpc), str(tmp_path / "export.jsonl")
+    with Client([node.grpc for node in shared_three], timeout=30) as client:
+        client.create_index("exported", prefix="exported/", fields=["a"])
+        client.set("exported/1", '{"a": "x"}', {"beside": "o"})
+        assert run_ringhold("export", file, "--prefix", "exported/", *endpoints).returncode == 0
+        client.delete("exported/1")
+        imported = run_ringhold("import", file, *endpoints)
+        assert imported.returncode == 0, imported.stderr
+        assert [match.record.indexes for match in client.find("exported", "x")] == [{"beside": [b"o"]}]
+
+
+async def test_a_view_of_the_asynchronous_client_has_only_its_own_indexes(shared_three):
+    """Prefixes and the keys of failures are those within the view."""
+    async with AsyncClient([node.grpc for node in shared_three], timeout=30) as client:
+        view, other = client.namespace("async/"), client.namespace("other/")
+        await view.set("p/bad", '{"a": {}}')
+        with pytest.raises(Conflict):
+            await view.create_index("async", prefix="p/", fields=["a"])
+        (index,) = await view.index_definitions()
+        assert (index.prefix, index.state, list(index.failures)) == (b"p/", "FAILED", [b"p/bad"])
+        assert (await other.drop_index("async"), await view.drop_index("async")) == (False, True)

@@ -286,3 +286,23 @@ def test_a_running_node_is_not_recovered(tmp_path: Path) -> None:
         start_and_wait(nodes)
         check_nothing_is_missing(nodes[0])
     assert DataFolder(nodes[0].data_dir).identity() is not None
+
+
+@pytest.mark.long
+def test_declared_indexes_outlive_partitions_that_are_created_empty(tmp_path: Path) -> None:
+    """Such a partition gets the catalog again. Its records from before that are indexed by a build."""
+    nodes = node_processes(tmp_path, 3, ["--partitions", "8", "--replication-factor", "1"])
+    with running_nodes(nodes):
+        *lost, survivor = nodes
+        with Client([survivor.grpc], timeout=30.0) as client:
+            client.create_index("declared", fields=["a"])
+        lose(nodes, lost)
+        ended = run_ringhold("recover", "--unsafe", "--restart-empty", "--yes", *folders([survivor]))
+        assert ended.returncode == 0, ended.stderr
+        start_and_wait([survivor])
+        with Client([survivor.grpc], timeout=30.0) as client:
+            for key in KEYS:
+                client.set(key, b'{"a": "x"}')
+            assert [each.name for each in client.index_definitions()] == ["declared"]
+            client.create_index("declared", fields=["a"])
+            assert {match.key for match in client.find("declared", "x")} == KEYS.keys()

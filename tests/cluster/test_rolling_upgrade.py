@@ -122,3 +122,25 @@ def test_a_leader_of_the_earlier_release_confirms_the_access_rules(tmp_path):
                 with Client([node.grpc], token=token, timeout=60) as client:
                     client.admin.change_access(Role(f"{node.name}-{release is None}"))
                     assert client.whoami().user == "root"
+
+
+@pytest.mark.long
+def test_records_of_the_earlier_release_get_a_declared_index_after_the_upgrade(tmp_path):
+    """Until then, both releases refuse it."""
+    (node,) = nodes = node_processes(tmp_path, 1, ["--partitions", "2"])
+    node.release = FORMAT_2
+    with running_nodes(nodes):
+        with Client([node.grpc], timeout=60) as client:
+            client.set("k", '{"a": "x"}', {"explicit": "e"}, ttl=600)
+            with pytest.raises(Unsupported):
+                client.create_index("i", fields=["a"])
+        assert node.terminate() == 0
+        node.release = None
+        node.start()
+        node.wait_until_ready()
+        with Client([node.grpc], timeout=60) as client:
+            with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
+                client.create_index("i", fields=["a"])
+            assert ringhold(node, "cluster", "upgrade").returncode == 0
+            client.create_index("i", fields=["a"])
+            assert [match.record.indexes for match in client.find("i", "x")] == [{"explicit": [b"e"]}]

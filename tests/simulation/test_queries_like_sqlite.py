@@ -8,8 +8,8 @@ from contextlib import closing
 from random import Random
 
 import pytest
+from support.simulated_cluster import cluster, put
 from support.virtual_time import pass_time, virtual_time
-from unit.datadir.test_disk_space import cluster, put
 
 from ringhold import AnyOf, Between, InvalidRequest, RingholdError, decode_index_value
 from ringhold.api.client._core.wire import query_request
