@@ -5,6 +5,7 @@ It also has the text of typed index values and of tokens. See docs/reference/cli
 
 import base64
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal
 from enum import StrEnum
@@ -12,7 +13,15 @@ from typing import Any, TypeAlias
 from uuid import UUID
 
 from .errors import InvalidRequest, Reason
-from .index_values import TYPED_START, IndexValue, IndexValueType, decode_field, encode_index_value
+from .index_values import (
+    COMPOUND,
+    TYPED_START,
+    IndexValue,
+    IndexValueType,
+    decode_field,
+    encode_index_value,
+    split_fields,
+)
 from .limits import TTL_MS_MAX
 
 WrittenBytes: TypeAlias = str | dict[str, str]
@@ -164,6 +173,18 @@ def index_value_json(value: bytes) -> WrittenBytes:
     """
     typed = typed_text(value)
     return dict((typed,)) if typed else json_bytes(value)
+
+
+def found_value_json(value: bytes) -> WrittenBytes | list[WrittenBytes | None]:
+    """The index value of a match or a count. That of a compound index is an array of its fields.
+
+    >>> found_value_json(encode_index_value(("ann", 5, None)))
+    ['ann', {'number': '5'}, None]
+    """
+    if value.startswith(COMPOUND):
+        with suppress(ValueError):  # binary data
+            return [None if each is None else index_value_json(each) for each in split_fields(value)]
+    return index_value_json(value)
 
 
 def index_bytes(content: object, index: str) -> bytes:

@@ -1,6 +1,10 @@
-"""Rewrites the selection of an index query into the form that its newer options need."""
+"""What clients and gateways both need to know about the selection of an index query."""
 
+from .index_values import TYPED_START
 from .proto.ringhold.v1 import kv_pb2
+
+SELECTION_LEVEL = 2
+"""The feature level of `select`, and of declared indexes."""
 
 
 def require_select(query: kv_pb2.GetByIndexRequest) -> None:
@@ -15,3 +19,13 @@ def require_select(query: kv_pb2.GetByIndexRequest) -> None:
         case _:
             return
     query.select.fields.append(field)
+
+
+def selects_whole_index(query: kv_pb2.GetByIndexRequest) -> bool:
+    """Whether the match has all values or all texts, as it does when its bounds are missing or empty."""
+    if query.HasField("select") and not query.select.fields:
+        return True
+    first = query.select.fields[0] if query.select.fields else query
+    if first.HasField("range"):
+        return not first.range.start and (not first.range.HasField("end") or first.range.end == TYPED_START)
+    return first.HasField("prefix") and not first.prefix

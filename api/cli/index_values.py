@@ -1,5 +1,6 @@
 """Parses index entries and conditions on them, and shows index values. See docs/reference/index-values.md."""
 
+import json
 import os
 import re
 from collections.abc import Iterable
@@ -7,7 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from ..index_values import COMPOUND, IndexValue, UntypedText, split_fields
-from ..json_forms import TypeName, parse_index_value, typed_text
+from ..json_forms import TypeName, index_bytes, parse_index_value, typed_text
 from .errors import UsageError
 from .output import printable
 
@@ -18,6 +19,21 @@ if TYPE_CHECKING:
 def query_value(kind: TypeName | None, argument: str) -> IndexValue:
     """The value of an argument, which is a text unless it has a type. Raises InvalidRequest."""
     return UntypedText(os.fsencode(argument)) if kind is None else parse_index_value(kind, argument)
+
+
+def leading_values(argument: str | None) -> list[bytes | None]:
+    """The fields in `--leading`, which has the JSON form of a compound value. Raises UsageError and InvalidRequest.
+
+    >>> leading_values('["ann", null]')
+    [b'ann', None]
+    """
+    try:
+        fields = [] if argument is None else json.loads(argument)
+    except (ValueError, RecursionError):
+        fields = None
+    if not isinstance(fields, list):
+        raise UsageError('--leading is not a JSON array like ["ann", {"number": "5"}, null]')
+    return [None if each is None else index_bytes(each, "--leading") for each in fields]
 
 
 def indexes_of(entries: Iterable[str], typed_entries: Iterable[str]) -> dict[str, list[IndexValue]]:

@@ -24,7 +24,7 @@ from ..arguments import (
     wrong_type,
 )
 from ..errors import InvalidRequest, Reason
-from ..index_values import INDEX_VALUE, INDEX_VALUE_TYPES, IndexValue, encode_index_value
+from ..index_values import INDEX_VALUE, INDEX_VALUE_TYPES, CompoundValue, IndexValue, encode_index_value
 from ..proto.ringhold.v1 import kv_pb2
 
 Indexes: TypeAlias = Mapping[str, IndexValue | Iterable[IndexValue]]
@@ -383,7 +383,7 @@ class RangeOptions(TypedDict, total=False):
 class WatchOptions(TypedDict, total=False):
     """The options of `Client.watch` that select no keys."""
 
-    index: tuple[str, IndexValue] | None
+    index: tuple[str, IndexValue | CompoundValue] | None
     token: bytes | None
     with_previous: bool
     with_present: bool

@@ -18,6 +18,7 @@ from ...api.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command
 from ...api.errors import DataLoss, InvalidRequest, Reason, RingholdError, error_for
 from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.v1 import kv_pb2
+from ...api.selections import SELECTION_LEVEL, selects_whole_index
 from ...ring.access import Permissions, Right
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
@@ -28,7 +29,8 @@ from ..storage.keyspace import entry_range
 from .outcomes import applied_outcome
 from .queries.coverage import Coverage
 from .queries.index_query import index_page
-from .queries.plans import NOTHING, SELECTION_LEVEL, Plan, Planner
+from .queries.plans import NOTHING, Plan, Planner
+from .queries.selections import invalid
 
 KEYS_PER_PAGE_MAX = 256
 TOKEN_KEY_BYTES_MAX = 24 * KIB
@@ -67,15 +69,16 @@ class MatchDeletes:
         """Raises as an index query. Raises Incomplete if the same request should be repeated."""
         if topology.feature_level < SELECTION_LEVEL:
             raise not_enabled(SELECTION_LEVEL, topology.feature_level)
+        if selects_whole_index(request.query) != request.whole_index:  # often from a variable that was not set
+            raise invalid("give either a value, a prefix or a range that is not empty, or whole_index")
         if request.key_prefix:
             self._coverage.limits.check_key(request.key_prefix)
         query = kv_pb2.GetByIndexRequest()
         query.CopyFrom(request.query)
         for option in ("descending", "page_token", "with_records", "allow_partial", "consistency", "explain"):
             query.ClearField(option)
-        return await self._planner.run(
-            query, topology, deadline, partial(self._page, request, query, topology, deadline, user)
-        )
+        answer = partial(self._page, request, query, topology, deadline, user)
+        return await self._planner.run(query, topology, deadline, answer, user)
 
     async def _page(
         self,
@@ -102,31 +105,31 @@ class MatchDeletes:
             self._decode(request.page_token, checksum, prefixes) if request.page_token else PendingKeys(b"", [], b"")
         )
         operand = encode_conditions(spec.where)
-        count, is_last = 0, bool(request.page_token) and not position.following
+        count = 0
         if position.keys:
             # Nothing is deleted unless the indexes are still those that have found the keys.
-            await self._coverage.gather(
-                plan.groups[:1], replace(spec, bounds=NOTHING, ranges=(), limit=1), query, deadline
-            )
+            probe = replace(spec, bounds=NOTHING, ranges=(), limit=1)
+            await self._coverage.gather(plan.groups[:1], probe, query, deadline)
             count = await self._delete(position, operand, topology, deadline, user)
-        if is_last:
+        if request.page_token and not position.following:
             return kv_pb2.DeleteMatchesResponse(count=count)
-        # The operation of each key carries the conditions.
-        query.page_token, query.limit = (
-            position.following,
-            max(1, min(KEYS_PER_PAGE_MAX, limits.page_items_max, MIB // len(operand))),
-        )
+        fitting = max(1, MIB // len(operand))  # the operation of each key carries the conditions
+        query.page_token, query.limit = position.following, min(KEYS_PER_PAGE_MAX, limits.page_items_max, fitting)
         page = await find(plan._replace(spec=replace(spec, bytes_max=TOKEN_KEY_BYTES_MAX)))
         if not page.matches and not page.next_page_token:
             return kv_pb2.DeleteMatchesResponse(count=count)
+        following = await self._pending_keys(page, topology, deadline)
+        token = page_token.encode(msgspec.msgpack.encode(following), checksum)
+        return kv_pb2.DeleteMatchesResponse(count=count, next_page_token=token)
+
+    async def _pending_keys(self, page: kv_pb2.GetByIndexResponse, topology: Topology, deadline: float) -> PendingKeys:
+        """Each key is anchored at the present log time of its partition."""
         keys = {match.key: group_of_partition(partition_of(match.key, topology.partitions)) for match in page.matches}
         groups = sorted(set(keys.values()))
         reads = await asyncio.gather(*(self._coverage.router.read(group, (), deadline) for group in groups))
         anchors = {group: max(1, read.log_time_ms) for group, read in zip(groups, reads, strict=True)}
         anchored = [(anchors[group], key) for key, group in keys.items()]
-        following = PendingKeys(self._rng.randbytes(REQUEST_ID_BYTES), anchored, page.next_page_token)
-        token = page_token.encode(msgspec.msgpack.encode(following), checksum)
-        return kv_pb2.DeleteMatchesResponse(count=count, next_page_token=token)
+        return PendingKeys(self._rng.randbytes(REQUEST_ID_BYTES), anchored, page.next_page_token)
 
     def _decode(self, token: bytes, checksum: bytes, prefixes: tuple[bytes, ...]) -> PendingKeys:
         try:
@@ -150,10 +153,8 @@ class MatchDeletes:
         owner = owner_at(topology.feature_level, user)
         for (group, anchor_ms), of_group in operations.items():
             for first in range(0, len(of_group), MUTATIONS_PER_COMMAND_MAX):
-                some, request_id = (
-                    of_group[first : first + MUTATIONS_PER_COMMAND_MAX],
-                    command_id(position.request_id, first),
-                )
+                some = of_group[first : first + MUTATIONS_PER_COMMAND_MAX]
+                request_id = command_id(position.request_id, first)
                 commands.append((group, Command(request_id, anchor_ms, b"".join(some), len(some), owner=owner)))
         count = 0
         try:

@@ -120,7 +120,7 @@ class Gateway:
         self._match_deletes = MatchDeletes(coverage=self._coverage, planner=self._planner, rng=rng)
         self._counts = Counts(self._coverage)
         feed = ChangeFeed(router=router, local_history=history, supervisor=host.supervisor, rng=rng)
-        self.watches = Watches(feed=feed, topology=host.topology, limits=limits, rng=rng)
+        self.watches = Watches(feed=feed, planner=self._planner, topology=host.topology, limits=limits, rng=rng)
 
     async def get(self, request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
         """Read a record, linearizably or stale. Raises KeyNotFound, Unavailable, InvalidRequest."""
@@ -208,7 +208,7 @@ class Gateway:
             answer = partial(self._counts.matches, request, topology, deadline)
         else:
             answer = partial(index_page, self._coverage, request, topology, deadline, user)
-        return await self._planner.run(request, topology, deadline, answer)
+        return await self._planner.run(request, topology, deadline, answer, user)
 
     async def scan(self, request: kv_pb2.ScanRequest, deadline: float) -> kv_pb2.ScanResponse:
         """Return one page of records, or their number. Raises Incomplete, DataLoss, InvalidRequest."""

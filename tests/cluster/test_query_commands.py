@@ -1,32 +1,198 @@
-"""The queries of a declared index through the client, its views and the command line."""
+"""The queries of a declared index through both clients, views, REST, the command line and the shell, with users."""
 
 import json
-import subprocess
-import sys
+from http.client import HTTPConnection
+from urllib.parse import urlencode
 
-from ringhold import Client
+import pytest
+from support.command_line import runner_for
+
+from ringhold import (
+    AccessDenied,
+    AnyOf,
+    AsyncClient,
+    Between,
+    Client,
+    Conflict,
+    Grant,
+    InvalidRequest,
+    Right,
+    Role,
+    Set,
+)
+
+GRANTS = {
+    "ann": (
+        *(Grant(right, b"sale/a/") for right in (Right.READ, Right.WRITE, Right.WATCH)),
+        Grant(Right.QUERY, b"by_"),
+    ),
+    "eve": (Grant(Right.READ, b"sale/"), Grant(Right.WRITE, b"sale/a/"), Grant(Right.QUERY, b"by_")),
+}
+SEVEN = {"number": "7"}
 
 
-def test_a_compound_index_is_found_counted_and_deleted(shared_three):
-    """The command line knows the types of the fields."""
-    address = shared_three[0].grpc
+@pytest.fixture(scope="module")
+def tokens(shared_one):
+    """By user. Ann has the keys sale/a/. Eve may read all sales, and write those of Ann."""
+    with Client(shared_one.grpc) as nobody:
+        made = {"root": nobody.admin.create_user("root", roles=["admin"])}
+    with Client(shared_one.grpc, token=made["root"]) as root:
+        for name, grants in GRANTS.items():
+            root.admin.change_access(Role(name, grants))
+            made[name] = root.admin.create_user(name, roles=[name])
+        root.create_index("by_buyer", prefix="sale/", fields=["buyer", "day:date"], wait=True)
+        root.create_index("by_day", prefix="sale/", fields=["day:date"], wait=True)
+    return made
 
-    def run(*words):
-        command = [sys.executable, "-m", "ringhold", *words, "--endpoints", address, "-o", "plain"]
-        return subprocess.run(command, capture_output=True, check=True, text=True).stdout
 
-    with Client(address) as client:
-        orders = client.namespace("sale/")
-        for number in range(6):
-            orders.set(str(number), json.dumps({"buyer": 7 + number % 2, "day": f"2026-01-0{number + 1}"}))
-        client.create_index("by_buyer", prefix="sale/", fields=["buyer", "day:date"], wait=True)
+def sale(number):
+    return json.dumps({"buyer": 7 + number % 2, "day": f"2026-01-0{number + 1}"})
+
+
+@pytest.fixture(autouse=True)
+def root(shared_one, tokens):
+    """Each test begins with three sales of the buyers 7 and 8 each, in sale/a/ and in sale/b/."""
+    with Client(shared_one.grpc, token=tokens["root"]) as client:
+        client.delete_range(prefix="")
+        client.batch([Set(f"sale/{shop}/{{t}}{number}", sale(number)) for shop in "ab" for number in range(6)])
+        yield client
+
+
+@pytest.fixture
+def ringhold(shared_one, tokens, monkeypatch, capsysbinary):
+    monkeypatch.setenv("RINGHOLD_TOKEN", tokens["root"])
+    return runner_for([shared_one.grpc], monkeypatch, capsysbinary)
+
+
+def test_the_command_line_knows_the_types_of_fields(ringhold, root):
+    """JSON has a compound value as an array, which `--leading` takes. Only `--all` deletes the whole index."""
+
+    def run(*words, output="plain"):
+        result = ringhold(*words, "-o", output)
+        assert result.code == 0, result
+        return result.out.decode()
+
+    newest = ("find", "by_buyer", "7", "--desc", "--limit", "1")
+    assert run(*newest, "--field", "buyer") == 'sale/b/{t}4\t{"buyer":7}\n'
+    value = json.loads(run(*newest, output="json"))["index_value"]
+    assert value == [SEVEN, {"date": "2026-01-05"}]
+    assert run("find", "by_buyer", "--leading", json.dumps(value)) == "sale/a/{t}4\nsale/b/{t}4\n"
+    assert run("count", "--index", "by_buyer", "--group") == "7\t6\n8\t6\n"
+    counted = json.loads(run("count", "--index", "by_buyer", "--any", "7", "--any", "8", "--group", output="json"))
+    assert counted["counts"][0] == {"value": [SEVEN, {"date": "2026-01-01"}], "count": 2}
+    present = run("watch", "--index", "by_buyer", "2026-01-05", "--leading", '["7"]', "--present", "--limit", "1")
+    assert "sale/a/{t}4" in present
+    assert run("delete-matches", "by_buyer", "7", "--from", "2026-01-02", "--yes") == "4\n"
+    for words in ([], ["--prefix", ""], ["--from", ""], ["--leading", "[]"], ["--leading", "7"], ["7", "--all"]):
+        assert ringhold("delete-matches", "by_buyer", *words, "--yes").code == 2
+    assert root.count() == 8
+    assert run("delete-matches", "by_buyer", "--all", "--yes") == "8\n"
+
+
+def test_the_shell_has_the_queries(ringhold):
+    """It reads them from a pipe."""
+    lines = [
+        "find by_buyer --any 7 --any 9 --where by_day=2026-01-01 --hash-tag t --field buyer",
+        "delete-matches by_buyer 7 --yes",
+        "count --index by_buyer --group",
+        "find by_buyer 8 --explain",
+    ]
+    result = ringhold("shell", "-o", "plain", stdin="\n".join(lines).encode())
+    assert (result.code, result.err) == (0, "")
+    shown = ['sale/a/{t}0\t{"buyer":7}', 'sale/b/{t}0\t{"buyer":7}', "6", "8\t6", "fields\tbuyer, day:date"]
+    assert result.out.decode().splitlines()[:5] == shown
+
+
+def test_rest_finds_counts_and_deletes(shared_one, tokens, root):
+    """A deletion has a path of its own, and needs a selection or all=true."""
+
+    def ask(line, user="root", **parameters):
+        method, path = line.split()
+        texts = {name: value if isinstance(value, str) else json.dumps(value) for name, value in parameters.items()}
+        connection = HTTPConnection(shared_one.http)
         try:
-            assert run("find", "by_buyer", "7", "--desc", "--limit", "1", "--field", "buyer") == 'sale/4\t{"buyer":7}\n'
-            assert run("count", "--index", "by_buyer", "--group") == "7\t3\n8\t3\n"
-            assert orders.count_by_value("by_buyer") == [(7, 3), (8, 3)]
-            assert sum(each.matches for each in orders.explain_query("by_buyer", 8).nodes) == 3
-            assert run("delete-matches", "by_buyer", "7", "--from", "2026-01-02", "--yes") == "2\n"
-            assert orders.delete_matches("by_buyer", 8) == 3
-            assert list(orders.keys()) == [b"0"]
+            connection.request(
+                method, f"{path}?{urlencode(texts)}", headers={"Authorization": f"Bearer {tokens[user]}"}
+            )
+            answer = connection.getresponse()
+            body = answer.read()
         finally:
-            client.drop_index("by_buyer")
+            connection.close()
+        return answer.status if answer.status != 200 else body if path == "/v1/watch" else json.loads(body)
+
+    page = ask("GET /v1/index/by_buyer", eq="7", fields="day", hash_tag="t", explain=True, limit=1)
+    (match,), explained = page["matches"], page["explanation"]
+    assert (match["index_value"], match["record"]["value"]) == ([SEVEN, {"date": "2026-01-01"}], '{"day":"2026-01-01"}')
+    assert (explained["partitions"], len(explained["nodes"])) == (1, 1)
+    assert ask("GET /v1/count/by_buyer", leading=match["index_value"])["count"] == 2
+    assert ask("GET /v1/count/by_day", where=[{"index": "by_buyer", "leading": [["7", "9"]]}])["count"] == 6
+    assert ask("GET /v1/values/by_buyer")["counts"][0] == {"value": SEVEN, "count": 6}
+    assert ask("GET /v1/values/by_buyer", leading=[["7", "8"]])["counts"][0]["value"] == match["index_value"]
+    position = ask("GET /v1/watch", index="by_buyer", eq="7", duration="1ms").split()[1].decode()
+    assert ask("GET /v1/watch", index="by_buyer", leading=["7"], after=position, duration="1ms").startswith(b"id: ")
+    assert ask("GET /v1/watch", index="by_buyer", leading=["7"], eq="soon") == 422
+    assert ask("GET /v1/values/by_buyer", "ann") == ask("DELETE /v1/matches/by_buyer", "eve", eq="7") == 403
+    for wrong in ({}, {"prefix": ""}, {"from": ""}, {"leading": []}, {"hash_tag": "t"}, {"eq": "7", "all": True}):
+        assert ask("DELETE /v1/matches/by_buyer", **wrong) == 422
+    assert ask("DELETE /v1/index/by_buyer", all=True) in (404, 405)
+    assert ask("DELETE /v1/matches/by_buyer", eq="7", dry_run=True)["count"] == 6
+    assert ask("DELETE /v1/matches/by_buyer", "ann", eq="7")["count"] == 3
+    assert ask("DELETE /v1/matches/by_buyer", all=True) == {"count": 9, "next_page_token": None}
+    assert root.count() == 0
+
+
+def test_a_restricted_user_learns_and_deletes_nothing_of_other_keys(shared_one, tokens, root):
+    """Each answer is the same with and without the hidden records."""
+
+    def answers():
+        found = ann.find("by_buyer", AnyOf(7, 8), where={"by_day": Between("2026-01-02")}, fields=["day"], hash_tag="t")
+        matches = [(match.key, match.record.value) for match in found]
+        dry_run = ann.delete_matches("by_buyer", 7, dry_run=True)
+        return matches, found.examined, ann.explain_query("by_buyer", 7), dry_run, shop.count_by_value("by_buyer")
+
+    with Client(shared_one.grpc, token=tokens["ann"]) as ann, Client(shared_one.grpc, token=tokens["eve"]) as eve:
+        shop = ann.namespace("sale/a/")
+        for refused in (
+            lambda: ann.count_by_value("by_buyer"),
+            lambda: ann.count_matches("by_buyer", 7, hash_tag="t"),
+            lambda: ann.explain_query("by_buyer", 7, where={"secret": 1}),
+            lambda: ann.delete_matches("by_buyer", 7, where={"secret": 1}),
+            lambda: ann.delete_matches("by_buyer", 7, key_prefix="sale/b/"),
+            lambda: eve.delete_matches("by_buyer", 7),
+        ):
+            with pytest.raises(AccessDenied):
+                refused()
+        assert eve.delete_matches("by_buyer", (8, "2026-01-02"), key_prefix="sale/a/") == 1
+        assert ann.delete_matches("by_buyer", (8, "2026-01-04")) == 1
+        with_hidden = answers()
+        with ann.watch(index=("by_buyer", 7)) as watch:
+            assert root.delete_range(prefix="sale/b/") == 6
+            assert answers() == with_hidden
+            shop.delete("{t}0")
+            assert watch.poll(wait=60).key == b"sale/a/{t}0"
+        assert (len(with_hidden[0]), *with_hidden[3:]) == (3, 3, [(7, 3), (8, 1)])
+
+
+async def test_a_view_of_the_asynchronous_client_stays_in_its_namespace(shared_one, tokens, root):
+    """Its watch ends when the index is dropped."""
+    async with AsyncClient(shared_one.grpc, token=tokens["root"]) as client:
+        shop = client.namespace("sale/a/")
+        found = [(each.key, each.record.value) async for each in shop.find("by_buyer", 8, fields=["buyer"], limit=1)]
+        assert found == [(b"{t}1", b'{"buyer":8}')]
+        assert await shop.count_by_value("by_buyer") == [(7, 3), (8, 3)]
+        assert await shop.count_by_value("by_buyer", None, start=8) == [(8, 3)]
+        for wanted in (7, AnyOf(7, 8), (7, "2026-01-01")):
+            halved = [(value, count // 2) for value, count in await client.count_by_value("by_buyer", wanted)]
+            assert await shop.count_by_value("by_buyer", wanted) == halved
+        assert sum(each.matches for each in (await shop.explain_query("by_buyer", 8)).nodes) == 6
+        for missing in ({}, {"prefix": ""}, {"start": None, "end": None}):
+            with pytest.raises(InvalidRequest, match="or whole_index"):
+                await shop.delete_matches("by_buyer", **missing)
+        assert await shop.delete_matches("by_buyer", 8) == 3
+        assert await shop.delete_matches("by_buyer", whole_index=True) == 3
+        assert root.count(prefix="sale/b/") == root.count() == 6
+        await client.create_index("brief", prefix="sale/", fields=["buyer"], wait=True)
+        async with await shop.watch(index=("brief", 7)) as watch:
+            await client.drop_index("brief")
+            with pytest.raises(Conflict, match="was dropped"):
+                await watch.poll(wait=60)

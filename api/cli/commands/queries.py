@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, TypeVar
 from ...json_forms import TypeName
 from ..declarations import Commands, argument, option
 from ..errors import UsageError, print_note
-from ..index_values import conditions_of, query_value
+from ..index_values import conditions_of, leading_values, query_value
 from ..options import ClientOptions
 from ..output import OutputFormat, count_text, json_line, number_view, show_table, write_stdout
 from ..parsers import RecordCommand
@@ -39,6 +39,9 @@ IndexValueArgument = Annotated[
 ValueType = Annotated[
     TypeName | None, option("--type TYPE", f"The type of the index values, if not text: {', '.join(TypeName)}.")
 ]
+Leading = Annotated[
+    str | None, option("--leading JSON", "The first fields of a compound index, as `-o json` shows them.")
+]
 
 
 class IndexConditions(NamedTuple):
@@ -55,7 +58,7 @@ class IndexConditions(NamedTuple):
     typed_where: Annotated[
         list[str] | None, option("--typed-where NAME=TYPE:VALUE", "The same for a value that is not a text.")
     ] = None
-
+    leading: Leading = None
     any_of: Annotated[
         list[str] | None, option("--any VALUE", "Match any of these values in the next field. Repeatable.")
     ] = None
@@ -76,7 +79,7 @@ class IndexConditions(NamedTuple):
             name: query_value(self.kind, text) for name, text in texts.items() if text is not None
         }
         given = [[each] for each in values or []] + ([self.any_of] if self.any_of else [])
-        fields = []
+        fields: list[Any] = leading_values(self.leading)
         for place, choices in enumerate(given, 1):
             parsed = [query_value(None if selected or place < len(given) else self.kind, each) for each in choices]
             fields.append(AnyOf(*parsed) if len(parsed) > 1 else parsed[0])
@@ -113,6 +116,14 @@ class Paging(NamedTuple):
         """For the client."""
         given = self._asdict()
         return {"consistency": consistency_of(given.pop("stale")), **given}
+
+
+class Deletion(NamedTuple):
+    """The options of `delete-matches` that guard against a mistake."""
+
+    whole_index: Annotated[bool, option("--all", "Select the whole index.")] = False
+    dry_run: Annotated[bool, option("--dry-run", "Only count the selected records.")] = False
+    yes: Annotated[bool, option("--yes -y", "Delete the selected records without asking.")] = False
 
 
 app = Commands(PANEL)
@@ -165,7 +176,7 @@ def count_records(
     `--to` select index values, as they do for `find`.
     """
     if index is None and (value or group or any(conditions)):
-        raise UsageError("VALUE, --type and --where need --index; --prefix selects keys")
+        raise UsageError("VALUE, --type, --where and the like need --index; --prefix selects keys")
     query = keys.arguments() if index is None else conditions.arguments(value, *keys)
     with options.connect() as client:
         if group and index is not None:
@@ -230,22 +241,22 @@ def delete_matches(
     *,
     selected: ValueRange,
     conditions: IndexConditions,
-    dry_run: Annotated[bool, option("--dry-run", "Only count the selected records.")] = False,
-    yes: Annotated[bool, option("--yes -y", "Delete the selected records without asking.")] = False,
+    deletion: Deletion,
 ) -> None:
     """Delete the records that `find` finds.
 
     They are counted first, and deleted if you confirm it. Each is deleted only if it still matches then.
     """
-    if not value and not conditions.any_of and selected == ValueRange():
-        raise UsageError("give a VALUE, --any, --prefix, --from or --to")
-    query = conditions.arguments(value, *selected)
+    query = {**conditions.arguments(value, *selected), "whole_index": deletion.whole_index}
+    has_selection = "value" in query or bool(selected.prefix or selected.start) or selected.end is not None
+    if has_selection == deletion.whole_index:  # an empty prefix is often a variable of a shell that was not set
+        raise UsageError("give either a VALUE, --any, a prefix or a range that is not empty, or --all")
     with options.connect() as client:
-        if dry_run:
+        if deletion.dry_run:
             count = client.delete_matches(name, **query, dry_run=True)
             options.show(number_view(count, f"would delete {count_text(count, 'record')}", {"count": count}))
         else:
-            is_confirmed = yes or is_deletion_confirmed(client.delete_matches(name, **query, dry_run=True))
+            is_confirmed = deletion.yes or is_deletion_confirmed(client.delete_matches(name, **query, dry_run=True))
             count = client.delete_matches(name, **query) if is_confirmed else 0
             options.show(number_view(count, f"deleted {count_text(count, 'record')}", {"deleted": count}))
 

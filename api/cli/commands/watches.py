@@ -6,9 +6,9 @@ from typing import Annotated
 from ...arguments import NoDefault
 from ..declarations import Commands, argument, option
 from ..errors import UsageError
-from ..index_values import query_value
+from ..index_values import leading_values, query_value
 from ..options import ClientOptions, as_bytes
-from .queries import ValueType
+from .queries import Leading, ValueType
 from .records import PANEL, KeyPrefix
 
 app = Commands(PANEL)
@@ -31,6 +31,7 @@ def watch_records(
         tuple[str, str] | None, option("--index INDEX VALUE", "Select the records with this index entry.")
     ] = None,
     kind: ValueType = None,
+    leading: Leading = None,
     previous: Annotated[bool, option("--previous", "Also show the record before each change.")] = False,
     present: Annotated[bool, option("--present", "Begin with the records that exist.")] = False,
     limit: Annotated[int | None, option("--limit N", "Exit after N changes.", min=0)] = None,
@@ -52,10 +53,15 @@ def watch_records(
         raise UsageError("give either a KEY, or --prefix, or --index")
     if kind is not None and index is None:
         raise UsageError("--type needs --index")
+    if leading is not None and index is None:
+        raise UsageError("--leading needs --index")
     if resume is not None and resume_file is not None:
         raise UsageError("give either --resume or --resume-file")
     token = stored_token(resume_file) if resume is None else parse_watch_token(resume)
-    entry = (index[0], query_value(kind, index[1])) if index else None
+    entry = None
+    if index:
+        before, value = leading_values(leading), query_value(kind, index[1])
+        entry = index[0], (*before, value) if before else value
     with (
         options.connect() as client,
         client.watch(

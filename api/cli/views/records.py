@@ -6,7 +6,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from ...index_values import TYPED_START, encode_index_value
-from ...json_forms import index_value_json, record_json
+from ...json_forms import found_value_json, record_json
 from .. import deprecated
 from ..index_values import index_value_text
 from ..output import (
@@ -144,7 +144,7 @@ def with_hint_if_cut(table: "Table", cells: Iterable[bytes]) -> "RenderableType"
 
 
 def match_json(match: "Match[Record | None]") -> Json:
-    found = {"key": match.key, "index_value": index_value_json(match.index_value), **age_json(match)}
+    found = {"key": match.key, "index_value": found_value_json(match.index_value), **age_json(match)}
     return found if match.record is None else {**found, "record": record_fields(match.record)}
 
 
@@ -209,7 +209,7 @@ def value_counts_view(counts: Sequence["ValueCount"]) -> OutputView:
         table=table,
         json=lambda: {
             "counts": [
-                {"value": None if value is None else index_value_json(value), "count": count}
+                {"value": None if value is None else found_value_json(value), "count": count}
                 for value, count in encoded
             ]
         },

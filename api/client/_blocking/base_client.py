@@ -25,12 +25,11 @@ from ...errors import (
     ConditionNotMet,
     Incomplete,
     InDoubt,
-    InvalidRequest,
     KeyNotFound,
     Reason,
     RingholdError,
 )
-from ...index_values import IndexValue, decode_index_value
+from ...index_values import CompoundValue, IndexValue, UntypedText, decode_index_value
 from ...proto.ringhold.v1.auth_pb2 import WhoAmIRequest
 from ...proto.ringhold.v1.kv_pb2 import (
     DeleteMatchesRequest,
@@ -656,19 +655,20 @@ class BaseClient:
         value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
         *,
         key_prefix: Text = b"",
+        whole_index: bool = False,
         dry_run: bool = False,
         **options: Unpack[MatchOptions],
     ) -> int:
         """Removes the records that `find` has, if their keys start with `key_prefix`. Returns their number.
 
-        Each is removed only if it still matches then. It needs a selection; `Between()` is the whole index. See
-        `delete_range` for `dry_run` and Incomplete.
+        Each is removed only if it still matches then. It needs either a selection that is not empty, or
+        `whole_index`. See `delete_range` for `dry_run` and Incomplete.
         """
-        query = wire.options_request(name, value, options)
-        if isinstance(value, NoDefault) and all(options.get(each) is None for each in ("prefix", "start", "end")):
-            raise InvalidRequest(Reason.QUERY_INVALID, "delete_matches needs a value or a range; Between() is all")
         request = DeleteMatchesRequest(
-            query=query, key_prefix=to_bytes("key_prefix", key_prefix), dry_run=check_bool("dry_run", dry_run)
+            query=wire.options_request(name, value, options),
+            key_prefix=to_bytes("key_prefix", key_prefix),
+            whole_index=check_bool("whole_index", whole_index),
+            dry_run=check_bool("dry_run", dry_run),
         )
         return self._delete_pages(request, self._core.call_timeout_s(options.get("timeout")))
 
@@ -715,7 +715,7 @@ class BaseClient:
         key: Text | NoDefault = NoDefault.NO_DEFAULT,
         *,
         prefix: Text | None = None,
-        index: tuple[str, IndexValue] | None = None,
+        index: tuple[str, IndexValue | CompoundValue] | None = None,
         token: bytes | None = None,
         with_previous: bool = False,
         with_present: bool = False,
@@ -726,6 +726,9 @@ class BaseClient:
         The iterator has every change after this call, or after the `token` of an earlier watch with the same selection.
         It continues by itself when nodes fail. With `timeout` it raises an error after that time without an answer.
         All watches of a client share one stream.
+
+        For a declared index the value may be a tuple of leading fields. The watch raises Conflict (INDEX_NOT_READY) if
+        the index is not ready, and when it is dropped.
 
         With `with_present` and without a token, it begins with the records that exist, each as a change of kind SET.
         """
@@ -755,7 +758,8 @@ class BaseClient:
         if watched.HasField("prefix"):
             return self.scan(prefix=watched.prefix, timeout=timeout).next_page
         if watched.HasField("index"):
-            matches = self.find(watched.index.name, watched.index.value, timeout=timeout)
+            value = UntypedText(watched.index.value) if watched.infer_types else watched.index.value
+            matches = self.find(watched.index.name, value, timeout=timeout)
             return matches.converted(lambda match: match.record).next_page
         is_read = False
 

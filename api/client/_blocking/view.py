@@ -265,7 +265,7 @@ class View(Generic[Decoded]):
         """Like `Client.count_by_value`. With a prefix the keys of all matches are fetched; see `count_matches`."""
         if not self.prefix:
             return self.client.count_by_value(name, value, **options)
-        given = value if isinstance(value, tuple) else (value,)
+        given = value if isinstance(value, tuple) else () if value is None else (value,)
         leading = [each for each in given if not isinstance(each, Between | StartsWith | NoDefault)]
         counts: dict[bytes, ValueCount] = {}
         for match in self.client.find(name, value, with_records=False, **options):
@@ -282,11 +282,14 @@ class View(Generic[Decoded]):
         name: str,
         value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
         *,
+        whole_index: bool = False,
         dry_run: bool = False,
         **options: Unpack[MatchOptions],
     ) -> int:
         """Removes the records of the view that `find` has, and returns their number."""
-        return self.client.delete_matches(name, value, key_prefix=self.prefix, dry_run=dry_run, **options)
+        return self.client.delete_matches(
+            name, value, key_prefix=self.prefix, whole_index=whole_index, dry_run=dry_run, **options
+        )
 
     def explain_query(
         self,

@@ -21,7 +21,7 @@ from ...arguments import (
 )
 from ...changes import check_added_nodes, check_change, check_node_name, check_replication_factor
 from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, Unsupported, error_for
-from ...index_values import IndexValue, UntypedText, encode_index_range, encode_index_value
+from ...index_values import CompoundValue, IndexValue, UntypedText, encode_index_range, encode_index_value
 from ...proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ...selections import require_select
 from ...status import from_operation_error
@@ -267,7 +267,7 @@ def delete_range_request(
 
 
 def watch_request(
-    key: Text | None, prefix: Text | None, index: tuple[str, IndexValue] | None, with_previous: bool
+    key: Text | None, prefix: Text | None, index: tuple[str, IndexValue | CompoundValue] | None, with_previous: bool
 ) -> kv_pb2.WatchRequest:
     """Without a key, a prefix and an index entry, it selects all records."""
     if (key, prefix, index).count(None) < 2:
@@ -279,6 +279,8 @@ def watch_request(
         request.prefix = b"" if prefix is None else to_bytes("prefix", prefix)
     elif isinstance(index, tuple) and len(index) == 2:
         request.index.name, request.index.value = check_index_name(index[0]), encode_index_value(index[1], "index")
+        fields = index[1] if isinstance(index[1], tuple) else (index[1],)
+        request.infer_types = any(isinstance(each, UntypedText) for each in fields)
     else:
         raise wrong_type("index", 'a pair like ("city", "Paris")', index)
     return request

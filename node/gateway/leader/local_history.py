@@ -130,6 +130,7 @@ class LocalHistory:
             machine = self._groups.state_machine(group)
             assert isinstance(machine, RecordStateMachine)
             read = reply.groups.add(group=group, revision=machine.state.revision, compacted=machine.history.compacted)
+            read.catalogs_adopted = machine.state.catalogs_adopted
             changes = machine.history.changes_after(after.get(group, read.revision), self._engine)
             try:
                 while size < REPLY_BYTES_MAX and (change := next(changes, None)) is not None:

@@ -4,14 +4,18 @@ Each partition checks what was assumed, so a page never mixes partitions that di
 """
 
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from itertools import chain
 from typing import NamedTuple, TypeVar
 
 from ....api.errors import InvalidRequest, Reason, RingholdError, error_for, format_key
 from ....api.index_definitions import IndexDefinition, IndexField
+from ....api.limits import MIB
 from ....api.page_token import check_intact
 from ....api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
 from ....api.proto.ringhold.v1 import kv_pb2
+from ....api.selections import SELECTION_LEVEL
+from ....ring.access import Permissions, Right
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
 from ...statemachine.assumed_indexes import CatalogDiffers, declared_in
@@ -24,11 +28,14 @@ from .selections import check_combinations, check_lengths, invalid, selected_ran
 
 Answer = TypeVar("Answer")
 
-SELECTION_LEVEL = 2
 PLANS_MAX = 3
 """Then partitions disagree, because an index is being created or dropped."""
 
+EDGE_BYTES_MAX = MIB
+"""For the bounds of all ranges of a query, which each node gets, and each operation of a deletion has."""
+
 NOTHING = Bounds(b"\x00", b"\x00")
+NO_RIGHTS = Permissions("", {Right.READ: ()})
 
 
 class Plan(NamedTuple):
@@ -58,6 +65,7 @@ class Planner:
         topology: Topology,
         deadline: float,
         answer: Callable[[Plan], Awaitable[Answer]],
+        user: Permissions | None = None,
     ) -> Answer:
         """Return the answer to a plan that all partitions agree with. Raises INDEX_NOT_READY, and as `answer`."""
         self._check(request, topology)
@@ -81,8 +89,18 @@ class Planner:
                 self._known = {name: (each.entry.id, definition_of(each.entry)) for name, each in indexes.items()}
                 for name in names:
                     if name in indexes and indexes[name].state != READY:
-                        raise not_ready(indexes[name]) from None
+                        raise not_ready(indexes[name], user) from None
         raise error_for(Reason.INDEX_NOT_READY, "an index of the query is being created or dropped")
+
+    async def declaration(self, name: str, topology: Topology, deadline: float) -> tuple[int, IndexDefinition] | None:
+        """The id and the definition of an index in all partitions; None if it is not declared. Raises as `run`."""
+        request = kv_pb2.GetByIndexRequest(index=name, range={})
+
+        async def confirm(plan: Plan) -> tuple[int, IndexDefinition] | None:
+            await self._coverage.gather(plan.groups, replace(plan.spec, bounds=NOTHING, limit=1), request, deadline)
+            return None if plan.definition is None else (plan.spec.declared[name], plan.definition)
+
+        return await self.run(request, topology, deadline, confirm, NO_RIGHTS)
 
     def _check(self, request: kv_pb2.GetByIndexRequest, topology: Topology) -> None:
         limits = self._coverage.limits
@@ -94,9 +112,8 @@ class Planner:
             each.HasField("select") for each in (request, *request.where)
         ):
             raise not_enabled(SELECTION_LEVEL, topology.feature_level)
-        if (request.hash_tag or request.count_by_value or request.fields or request.explain) and not request.HasField(
-            "select"
-        ):
+        needs_select = request.hash_tag or request.count_by_value or request.fields or request.explain
+        if needs_select and not request.HasField("select"):
             raise invalid("hash_tag, count_by_value, fields and explain need `select`")
         for path in request.fields:
             try:
@@ -119,7 +136,10 @@ class Planner:
         for each in request.where:
             allowed = selected_ranges(each, definitions.get(each.index), limits) or [NOTHING]
             where.append(tuple(chain.from_iterable(entry_range(each.index, bounds) for bounds in allowed)))
-        check_combinations(len(ranges) + sum(len(edges) // 2 - 1 for edges in where))
+        if where or len(ranges) > 1:
+            check_combinations(len(ranges) + sum(len(edges) // 2 - 1 for edges in where))
+            if sum(map(len, chain(*ranges, *where))) > EDGE_BYTES_MAX:
+                raise invalid("the combinations of values in the query are too large: use fewer or shorter values")
         spec = QuerySpec(
             index=request.index,
             bounds=Bounds(ranges[0].start, ranges[-1].end),
@@ -142,13 +162,15 @@ def asked_groups(request: kv_pb2.GetByIndexRequest, topology: Topology) -> Seque
     return range(group_of_partition(0), group_of_partition(topology.partitions))
 
 
-def not_ready(index: LocalIndex) -> RingholdError:
-    """The progress is that of one partition. All of them have about as many records, and work at the same pace."""
+def not_ready(index: LocalIndex, user: Permissions | None) -> RingholdError:
+    """The progress is that of one partition. All of them have about as many records, and work at the same pace.
+
+    It would show how many records there are, so a user who may not read all keys does not get it.
+    """
     state = LocalIndex.State.Name(index.state).removeprefix("STATE_")
-    percent = min(100, 100 * index.records_done // max(1, index.records_total))
-    message = (
-        f"index {format_key(index.entry.name.encode())} is {state} (about {percent}% done); see `ringhold index list`"
-    )
-    return error_for(
-        Reason.INDEX_NOT_READY, message, {"index": index.entry.name, "state": state, "percent": str(percent)}
-    )
+    message = f"index {format_key(index.entry.name.encode())} is {state}"
+    details = {"index": index.entry.name, "state": state}
+    if user is None or user.allows(Right.READ):
+        details["percent"] = str(min(100, 100 * index.records_done // max(1, index.records_total)))
+        message += f" (about {details['percent']}% done)"
+    return error_for(Reason.INDEX_NOT_READY, f"{message}; see `ringhold index list`", details)

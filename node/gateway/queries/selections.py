@@ -79,6 +79,27 @@ def selected_ranges(request: Selecting, definition: IndexDefinition | None, limi
         limits.check_index_value(request.equals)
         return [keyspace.equals_bounds(request.equals)]
     given = fields_of(request, definition)
+    choices, ranges = _choices(request, given, definition, limits)
+    if definition and len(definition.fields) > 1:
+        return sorted(_compound_bounds(leading, *each) for leading in product(*choices) for each in ranges)
+    if choices:
+        return sorted(keyspace.equals_bounds(value or b"") for value in choices[0])
+    if given and given[0].HasField("prefix"):
+        return [keyspace.prefix_bounds(given[0].prefix)]
+    return [keyspace.range_bounds(*each) for each in ranges]
+
+
+def equal_values(request: Selecting, definition: IndexDefinition, limits: Limits) -> list[bytes]:
+    """The stored values that `equals` stands for, in ascending order. For a compound index, their beginnings."""
+    choices, _ = _choices(request, fields_of(request, definition), definition, limits)
+    is_compound = len(definition.fields) > 1
+    return sorted(join_fields(leading) if is_compound else leading[0] or b"" for leading in product(*choices))
+
+
+def _choices(
+    request: Selecting, given: Sequence[kv_pb2.FieldSelection], definition: IndexDefinition | None, limits: Limits
+) -> tuple[list[list[bytes | None]], list[ValueRange]]:
+    """The stored values that each leading field may have, and the ranges of the next one."""
     fields: Sequence[IndexField | None] = definition.fields if definition else (None,)
     if len(given) > len(fields):
         has = f"the fields {', '.join(map(str, fields))}" if definition else "one field, because it is not declared"
@@ -98,13 +119,7 @@ def selected_ranges(request: Selecting, definition: IndexDefinition | None, limi
         else:
             raise invalid("each field needs a selection, and only the last one can have a prefix or a range")
     check_combinations(prod(map(len, choices)) * len(ranges))
-    if len(fields) > 1:
-        return sorted(_compound_bounds(leading, *each) for leading in product(*choices) for each in ranges)
-    if choices:
-        return sorted(keyspace.equals_bounds(value or b"") for value in choices[0])
-    if given and given[0].HasField("prefix"):
-        return [keyspace.prefix_bounds(given[0].prefix)]
-    return [keyspace.range_bounds(*each) for each in ranges]
+    return choices, ranges
 
 
 def _compound_bounds(leading: Sequence[bytes | None], start: bytes | None, end: bytes | None) -> Bounds:

@@ -66,6 +66,10 @@ class HistoryQuestion(Question):
             }
         except ValueError:  # nothing of such a reply is used
             self._feed.invalid_replies += 1
+        else:
+            for each in reply.groups:
+                if each.catalogs_adopted and each.group in asked:
+                    self._feed.note_catalog(each.group, each.catalogs_adopted)
         return {group: reply.leader_hints.get(group) or None for group in groups if group not in self.answers}
 
 
@@ -83,6 +87,13 @@ class ChangeFeed:
         self._has_idle_tail = asyncio.Event()
         self.positions = Positions()
         self.invalid_replies = 0
+        self._catalogs_adopted: dict[int, int] = {}
+        self.catalog_changes = 0
+        """How often a leader has shown a new catalog of indexes. It stays 0 in a cluster that has never had one."""
+
+    def note_catalog(self, group: int, adopted: int) -> None:
+        self.catalog_changes += self._catalogs_adopted.get(group) != adopted
+        self._catalogs_adopted[group] = adopted
 
     def is_cut_off(self, watchers: Iterable[Watcher]) -> bool:
         """Whether this node is isolated, and one of the watchers needs another node."""

@@ -5,7 +5,7 @@ This is the shell of core/turns.py: it waits, asks the leaders, and limits the w
 
 import asyncio
 import random
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Mapping
 from math import ceil
 
@@ -16,11 +16,13 @@ from ....api.status import to_operation_error
 from ....ring.topology import Topology
 from ...runtime.event_loop import next_slice
 from ..gathering import GatheringRoom
+from ..queries.plans import Planner
 from ..routing.retries import isolated_error
 from .change_feed import ChangeFeed
 from .core.positions import GroupChanges
 from .core.selections import Watcher, new_watcher
 from .core.turns import AwaitChanges, Hide, ReportProgress, ServeWatcher, StartWatchers, Turns
+from .watched_indexes import WatchedIndexes
 
 READ_BYTES_EXPECTED = 2 * MIB
 """One change with its previous record. The read of a watcher is counted only when all leaders have answered."""
@@ -33,9 +35,16 @@ class Watches:
     """What the streams of one gateway share."""
 
     def __init__(
-        self, *, feed: ChangeFeed, topology: Callable[[], Topology], limits: Limits, rng: random.Random
+        self,
+        *,
+        feed: ChangeFeed,
+        planner: Planner,
+        topology: Callable[[], Topology],
+        limits: Limits,
+        rng: random.Random,
     ) -> None:
         self.feed = feed
+        self.planner = planner
         self.topology = topology
         self.limits = limits
         self.rng = rng
@@ -84,6 +93,14 @@ class WatchStream:
         self._turns = Turns(watches.feed.positions, self._clock.now())
         self.watchers: Mapping[int, Watcher] = self._turns.watchers
         self.has_work = asyncio.Event()
+        self._ending: deque[tuple[Watcher, RingholdError]] = deque()
+        self._indexes = WatchedIndexes(
+            feed=watches.feed,
+            planner=watches.planner,
+            topology=watches.topology,
+            limits=watches.limits,
+            end=lambda watcher, error: self._ending.append((watcher, error)),
+        )
 
     def add(self, request: kv_pb2.WatchRequest) -> None:
         """Begin a watch, in place of one with the same id. Raises InvalidRequest and Overloaded."""
@@ -122,14 +139,20 @@ class WatchStream:
         while not self._watches.is_closed:
             if self._feed.is_cut_off(self.watchers.values()):
                 raise isolated_error("continue at another one from the last token")
+            while self._ending:
+                watcher, error = self._ending.popleft()
+                if turns.is_running(watcher):
+                    return self.refuse(watcher.watch_id, error)
             response = None
             match turns.next_step(now()):
                 case ReportProgress():
+                    await self._indexes.check(self.watchers.values())
                     response = turns.progress(now(), self._watches.topology().cluster_id, hide)
                 case StartWatchers(watchers):
                     await next_slice()
                     revisions = await self._feed.follow(turns.unknown_groups(watchers, now()))
-                    turns.start(watchers, revisions, now())
+                    await self._indexes.resolve(watchers)
+                    turns.start([each for each in watchers if each.unresolved is None], revisions, now())
                 case ServeWatcher(watcher):
                     await next_slice()
                     response = await self._serve(watcher, hide)

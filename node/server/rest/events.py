@@ -5,7 +5,7 @@ import re
 from collections.abc import Mapping
 from contextlib import suppress
 from http import HTTPStatus
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final, Literal, TypeAlias
 
 import msgspec
 from aiohttp import web
@@ -13,14 +13,15 @@ from msgspec import UNSET, Meta, UnsetType, field
 
 from ....api.durations import DURATION, parse_duration
 from ....api.errors import InvalidRequest, Reason, RingholdError, number_in
-from ....api.index_values import encode_index_value
+from ....api.index_definitions import FIELDS_MAX
+from ....api.index_values import encode_index_value, join_fields
 from ....api.json_forms import json_bytes, parse_token, token_text
 from ....api.proto.ringhold.v1 import kv_pb2
 from .call import RestCall, Route
-from .models import AnswerModel, RecordJson, Token, Written, in_slices, record_json
+from .models import AnswerModel, RecordJson, Token, Written, WrittenIndexValue, in_slices, record_json
 from .parameters import Parameters, ValueType, text
 from .problems import problem_json
-from .values import index_name, only_one, parameter_value, raw_bytes
+from .values import decode_json, index_name, json_value, only_one, parameter_value, raw_bytes
 
 EVENTS_TYPE: Final = "text/event-stream"
 STREAM_HEADERS: Final = (
@@ -35,6 +36,8 @@ KINDS: Mapping[int, Literal["set", "delete", "expire"]] = {
     kv_pb2.CHANGE_KIND_EXPIRE: "expire",
 }
 
+LeadingValues: TypeAlias = Annotated[list[WrittenIndexValue | None], Meta(max_length=FIELDS_MAX)]
+
 
 class WatchParameters(Parameters, kw_only=True):
     key: Annotated[str, Meta(description="Select this key.")] | None = None
@@ -42,6 +45,7 @@ class WatchParameters(Parameters, kw_only=True):
     index: Annotated[str, Meta(description="Select the records that have the value `eq` in this index.")] | None = None
     eq: Annotated[str, Meta(description="The value in `index`.")] | None = None
     type: ValueType | None = None
+    leading: Annotated[str, Meta(description="JSON: the values of the fields before `eq`.")] | None = None
     with_previous: Annotated[bool, Meta(description="Include the record before each change.")] = False
     after: Annotated[Token, Meta(description="The id of an event. If omitted, the watch begins now.")] = ""
     duration: Annotated[str, text("End the stream this long after it has begun, such as 30s.", DURATION)] = ""
@@ -102,16 +106,21 @@ async def watch(call: RestCall, given: WatchParameters) -> web.StreamResponse:
 def watch_request(given: WatchParameters) -> kv_pb2.WatchRequest:
     """Without a key, a prefix and an index it selects all keys."""
     entry = None
-    if given.index is not None and given.eq is not None:
-        value = encode_index_value(parameter_value(given.eq, given.type))
+    leading = [] if given.leading is None else decode_json(raw_bytes(given.leading), LeadingValues, "leading")
+    fields = [None if each is None else encode_index_value(json_value(each)) for each in leading]
+    if given.eq is not None:
+        fields.append(encode_index_value(parameter_value(given.eq, given.type)))
+    if given.index is not None and fields:
+        value = join_fields(fields) if leading else fields[0]
         entry = kv_pb2.IndexEntry(name=index_name(given.index), value=value)
-    elif (given.index, given.eq, given.type) != (None, None, None):
+    elif (given.index, given.eq, given.type, given.leading) != (None, None, None, None):
         raise InvalidRequest(Reason.QUERY_INVALID, "to select an index entry, give both index and eq")
     key, prefix = (None if text is None else raw_bytes(text) for text in (given.key, given.prefix))
     match = only_one({"key": key, "prefix": prefix, "index": entry}, Reason.QUERY_INVALID, "key, prefix and index")
     return kv_pb2.WatchRequest(
         token=parse_token(given.last_event_id or given.after, Reason.BAD_WATCH_TOKEN),
         with_previous=given.with_previous,
+        infer_types=entry is not None,
         **(match or {"prefix": b""}),
     )
 

@@ -26,6 +26,8 @@ WrittenIndexValue: TypeAlias = (
 Token: TypeAlias = Annotated[str, Meta(pattern="^[A-Za-z0-9_-]*$")]
 Written: TypeAlias = str | dict[str, str]
 """`Bytes` or an index value in an answer."""
+FoundValue: TypeAlias = Written | list[Written | None]
+"""The value of a match or a count. That of a compound index is an array of its fields."""
 
 
 class RequestModel(Struct, kw_only=True, forbid_unknown_fields=True):

@@ -9,9 +9,9 @@ from msgspec import UNSET, Meta, UnsetType, field
 from ....api.errors import TRANSIENT_ERRORS, InvalidRequest, Reason, error_for
 from ....api.index_definitions import FIELDS_MAX
 from ....api.index_values import IndexValue, encode_index_range, encode_index_value
-from ....api.json_forms import index_value_json, json_bytes, parse_bytes, parse_token, token_text
+from ....api.json_forms import found_value_json, json_bytes, parse_bytes, parse_token, token_text
 from ....api.proto.ringhold.v1 import kv_pb2
-from ....api.selections import require_select
+from ....api.selections import require_select, selects_whole_index
 from ...statemachine.queries import FILTERS_MAX, RANGES_MAX
 from . import models
 from .call import RestCall, Route
@@ -186,7 +186,7 @@ class FilterJson(models.RequestModel, kw_only=True):
 Filters: TypeAlias = Annotated[list[FilterJson], Meta(max_length=FILTERS_MAX)]
 
 
-class MatchParameters(CountParameters, kw_only=True):
+class SelectionParameters(RangeParameters, kw_only=True):
     name: IndexName
     eq: Annotated[str, Meta(description="Select this index value.")] | None = None
     type: ValueType | None = None
@@ -201,6 +201,10 @@ class MatchParameters(CountParameters, kw_only=True):
     hash_tag: (
         Annotated[str, Meta(min_length=1, description="Select only keys with this hash tag, in one partition.")] | None
     ) = None
+
+
+class MatchParameters(SelectionParameters, kw_only=True):
+    stale: Stale = False
 
 
 def value_selection(
@@ -240,8 +244,8 @@ def filter_of(where: FilterJson) -> kv_pb2.IndexFilter:
     )
 
 
-def query_of(given: MatchParameters) -> kv_pb2.GetByIndexRequest:
-    """What a query and a count of its matches have in common."""
+def query_of(given: SelectionParameters) -> kv_pb2.GetByIndexRequest:
+    """What a query, and a count or a deletion of its matches have in common."""
     filters = [] if given.where is None else decode_json(raw_bytes(given.where), Filters, "where")
     if given.type is not None and given.prefix is not None:
         raise InvalidRequest(Reason.QUERY_INVALID, "a prefix has no type")
@@ -254,7 +258,7 @@ def query_of(given: MatchParameters) -> kv_pb2.GetByIndexRequest:
         infer_types=True,
         index=index_name(given.name),
         where=map(filter_of, filters),
-        consistency=consistency_of(stale=given.stale),
+        consistency=consistency_of(stale=isinstance(given, MatchParameters) and given.stale),
         page_token=parse_token(given.page_token, Reason.BAD_PAGE_TOKEN),
         **with_leading(leading, value_selection(equals, prefix, start, end)),
     )
@@ -267,7 +271,7 @@ def query_of(given: MatchParameters) -> kv_pb2.GetByIndexRequest:
 class ValueCountJson(models.AnswerModel, kw_only=True):
     """The number of matches with a value."""
 
-    value: models.Written | None
+    value: models.FoundValue | None
     count: int
 
 
@@ -290,7 +294,7 @@ async def count_by_value(call: RestCall, given: MatchParameters) -> ValueCountsJ
         if len(sums) >= call.limits.page_items_max:
             break
     counts = [
-        ValueCountJson(value=index_value_json(value) if is_set else None, count=count)
+        ValueCountJson(value=found_value_json(value) if is_set else None, count=count)
         for (is_set, value), count in sorted(sums.items())
     ]
     return ValueCountsJson(counts=counts, **page_fields(page))
@@ -303,7 +307,7 @@ async def count_matches(call: RestCall, given: MatchParameters) -> CountJson:
     return await count_pages(call, request)
 
 
-class DeleteMatchesParameters(MatchParameters, kw_only=True):
+class DeleteMatchesParameters(SelectionParameters, kw_only=True):
     all: Annotated[bool, Meta(description="Required to select the whole index.")] = False
     dry_run: Annotated[bool, Meta(description="Only count the records.")] = False
 
@@ -314,16 +318,11 @@ async def delete_matches(call: RestCall, given: DeleteMatchesParameters) -> Coun
     This is not atomic. Each record is deleted only if it still matches.
     """
     query = query_of(given)
-    selects_all = not (
-        given.prefix
-        or given.start
-        or given.end is not None
-        or given.eq is not None
-        or (query.select.fields[:1] and query.select.fields[0].HasField("any_of"))
-    )
-    if selects_all != given.all:
+    if selects_whole_index(query) != given.all:
         raise InvalidRequest(Reason.QUERY_INVALID, "give either a selection that is not empty, or all=true")
-    request = kv_pb2.DeleteMatchesRequest(query=query, page_token=query.page_token, dry_run=given.dry_run)
+    request = kv_pb2.DeleteMatchesRequest(
+        query=query, page_token=query.page_token, whole_index=given.all, dry_run=given.dry_run
+    )
     request.query.ClearField("page_token")
     return await delete_pages(call, request)
 
@@ -379,7 +378,7 @@ class MatchJson(models.AnswerModel, kw_only=True):
     """A key that was found in an index."""
 
     key: models.Written
-    index_value: models.Written
+    index_value: models.FoundValue
     record: models.RecordJson | UnsetType = UNSET
 
 
@@ -410,7 +409,7 @@ async def find(call: RestCall, given: QueryParameters) -> MatchesJson:
 
 def match_json(match: kv_pb2.Match) -> MatchJson:
     record = models.record_json(match.record) if match.HasField("record") else UNSET
-    return MatchJson(key=json_bytes(match.key), index_value=index_value_json(match.index_value), record=record)
+    return MatchJson(key=json_bytes(match.key), index_value=found_value_json(match.index_value), record=record)
 
 
 class IndexSizeJson(models.AnswerModel, kw_only=True):
@@ -448,7 +447,7 @@ ROUTES: Final = (
     Route("GET", "/v1/count", "Scan", count),
     Route("DELETE", "/v1/range", "DeleteRange", delete_range),
     Route("GET", "/v1/index/{name}", "GetByIndex", find),
-    Route("DELETE", "/v1/index/{name}", "DeleteMatches", delete_matches),
+    Route("DELETE", "/v1/matches/{name}", "DeleteMatches", delete_matches),
     Route("GET", "/v1/count/{name}", "GetByIndex", count_matches),
     Route("GET", "/v1/values/{name}", "GetByIndex", count_by_value),
     Route("GET", "/v1/indexes", "ListIndexes", list_indexes),

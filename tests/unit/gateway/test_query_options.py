@@ -1,7 +1,9 @@
 """Chosen fields, explanations and deletion by a query."""
 
 from contextlib import suppress
+from dataclasses import replace
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 from google.protobuf.message import DecodeError
@@ -9,9 +11,12 @@ from support.client_core import set_request
 from support.small_cluster import small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold import AnyOf, Between, RingholdError
-from ringhold.api.client._core.wire import options_request, with_fields
+from ringhold import AnyOf, Between, InvalidRequest, RingholdError, StartsWith
+from ringhold.api.client._core.wire import options_request, query_request, with_fields
+from ringhold.api.index_values import UntypedText
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.gateway.routing.failures import to_failure
 from ringhold.ring.access import Permissions, Right
 
 
@@ -72,6 +77,61 @@ async def test_only_records_that_still_match_are_deleted():
         left = await gateway.scan(kv_pb2.ScanRequest(prefix=b"", keys_only=True), cluster.deadline)
         assert count == 299
         assert {each.key for each in left.records} == {b"other", b"k1", *(b"k%d" % n for n in range(300, 310))}
+
+
+@pytest.mark.parametrize("wanted", [Between(), Between(""), Between(b""), StartsWith(""), None])
+@virtual_time
+async def test_a_missing_bound_deletes_nothing(wanted):
+    """The whole index must be asked for."""
+    async with small_cluster("a") as cluster:
+        await cluster.store(set_request("k", "", {"i": "v"}))
+        query = options_request("i", wanted, {}) if wanted else kv_pb2.GetByIndexRequest(index="i", select={})
+        request, delete = kv_pb2.DeleteMatchesRequest(query=query), cluster.nodes["a"].gateway.delete_matches
+        with pytest.raises(InvalidRequest, match="or whole_index"):
+            await delete(request, cluster.deadline)
+        request.whole_index = True
+        request.page_token = (await delete(request, cluster.deadline)).next_page_token
+        assert (await delete(request, cluster.deadline)).count == 1
+
+
+@virtual_time
+async def test_a_selection_that_can_not_be_answered_is_refused():
+    """An explicit index has one field, and the values of a query have a limit in all."""
+    large = AnyOf(*(bytes([number]) + bytes(1_023) for number in range(256)))
+    async with small_cluster("a") as cluster:
+        for request, message in [
+            (options_request("i", "a", {"prefix": "b"}), "one field, because it is not declared"),
+            (options_request("i", "a", {"end": "b"}), "one field, because it is not declared"),
+            (options_request("i", "a", {"where": {"j": large}}), "too large"),
+        ]:
+            with pytest.raises(InvalidRequest, match=message):
+                await cluster.nodes["a"].gateway.get_by_index(request, cluster.deadline)
+
+
+@virtual_time
+async def test_feature_level_1_has_only_the_queries_of_the_releases():
+    """Nodes get none of the new fields, and the refusal of an earlier release reaches the client as it is."""
+    async with small_cluster() as cluster:
+        cluster.topology = replace(cluster.topology, feature_level=1)
+        await cluster.store(*(set_request(f"k{n}", "", {"i": "1", "j": n}) for n in range(9)))
+        gateway, deadline = cluster.nodes["a"].gateway, cluster.deadline
+        old = query_request("i", UntypedText(b"1"), None, None, None, {"j": Between(2, 4)})
+        assert [each.key for each in (await gateway.get_by_index(old, deadline)).matches] == [b"k2", b"k3"]
+        sent = cluster.requests_to("b", "query")
+        assert max(field.number for each in sent for field, _ in each.ListFields()) < 30
+        for call in [
+            gateway.get_by_index(options_request("i", "1", {}), deadline),
+            gateway.get_by_index(query_request("i", "1", None, None, None, None, "tag"), deadline),
+            gateway.get_by_index(query_request("i", "1", None, None, None, {"j": AnyOf(1, 2)}), deadline),
+            gateway.delete_matches(kv_pb2.DeleteMatchesRequest(query=old), deadline),
+        ]:
+            with pytest.raises(RingholdError, match="feature level 2"):
+                await call
+        refusal = Reply(failure=to_failure(InvalidRequest("TOO_MANY_EXAMINED", "a node has examined 10000 entries")))
+        cluster.nodes["b"].service = SimpleNamespace(serve=lambda _, respond: respond(refusal))
+        with pytest.raises(InvalidRequest, match="has examined") as raised:
+            await gateway.get_by_index(old, deadline)
+        assert (raised.value.reason, len(cluster.requests_to("b", "query"))) == ("TOO_MANY_EXAMINED", len(sent) + 1)
 
 
 @virtual_time

@@ -396,16 +396,18 @@ class QueryExplanation(_message.Message):
     def __init__(self, fields: _Optional[_Iterable[str]] = ..., ranges: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[QueryExplanation.NodeWork, _Mapping]]] = ..., gather_ms: _Optional[float] = ..., merge_ms: _Optional[float] = ...) -> None: ...
 
 class DeleteMatchesRequest(_message.Message):
-    __slots__ = ("query", "key_prefix", "page_token", "dry_run")
+    __slots__ = ("query", "key_prefix", "page_token", "dry_run", "whole_index")
     QUERY_FIELD_NUMBER: _ClassVar[int]
     KEY_PREFIX_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    WHOLE_INDEX_FIELD_NUMBER: _ClassVar[int]
     query: GetByIndexRequest
     key_prefix: bytes
     page_token: bytes
     dry_run: bool
-    def __init__(self, query: _Optional[_Union[GetByIndexRequest, _Mapping]] = ..., key_prefix: _Optional[bytes] = ..., page_token: _Optional[bytes] = ..., dry_run: bool = ...) -> None: ...
+    whole_index: bool
+    def __init__(self, query: _Optional[_Union[GetByIndexRequest, _Mapping]] = ..., key_prefix: _Optional[bytes] = ..., page_token: _Optional[bytes] = ..., dry_run: bool = ..., whole_index: bool = ...) -> None: ...
 
 class DeleteMatchesResponse(_message.Message):
     __slots__ = ("count", "next_page_token")
@@ -510,7 +512,7 @@ class ListIndexesResponse(_message.Message):
     def __init__(self, indexes: _Optional[_Iterable[_Union[IndexSize, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ...) -> None: ...
 
 class WatchRequest(_message.Message):
-    __slots__ = ("key", "prefix", "index", "token", "with_previous", "watch_id", "cancel")
+    __slots__ = ("key", "prefix", "index", "token", "with_previous", "watch_id", "cancel", "infer_types")
     KEY_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -518,6 +520,7 @@ class WatchRequest(_message.Message):
     WITH_PREVIOUS_FIELD_NUMBER: _ClassVar[int]
     WATCH_ID_FIELD_NUMBER: _ClassVar[int]
     CANCEL_FIELD_NUMBER: _ClassVar[int]
+    INFER_TYPES_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     prefix: bytes
     index: IndexEntry
@@ -525,7 +528,8 @@ class WatchRequest(_message.Message):
     with_previous: bool
     watch_id: int
     cancel: bool
-    def __init__(self, key: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., index: _Optional[_Union[IndexEntry, _Mapping]] = ..., token: _Optional[bytes] = ..., with_previous: bool = ..., watch_id: _Optional[int] = ..., cancel: bool = ...) -> None: ...
+    infer_types: bool
+    def __init__(self, key: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., index: _Optional[_Union[IndexEntry, _Mapping]] = ..., token: _Optional[bytes] = ..., with_previous: bool = ..., watch_id: _Optional[int] = ..., cancel: bool = ..., infer_types: bool = ...) -> None: ...
 
 class Change(_message.Message):
     __slots__ = ("kind", "key", "partition", "version", "record", "previous")

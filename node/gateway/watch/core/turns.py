@@ -100,7 +100,12 @@ class Turns:
         if silent := [group for group in groups if not self._positions.is_current(group, now)]:
             raise incomplete_error(sorted(silent))
         is_single = len(self.watchers) == 1
-        excluded = [each for each in self.watchers.values() if each.positions or each in self._reporting or is_single]
+        excluded = [
+            each
+            for each in self.watchers.values()
+            # Only a token of its own shows that a declared index was dropped while the watch was away.
+            if each.positions or each in self._reporting or is_single or each.selection.index_id
+        ]
         if hide is not None:  # all of them, whether or not a hidden change has left them behind
             indexed = [each for each in self.watchers.values() if each.selection.match == "index"]
             excluded = [each for each in excluded if each.selection.match != "index"] + indexed

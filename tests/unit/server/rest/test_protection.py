@@ -57,9 +57,8 @@ async def test_each_route_needs_a_token_and_a_right() -> None:
                 continue
             assert (known.json["results"][0]["error"]["status"] if route.rpc == "Batch" else known.status) == 403, line
             method = f"{route.service}/{route.rpc}"
-            assert node.calls.counters.finished[method, "UNAUTHENTICATED"] <= sum(
-                each.rpc == route.rpc for each in ROUTES
-            )
+            asked = sum(each.rpc == route.rpc for each in ROUTES[: ROUTES.index(route) + 1])
+            assert node.calls.counters.finished[method, "UNAUTHENTICATED"] == asked
             assert any(event == "request_refused" and figures["method"] == method for event, figures in node.audit)
         assert node.calls.counters.finished["ringhold.v1.KV/Set", "PERMISSION_DENIED"] == 1
         refused = await node.ask("GET /v1/kv/k?access_token=root", None, ROOT)
