@@ -45,7 +45,7 @@ class Reason(StrEnum):
     """
 
     KEY_NOT_FOUND = "KEY_NOT_FOUND"
-    """A Get or a change of the TTL names a key that has no record; create the record, or use a default."""
+    """A Get, a Patch or a change of the TTL names a key that has no record; create the record, or use a default."""
     ARGUMENT_INVALID = "ARGUMENT_INVALID"
     """An argument is invalid, or can't be used here, such as `return_previous` in a batch; correct the call."""
     KEY_EMPTY = "KEY_EMPTY"
@@ -122,6 +122,12 @@ class Reason(StrEnum):
     """The value to increment is not a decimal number of 64 bits, and nothing was changed; set it to one."""
     NUMBER_OUT_OF_RANGE = "NUMBER_OUT_OF_RANGE"
     """The sum of an increment does not fit into 64 bits, and nothing was changed; reset the number."""
+    PATCH_INVALID = "PATCH_INVALID"
+    """A patch is empty or no JSON object, or a path or a number to add is invalid; correct it as the message says."""
+    RECORD_NOT_PATCHABLE = "RECORD_NOT_PATCHABLE"
+    """The patch does not fit the stored value, or makes it too large, and nothing was changed; see the message."""
+    PATCHES_TOO_LARGE = "PATCHES_TOO_LARGE"
+    """The patches of a request are too much for one partition, and this one changed nothing; send fewer at a time."""
     COMPACTED = "COMPACTED"
     """The changes after the watch token are no longer kept; start a new watch, then read the records again."""
     LOCK_LOST = "LOCK_LOST"
@@ -454,6 +460,9 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.CROSS_PARTITION: InvalidRequest,
     Reason.CONDITION_NOT_MET: ConditionNotMet,
     Reason.NOT_A_NUMBER: Conflict,
+    Reason.PATCH_INVALID: InvalidRequest,
+    Reason.RECORD_NOT_PATCHABLE: Conflict,
+    Reason.PATCHES_TOO_LARGE: InvalidRequest,
     Reason.NUMBER_OUT_OF_RANGE: Conflict,
     Reason.COMPACTED: Compacted,
     Reason.LOCK_LOST: Conflict,

@@ -44,6 +44,7 @@ CLASSES = (
     "Lock",
     "Matches",
     "OldAdminMethods",
+    "PatchMethods",
     "RateLimiter",
     "Results",
     "Run",

@@ -58,7 +58,20 @@ from ._core.declared_indexes import DeclaredIndex, DeclaredIndexState
 from ._core.retry_groups import OperationResult
 from ._core.value_codecs import Codec
 from ._transport.tls import Tls
-from .operations import AnyOf, Between, Compare, Consistency, Delete, Get, Increment, Operation, Set, StartsWith, Touch
+from .operations import (
+    AnyOf,
+    Between,
+    Compare,
+    Consistency,
+    Delete,
+    Get,
+    Increment,
+    Operation,
+    Patch,
+    Set,
+    StartsWith,
+    Touch,
+)
 from .results import (
     Change,
     ChangeKind,
@@ -166,6 +179,7 @@ __all__ = [
     "OutcomeTables",
     "Overloaded",
     "Partition",
+    "Patch",
     "PlannedMove",
     "QueryExplanation",
     "RaiseFeatureLevel",

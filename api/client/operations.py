@@ -6,6 +6,7 @@ or a transaction. Pickles of programs name this module, so it keeps its path.
 
 from collections.abc import Iterable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
+from decimal import Decimal
 from typing import Any, ClassVar, Generic, Literal, TypeAlias, TypedDict
 
 from google.protobuf.message import Message
@@ -19,6 +20,7 @@ from ..arguments import (
     check_index_name,
     check_int,
     check_request_id,
+    check_str,
     to_bytes,
     to_ttl_ms,
     wrong_type,
@@ -26,8 +28,15 @@ from ..arguments import (
 from ..errors import InvalidRequest, Reason
 from ..index_values import INDEX_VALUE, INDEX_VALUE_TYPES, CompoundValue, IndexValue, encode_index_value
 from ..proto.ringhold.v1 import kv_pb2
+from ._core.value_codecs import encode_json
 
 Indexes: TypeAlias = Mapping[str, IndexValue | Iterable[IndexValue]]
+
+Fields: TypeAlias = Mapping[str, Any] | Text
+"""A JSON Merge Patch: a mapping, which is written like the codec "json" does, or its JSON text."""
+
+Sums: TypeAlias = Mapping[str, int | float | Decimal]
+"""The numbers that a patch adds, by the dotted paths of their fields."""
 
 Written_co = TypeVar("Written_co", default=Text, covariant=True)
 """The type of a value in an operation: bytes or str, unless a view encodes it."""
@@ -153,6 +162,42 @@ class Touch(Conditional):
 
 
 @dataclass(frozen=True, slots=True)
+class Patch(Conditional):
+    """Changes some fields of a JSON record. The result is the new version. See `Client.patch`."""
+
+    request_type: ClassVar = kv_pb2.PatchRequest
+
+    key: Text
+    merge: Fields | None = None
+    request_id: bytes | None = None
+    anchor: int | None = None
+    _: KW_ONLY
+    add: Sums | None = None
+    upsert: bool = False
+    ttl: Duration | None = None
+
+    def fill(self, request: kv_pb2.PatchRequest) -> None:
+        """Writes the operation into its empty request. The client calls it."""
+        request.key, request.upsert = to_bytes("key", self.key), check_bool("upsert", self.upsert)
+        if isinstance(self.merge, Mapping):
+            request.merge = encode_json(dict(self.merge))
+        elif isinstance(self.merge, str | bytes):
+            request.merge = to_bytes("merge", self.merge)
+        elif self.merge is not None:
+            raise wrong_type("merge", 'a mapping like {"status": "paid"}, or its JSON', self.merge)
+        if not isinstance(self.add, Mapping | None):
+            raise wrong_type("add", 'a mapping like {"total": 5}', self.add)
+        for path, number in (self.add or {}).items():
+            if isinstance(number, bool) or not isinstance(number, int | float | Decimal):
+                raise wrong_type(f"add[{path!r}]", "an int, a float or a Decimal", number)
+            # A float stands for its shortest digits, as in JSON.
+            exact = Decimal(float.__repr__(number) if isinstance(number, float) else number)
+            request.add[to_bytes("a path in add", check_str("a path in add", path)).decode()] = str(exact)
+        if self.ttl is not None:
+            request.ttl_ms = to_ttl_ms(self.ttl)
+
+
+@dataclass(frozen=True, slots=True)
 class Compare(Generic[Written_co]):
     """What a transaction expects of a record: exactly one of whether it `exists`, its `version` and its `value`."""
 
@@ -163,14 +208,16 @@ class Compare(Generic[Written_co]):
     value: Written_co | None = None
 
 
-Mutation: TypeAlias = Set | Delete | Increment | Touch
+Mutation: TypeAlias = Set | Delete | Increment | Touch | Patch
 Operation: TypeAlias = Get | Mutation
 """What a batch or a branch of a transaction consists of."""
 
-OPERATIONS = (Set, Get, Delete, Increment, Touch)
+OPERATIONS = (Set, Get, Delete, Increment, Touch, Patch)
 """The types of `Operation`, for isinstance."""
 
-MutationRequest: TypeAlias = kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest | kv_pb2.TouchRequest
+MutationRequest: TypeAlias = (
+    kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest | kv_pb2.TouchRequest | kv_pb2.PatchRequest
+)
 OperationRequest: TypeAlias = kv_pb2.GetRequest | MutationRequest
 
 OPERATION_KINDS: Mapping[type[Message], str] = {
@@ -183,7 +230,9 @@ OPERATION_KINDS: Mapping[type[Message], str] = {
 def add_operation(batch: kv_pb2.BatchRequest, operation: Operation) -> OperationRequest:
     """Adds an operation to a batch and returns its request, which is a part of the batch. The anchor is set later."""
     if not isinstance(operation, OPERATIONS):
-        raise TypeError(f"an operation is a Get, Set, Delete, Increment or Touch, not {type(operation).__name__}")
+        raise TypeError(
+            f"an operation is a Get, Set, Delete, Increment, Touch or Patch, not {type(operation).__name__}"
+        )
     # Filled in place, which costs less than creating a message and copying it.
     request: Any = getattr(batch.operations.add(), OPERATION_KINDS[operation.request_type])
     operation.fill(request)
@@ -197,7 +246,7 @@ def add_operation(batch: kv_pb2.BatchRequest, operation: Operation) -> Operation
 
 def check_operations(operations: Iterable[Operation]) -> list[Operation]:
     if not isinstance(operations, Iterable):
-        raise wrong_type("operations", "a list of Get, Set, Delete, Increment and Touch", operations)
+        raise wrong_type("operations", "a list of Get, Set, Delete, Increment, Touch and Patch", operations)
     return list(operations)
 
 
@@ -347,6 +396,13 @@ class SetOptions(IncrementOptions, total=False):
     """The same for `Client.set`."""
 
     keep_ttl: bool
+
+
+class PatchOptions(IncrementOptions, total=False):
+    """The same for `Client.patch`."""
+
+    add: Sums | None
+    upsert: bool
 
 
 class UpdateOptions(TypedDict, total=False):

@@ -92,7 +92,7 @@ class Holder(NamedTuple):
 
 
 class ChangeKind(StrEnum):
-    """What has happened to a record. An increment is a SET."""
+    """What has happened to a record. An increment or a patch is a SET."""
 
     SET = "set"
     DELETE = "delete"

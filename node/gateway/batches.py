@@ -19,7 +19,15 @@ from ..runtime.event_loop import next_slice
 from ..statemachine.levels import check_enabled
 from ..statemachine.operations import Command, key_of
 from .gathering import Gathering, GatheringRoom
-from .mutations import MUTATIONS, Mutation, MutationRequest, fill_result, operation_of, previous_not_allowed
+from .mutations import (
+    MUTATIONS,
+    Mutation,
+    MutationRequest,
+    fill_result,
+    operation_of,
+    previous_not_allowed,
+    record_not_allowed,
+)
 from .outcomes import applied_outcome
 from .records import get_response, header_of, is_stale, stale_header_of
 from .routing.ordered_commands import run_in_order
@@ -55,11 +63,19 @@ class BatchCommand(msgspec.Struct):
     positions: list[int] = msgspec.field(default_factory=list)
     operations: list[bytes] = msgspec.field(default_factory=list)
     mutations: list[Mutation] = msgspec.field(default_factory=list)
+    has_patches: bool = False
 
     def command(self) -> Command:
         """The command for the log."""
         operations = b"".join(self.operations)
-        return Command(self.request_id, self.anchor, operations, len(self.operations), owner=self.owner)
+        return Command(
+            self.request_id,
+            self.anchor,
+            operations,
+            len(self.operations),
+            owner=self.owner,
+            has_patches=self.has_patches,
+        )
 
 
 class BatchInProgress:
@@ -135,6 +151,10 @@ class BatchInProgress:
                             raise previous_not_allowed()
                         encoded = operation_of(asked, self._limits)
                         check_enabled(encoded, topology.feature_level)
+                        if kind == "patch":
+                            if operation.patch.return_record:
+                                raise record_not_allowed()
+                            command.has_patches = True
                         command.positions.append(position)
                         command.operations.append(encoded)
                         command.mutations.append(MUTATIONS[type(asked)])

@@ -29,7 +29,7 @@ from ..runtime.clock import Clock
 from ..runtime.supervisor import Supervisor
 from ..statemachine.encoding import Outcome, Verdict, decode_row
 from ..statemachine.levels import check_enabled, owner_at
-from ..statemachine.operations import READ, Command, encode_operation, encode_transaction
+from ..statemachine.operations import PATCH_KINDS, READ, Command, encode_operation, encode_transaction, parse_operations
 from ..storage.engine import Engine
 from .batches import BatchInProgress, check_batch
 from .delete_matches import MatchDeletes
@@ -142,6 +142,9 @@ class Gateway:
         Raises InvalidRequest, Unavailable, InDoubt, Overloaded, and the errors of `refusal_of`.
         """
         mutation, previous = MUTATIONS[type(request)], None
+        has_patches = mutation.response is kv_pb2.PatchResponse
+        if has_patches and isinstance(request, kv_pb2.PatchRequest) and request.return_record:
+            return await self._patch_and_read(request, deadline, user)
         if getattr(request, "return_previous", False):
             # A transaction, because its outcome keeps the record that it has read: a retry returns the same one.
             steps = [encode_operation(READ, request.key), operation_of(request, self._limits)]
@@ -160,7 +163,7 @@ class Gateway:
             request_id, topology = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES), self._topology()
             operation, owner = operation_of(request, self._limits), owner_at(topology.feature_level, user)
             check_enabled(operation, topology.feature_level)
-            command = Command(request_id, request.anchor, operation, 1, owner=owner)
+            command = Command(request_id, request.anchor, operation, 1, owner=owner, has_patches=has_patches)
             partition = partition_of(request.key, topology.partitions)
             applied = await self.router.propose(group_of_partition(partition), command, deadline)
             result = applied_outcome(applied, changes=1).results[0]
@@ -171,6 +174,22 @@ class Gateway:
         for name in mutation.results:
             setattr(response, name, getattr(result, name))
         return response
+
+    async def _patch_and_read(
+        self, request: kv_pb2.PatchRequest, deadline: float, user: Permissions | None
+    ) -> kv_pb2.PatchResponse:
+        """A transaction, as for `return_previous`."""
+        steps = [operation_of(request, self._limits), encode_operation(READ, request.key)]
+        transaction = encode_transaction(request.key, (), steps, ())
+        outcome, header = await self._propose_transaction(request, [request.key], transaction, deadline, user)
+        if outcome.results and outcome.results[-1].refusal:
+            raise refusal_of(outcome.results[-1], header.log_time_ms)
+        try:
+            result, read = outcome.results
+            fill_record(record := kv_pb2.Record(), request.key, decode_row(read.row or b""))
+        except ValueError as error:
+            raise unreadable("the outcome of the command", error) from error
+        return kv_pb2.PatchResponse(version=result.version, header=header, record=record)
 
     async def transact(
         self, request: kv_pb2.TransactRequest, deadline: float, user: Permissions | None = None
@@ -267,7 +286,8 @@ class Gateway:
         partition = only_partition(keys, topology.partitions)
         request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
         owner = owner_at(topology.feature_level, user)
-        command = Command(request_id, request.anchor, transaction, len(keys), owner=owner)
+        has_patches = any(kind in PATCH_KINDS for kind, _, _ in parse_operations(transaction))
+        command = Command(request_id, request.anchor, transaction, len(keys), owner=owner, has_patches=has_patches)
         applied = await self.router.propose(group_of_partition(partition), command, deadline)
         return applied_outcome(applied, changes=None), header_of(partition, topology, applied.log_time_ms)
 

@@ -9,6 +9,7 @@ from typing import Any, TypeAlias
 
 from ...api.errors import InvalidRequest, Reason, RingholdError, error_for
 from ...api.limits import MIB, TTL_MS_MAX, Limits
+from ...api.merge_patch import check_patch
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_operation_error
 from ..statemachine.encoding import (
@@ -16,7 +17,9 @@ from ..statemachine.encoding import (
     NOT_A_NUMBER,
     NOT_FOUND,
     NOT_INDEXABLE,
+    NOT_PATCHABLE,
     NUMBER_OUT_OF_RANGE,
+    PATCHES_TOO_LARGE,
     READS_TOO_LARGE,
     OperationResult,
 )
@@ -25,24 +28,35 @@ from ..statemachine.operations import (
     ConditionKind,
     encode_delete,
     encode_increment,
+    encode_patch,
     encode_set,
     encode_set_keeping_ttl,
     encode_touch,
 )
+from ..statemachine.patches import encode_requested
 from ..statemachine.records import READ_BYTES_MAX
 
-MutationRequest: TypeAlias = kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest | kv_pb2.TouchRequest
+MutationRequest: TypeAlias = (
+    kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest | kv_pb2.TouchRequest | kv_pb2.PatchRequest
+)
 MutationResponse: TypeAlias = (
-    kv_pb2.SetResponse | kv_pb2.DeleteResponse | kv_pb2.IncrementResponse | kv_pb2.TouchResponse
+    kv_pb2.SetResponse | kv_pb2.DeleteResponse | kv_pb2.IncrementResponse | kv_pb2.TouchResponse | kv_pb2.PatchResponse
 )
 
 REFUSALS: Mapping[int, tuple[str, str]] = {
     CONDITION_NOT_MET: (Reason.CONDITION_NOT_MET, "the condition is not met"),
     NOT_A_NUMBER: (Reason.NOT_A_NUMBER, "the value is not a decimal number of 64 bits"),
     NUMBER_OUT_OF_RANGE: (Reason.NUMBER_OUT_OF_RANGE, "the sum is not a number of 64 bits"),
-    NOT_FOUND: (Reason.KEY_NOT_FOUND, "the TTL can't be changed"),
+    NOT_FOUND: (Reason.KEY_NOT_FOUND, "nothing was changed"),
 }
 """The reason and the message of the error for each refusal."""
+
+EXPLAINED_REFUSALS: Mapping[int, str] = {
+    NOT_INDEXABLE: Reason.RECORD_NOT_INDEXABLE,
+    NOT_PATCHABLE: Reason.RECORD_NOT_PATCHABLE,
+    PATCHES_TOO_LARGE: Reason.PATCHES_TOO_LARGE,
+}
+"""The reasons of those whose message is in the log."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,11 +101,23 @@ def touch_operation(request: kv_pb2.TouchRequest, condition: Condition | None, _
     return encode_touch(request.key, checked_ttl(request.ttl_ms), condition)
 
 
+def patch_operation(request: kv_pb2.PatchRequest, condition: Condition | None, limits: Limits) -> bytes:
+    limits.check_value(request.merge)
+    check_patch(request.merge, request.add)
+    if request.ttl_ms and not request.upsert:
+        raise InvalidRequest(
+            Reason.PATCH_INVALID, "a patch keeps the TTL: one is only for a record that upsert creates"
+        )
+    requested = encode_requested(request.merge, request.add, upsert=request.upsert)
+    return encode_patch(request.key, requested, condition, checked_ttl(request.ttl_ms))
+
+
 MUTATIONS: Mapping[type[MutationRequest], Mutation] = {
     kv_pb2.SetRequest: Mutation("set", kv_pb2.SetResponse, set_operation),
     kv_pb2.DeleteRequest: Mutation("delete", kv_pb2.DeleteResponse, delete_operation, ("existed",)),
     kv_pb2.IncrementRequest: Mutation("increment", kv_pb2.IncrementResponse, increment_operation, ("number",)),
     kv_pb2.TouchRequest: Mutation("touch", kv_pb2.TouchResponse, touch_operation),
+    kv_pb2.PatchRequest: Mutation("patch", kv_pb2.PatchResponse, patch_operation),
 }
 
 
@@ -121,6 +147,12 @@ def previous_not_allowed() -> InvalidRequest:
     return InvalidRequest(Reason.ARGUMENT_INVALID, message)
 
 
+def record_not_allowed() -> InvalidRequest:
+    """See `previous_not_allowed`."""
+    message = "return_record is only for single patches; in a transaction, add a Get after the patch"
+    return InvalidRequest(Reason.ARGUMENT_INVALID, message)
+
+
 def checked_ttl(ttl_ms: int) -> int:
     if ttl_ms > TTL_MS_MAX:
         message = f"the TTL is {ttl_ms} ms, at most 100 years are allowed"
@@ -140,8 +172,8 @@ def condition_of(condition: kv_pb2.Condition) -> Condition:
 
 def refusal_of(result: OperationResult, log_time_ms: int) -> RingholdError:
     """The error of an operation that changed nothing."""
-    if result.refusal == NOT_INDEXABLE:
-        return error_for(Reason.RECORD_NOT_INDEXABLE, result.message, {"log_time_ms": str(log_time_ms)})
+    if result.refusal in EXPLAINED_REFUSALS:
+        return error_for(EXPLAINED_REFUSALS[result.refusal], result.message, {"log_time_ms": str(log_time_ms)})
     if result.refusal == READS_TOO_LARGE and result.version:
         message = f"the parts of a transaction name stored records of at most {result.version // MIB} MiB together"
         return error_for(Reason.TRANSACTION_INVALID, message, {"limit": str(result.version)})

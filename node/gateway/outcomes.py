@@ -1,7 +1,7 @@
 """Decodes the outcomes of commands, and turns each verdict but APPLIED into its error."""
 
 from ...api.errors import Overloaded, Reason, error_for
-from ..replication.pending import Applied
+from ..replication.pending import Applied, Mispredicted
 from ..statemachine.encoding import Outcome, Verdict, decode_outcome
 from .records import unreadable
 
@@ -38,10 +38,13 @@ def applied_outcome(applied: Applied, changes: int | None) -> Outcome:
 def check_room(applied: Applied) -> None:
     """Raises Overloaded if the command had no room for its outcome. An earlier attempt may still find some.
 
-    Raises Unavailable if it must be derived again, which the next attempt does.
+    Raises Unavailable or Mispredicted if it must be derived again, which the next attempt does.
     """
     if applied.outcome[0] == Verdict.OTHER_CATALOG:
         raise error_for(Reason.RULES_OUTDATED, "the declared indexes of the partition have just changed")
+    if applied.outcome[0] == Verdict.OTHER_BASE:
+        message = "the record has changed while the patch was computed"
+        raise Mispredicted(Reason.OVERLOADED, message, {"retry_after_ms": "10"})
     if applied.outcome[0] == Verdict.DEDUPE_FULL:
         message = "the partition keeps too many outcomes of recent requests, of this user or of all"
         raise Overloaded(

@@ -17,6 +17,7 @@ from .mutations import (
     fill_result,
     operation_of,
     previous_not_allowed,
+    record_not_allowed,
     refusal_of,
 )
 from .records import get_response, is_stale, not_found, unreadable
@@ -61,6 +62,8 @@ def step_of(operation: kv_pb2.Operation, limits: Limits) -> bytes:
         raise InvalidRequest(Reason.TRANSACTION_INVALID, "only the whole transaction has a request_id and an anchor")
     if getattr(mutation, "return_previous", False):
         raise previous_not_allowed()
+    if kind == "patch" and operation.patch.return_record:
+        raise record_not_allowed()
     return operation_of(mutation, limits)
 
 

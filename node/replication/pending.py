@@ -1,7 +1,7 @@
 """What a caller waits for: the pending command or read, and the results and errors that it can end with."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
 import msgspec
@@ -54,6 +54,10 @@ class DiskFullForNow(Overloaded):
     """The leader has no space, but a node with space is about to lead the group or to catch up: gateways retry."""
 
 
+class Mispredicted(Overloaded):
+    """The leader has computed a patch from another value than the record had. Nothing was applied: gateways retry."""
+
+
 class RecordLost(DataLoss):
     """The only copy of a record is damaged. Other records of its group can still be read."""
 
@@ -86,6 +90,7 @@ class PendingCommand(msgspec.Struct, eq=False):
     """A command that waits for its outcome, or a read that waits for a confirmed leadership (with size 0).
 
     `repeats` are the futures of later proposals of the same command. `backlog` is that of the node when it arrived.
+    `observer` learns the outcome at once, also if all callers have gone.
     """
 
     future: "asyncio.Future[Any]"
@@ -94,6 +99,7 @@ class PendingCommand(msgspec.Struct, eq=False):
     command_id: CommandId | None = None
     repeats: "list[asyncio.Future[Applied]]" = msgspec.field(default_factory=list)
     backlog: int = 0
+    observer: Callable[[CommandId, Applied | Exception], None] | None = None
 
     def is_abandoned(self) -> bool:
         """Whether all callers have gone, or have reached their deadlines."""
@@ -150,6 +156,10 @@ class CommandAdmission:
         self._pending[command_id] = pending
         return pending
 
+    def observe(self, command_id: CommandId, observer: Callable[[CommandId, Applied | Exception], None]) -> None:
+        """Set the observer of a pending command."""
+        self._pending[command_id].observer = observer
+
     async def drain(self) -> None:
         """Reject new commands, and return when all pending ones are answered or `abandon` is called."""
         self.is_closed = True
@@ -179,6 +189,8 @@ class CommandAdmission:
         del self._pending[pending.command_id]
         self.pending_commands -= 1
         self.pending_bytes -= pending.size
+        if pending.observer is not None:
+            pending.observer(pending.command_id, outcome)
         for future in (pending.future, *pending.repeats):
             if future.done():
                 continue

@@ -1,25 +1,42 @@
 """How a command gets into the log of a group that this node leads, and why it may be rejected."""
 
 import asyncio
+from collections.abc import Sequence
+from functools import partial
 
 from xxhash import xxh3_64_digest
 
 from ...api.errors import Overloaded, Reason, Unavailable
+from ...api.index_derivation import Deriver
 from ...ring.topology import SYSTEM_GROUP
 from ..raft.support import Support
 from ..runtime.clock import Clock
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
 from ..statemachine.derivation import additions_to
-from ..statemachine.operations import Command, ParsedCommand, needs_space, parse_command, parse_operations, wrap_command
+from ..statemachine.operations import (
+    PREDECESSOR,
+    Addition,
+    Command,
+    Operation,
+    ParsedCommand,
+    needs_space,
+    parse_command,
+    parse_operations,
+    with_addition,
+    wrap_command,
+)
 from ..statemachine.records import RecordStateMachine
+from ..statemachine.rehearsal import PatchingRehearsal, Rehearsal
 from ..storage.checksums import Damaged
 from .leader_transfer import LeaderTransfers
 from .pending import (
     AnchorOutOfRange,
     Applied,
     CommandAdmission,
+    CommandId,
     only_copy_damaged,
 )
+from .predictions import Predictions
 from .replicas import ReplicaSet
 from .write_loop import WriteLoop
 
@@ -40,6 +57,7 @@ class Proposals:
         admission: CommandAdmission,
         transfers: LeaderTransfers,
         write_loop: WriteLoop,
+        value_bytes_max: int,
     ) -> None:
         self._clock = clock
         self._support = support
@@ -48,9 +66,16 @@ class Proposals:
         self._admission = admission
         self._transfers = transfers
         self._write_loop = write_loop
+        self._value_bytes_max = value_bytes_max
+        self._predictions = Predictions(engine=replica_set.engine, clock=clock)
 
-    def propose_request(self, group: int, command: Command | ParsedCommand, encoded: bytes) -> asyncio.Future[Applied]:
-        """Propose the command of a client's request; `encoded` is its encoding. See `propose`."""
+    def propose_request(
+        self, group: int, command: Command | ParsedCommand, encoded: bytes, after: Command | ParsedCommand | None = None
+    ) -> asyncio.Future[Applied]:
+        """Propose the command of a client's request; `encoded` is its encoding. See `propose`.
+
+        It is applied only if the command `after` has an outcome by then. Otherwise its verdict is OTHER_BASE.
+        """
         anchor_ms = command.anchor_ms
         if command.is_resolve and (replica := self._replicas.get(group)) is not None:
             # Never too old for this leader's clock: the next leader's may be behind, and might still accept the
@@ -58,6 +83,12 @@ class Proposals:
             anchor_ms = max(anchor_ms, replica.log_time_ms(self._clock.now()))
         ahead_ms_max = ANCHOR_AHEAD_MS_MAX if command.owner is None else OWNED_ANCHOR_AHEAD_MS_MAX
         machine = self._replica_set.state_machines.get(group)
+        if (command.has_patches or after is not None or self._predictions.followed) and isinstance(
+            machine, RecordStateMachine
+        ):
+            parsed = command if isinstance(command, ParsedCommand) else parse_command(encoded)
+            if parsed.has_patches or after is not None or self._predictions.followed_among(group, parsed.operations):
+                return self._propose_predicted(group, machine, parsed, encoded, after, anchor_ms, ahead_ms_max)
         if machine is not None and machine.state.catalog_stamp and isinstance(machine, RecordStateMachine):
             encoded = self._with_derived_entries(group, machine, command, encoded)
         return self.propose(group, encoded, anchor_ms, max(1, command.operation_count), ahead_ms_max=ahead_ms_max)
@@ -69,18 +100,90 @@ class Proposals:
         try:
             deriver, declared = machine.indexes.derivation(self._replica_set.engine)
         except Damaged as error:
-            if self._replica_set.rebuild_from_peers(group, str(error)):
-                raise self._replica_set.not_leader(group) from error
-            raise only_copy_damaged(group, error) from error
+            raise self._after_damage(group, error) from error
         operations = command.operations if isinstance(command, ParsedCommand) else parse_operations(command.operations)
         return wrap_command(encoded, machine.state.catalog_stamp, additions_to(operations, deriver, declared))
 
+    def _after_damage(self, group: int, error: Damaged) -> Exception:
+        """Begin the repair of the replica if there is another copy. Returns the error for the command."""
+        if self._replica_set.rebuild_from_peers(group, str(error)):
+            return self._replica_set.not_leader(group)
+        return only_copy_damaged(group, error)
+
+    def _propose_predicted(
+        self,
+        group: int,
+        machine: RecordStateMachine,
+        command: ParsedCommand,
+        encoded: bytes,
+        after: Command | ParsedCommand | None,
+        anchor_ms: int,
+        ahead_ms_max: int,
+    ) -> asyncio.Future[Applied]:
+        """Propose a command that has patches, must follow one, or changes what the next one is computed from."""
+        if not self._replicas[group].is_leader:
+            raise self._replica_set.not_leader(group)
+        # A repetition is known by what was sent: computed again, it would build on its own pending result.
+        stamp = machine.state.catalog_stamp
+        command_id = (group, xxh3_64_digest(encoded, stamp))
+        if (repeated := self._admission.repeat(command_id)) is not None:
+            return repeated
+        if command.has_patches and self._predictions.is_full(group):
+            raise Overloaded(Reason.OVERLOADED, "too many patches wait for their commit", {"retry_after_ms": "50"})
+        try:
+            additions, operations, changes = self._rehearse(group, machine, command, len(encoded))
+        except Damaged as error:
+            raise self._after_damage(group, error) from error
+        if after is not None:
+            named = Command(after.request_id, after.anchor_ms, owner=after.owner)
+            additions.append((command.operation_count, PREDECESSOR, named.encode()))
+        logged = wrap_command(encoded, stamp, additions) if additions or stamp else encoded
+        mutations = max(1, command.operation_count)
+        outcome = self.propose(group, logged, anchor_ms, mutations, ahead_ms_max=ahead_ms_max, command_id=command_id)
+        self._predictions.add(command_id, operations, changes.items())
+        self._admission.observe(command_id, self._predictions.complete)
+        return outcome
+
+    def _rehearse(
+        self, group: int, machine: RecordStateMachine, command: ParsedCommand, size: int
+    ) -> tuple[list[Addition], Sequence[Operation], dict[bytes, bytes]]:
+        """The additions to a command, its followed operations with them, and the rows after it. Raises Damaged."""
+        predictions, revision = self._predictions, machine.state.revision
+        deriver: Deriver | None = None
+        additions: list[Addition] = []
+        if machine.state.catalog_stamp:
+            deriver, declared = machine.indexes.derivation(self._replica_set.engine)
+            additions = additions_to(command.operations, deriver, declared)
+        operations = with_additions(command.operations, additions)
+        log_time_ms = self._replicas[group].log_time_ms(self._clock.now())
+        predictions.renew(group, log_time_ms, revision)
+        read = partial(predictions.row, group, log_time_ms)
+        if not command.has_patches:
+            followed, rehearsal = predictions.followed_among(group, operations), Rehearsal(read, revision)
+            rehearsal.run(followed)
+            return additions, followed, rehearsal.changes
+        predictions.follow(group, operations)
+        size += sum(len(added) for _, _, added in additions)
+        patching = PatchingRehearsal(
+            read=read, revision=revision, deriver=deriver, value_bytes_max=self._value_bytes_max, logged_bytes=size
+        )
+        results = patching.compute(operations)
+        return sorted(additions + results), with_additions(operations, results), patching.changes
+
     def propose(
-        self, group: int, command: bytes, anchor_ms: int, mutations: int = 1, *, ahead_ms_max: int = ANCHOR_AHEAD_MS_MAX
+        self,
+        group: int,
+        command: bytes,
+        anchor_ms: int,
+        mutations: int = 1,
+        *,
+        ahead_ms_max: int = ANCHOR_AHEAD_MS_MAX,
+        command_id: CommandId | None = None,
     ) -> asyncio.Future[Applied]:
         """Propose a command. The future returns its outcome when the command is committed and applied.
 
         If the same command is already pending here, it is not appended again. The future then has the same outcome.
+        It is known by its bytes, or else by `command_id`.
 
         `mutations` is the number of mutations in the command. A full disk rejects commands that need space, but not
         those of the system group: they may admit the node that brings space.
@@ -93,7 +196,7 @@ class Proposals:
         replica = self._replicas.get(group)
         if replica is None or not replica.is_leader or not replica.is_healthy:
             raise self._replica_set.not_leader(group)
-        command_id = (group, xxh3_64_digest(command))
+        command_id = command_id or (group, xxh3_64_digest(command))
         repeated = self._admission.repeat(command_id)
         if repeated is not None:
             return repeated
@@ -111,6 +214,13 @@ class Proposals:
         replica.propose(command, pending, mutations)
         self._write_loop.schedule(group)
         return pending.future
+
+
+def with_additions(operations: Sequence[Operation], additions: Sequence[Addition]) -> list[Operation]:
+    completed = list(operations)
+    for position, kind, added in additions:
+        completed[position] = with_addition(completed[position], kind, added)
+    return completed
 
 
 def grows_data(command: ParsedCommand) -> bool:

@@ -63,6 +63,7 @@ class GroupsConfig:
 
     * `pending_commands_max`, `pending_bytes_max`: commands without an outcome. More are refused as overload.
     * `answer_bytes_max`: rows that one batch may read from one group. Larger answers are refused.
+    * `value_bytes_max`: the value that a patch may leave.
     * `log_cache_bytes`: applied entries in memory, of all logs together.
     * `replica`: the settings of each replica.
     * `timeout_factor`: by how much the timeouts are longer, because the peers are far away.
@@ -71,6 +72,7 @@ class GroupsConfig:
     pending_commands_max: int = 16_384
     pending_bytes_max: int = 64 * MIB
     answer_bytes_max: int = 3 * MIB
+    value_bytes_max: int = MIB
     log_cache_bytes: int = 64 * MIB
     replica: ReplicaConfig = field(default_factory=ReplicaConfig)
     applier: ApplierConfig = field(default_factory=ApplierConfig)
@@ -80,6 +82,7 @@ class GroupsConfig:
     def of(cls, settings: NodeSettings) -> "GroupsConfig":
         return cls(
             pending_bytes_max=settings.limits.request_bytes_in_flight_max,
+            value_bytes_max=settings.limits.value_bytes_max,
             log_cache_bytes=settings.memory.log_cache_bytes,
             replica=ReplicaConfig(uses_leases=settings.reads == "lease"),
             timeout_factor=settings.timeout_factor,
@@ -115,8 +118,7 @@ class Replication:
     ) -> None:
         self._publish = publish
         self._node_id = process.node_id
-        self._clock = clock
-        self._rng = rng
+        self._clock, self._rng = clock, rng
         self._config = config = config or GroupsConfig()
         self._sync_stuck_until = -inf
         self._support = support = Support(process.generation, config.timeout_factor)
@@ -160,6 +162,7 @@ class Replication:
             admission=self.admission,
             transfers=transfers,
             write_loop=write_loop,
+            value_bytes_max=config.value_bytes_max,
         )
         heartbeats = Heartbeats(support, self._replicas.values)
         self.inbox = RaftInbox(

@@ -115,6 +115,9 @@ OPERATIONS: Final = (
     mutation(f"{KV}/Increment", kv_pb2.IncrementRequest, lambda node: node.gateway.mutate,
              check=needs_for_key(Right.READ, Right.WRITE), batch_field="increment"),
     mutation(f"{KV}/Touch", kv_pb2.TouchRequest, lambda node: node.gateway.mutate, check=WRITES, batch_field="touch"),
+    # It needs the right to read because its refusals tell about the value. `check_patch` counts its list first.
+    mutation(f"{KV}/Patch", kv_pb2.PatchRequest, lambda node: node.gateway.mutate,
+             check=needs_for_key(Right.READ, Right.WRITE), batch_field="patch", long_list_reason=Reason.PATCH_INVALID),
 )
 """The methods on one record, which can also be a part of a batch or a transaction."""
 

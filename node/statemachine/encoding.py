@@ -36,8 +36,11 @@ NUMBER_OUT_OF_RANGE = 6
 NOT_FOUND = 7
 READS_TOO_LARGE = 8
 NOT_INDEXABLE = 11
-REFUSED = (CONDITION_NOT_MET, NOT_A_NUMBER, NUMBER_OUT_OF_RANGE, NOT_FOUND, READS_TOO_LARGE, NOT_INDEXABLE)
-"""The effects of operations that were refused and changed nothing. NOT_INDEXABLE has a size (8) and a message."""
+NOT_PATCHABLE = 12
+PATCHES_TOO_LARGE = 13
+REFUSED_WITH_MESSAGE = (NOT_INDEXABLE, NOT_PATCHABLE, PATCHES_TOO_LARGE)
+REFUSED = (CONDITION_NOT_MET, NOT_A_NUMBER, NUMBER_OUT_OF_RANGE, NOT_FOUND, READS_TOO_LARGE, *REFUSED_WITH_MESSAGE)
+"""The effects of operations that were refused and changed nothing. A message follows its size (8)."""
 
 EXPIRY_SET = 9
 FOUND = 10
@@ -238,6 +241,8 @@ class Verdict(IntEnum):
     * `ABORTED`: the request was resolved before it was applied, so it will never be applied.
     * `OWNED`: the command names no user, and the outcome under its request_id belongs to one. Nothing was applied.
     * `OTHER_CATALOG`: the declared indexes have changed since the leader took the command. Nothing was applied.
+    * `OTHER_BASE`: a patch was computed from another value, or the command must follow one that has no outcome. Nothing
+      was applied.
     """
 
     APPLIED = 1
@@ -247,6 +252,7 @@ class Verdict(IntEnum):
     ABORTED = 5
     OWNED = 6
     OTHER_CATALOG = 7
+    OTHER_BASE = 8
 
 
 class OperationResult(msgspec.Struct, frozen=True):
@@ -254,7 +260,7 @@ class OperationResult(msgspec.Struct, frozen=True):
 
     `number` is the new number after an INCREMENT. `refusal` is the reason why the operation changed nothing, one of
     REFUSED. Then, and after EXPIRY_SET, `version` is the present one. `row` is what a READ has found.
-    `message` says why a record is NOT_INDEXABLE.
+    `message` explains one of REFUSED_WITH_MESSAGE.
     """
 
     version: int
@@ -283,6 +289,11 @@ def encode_effect(kind: int, number: int) -> bytes:
     return bytes([kind]) + number.to_bytes(NUMBER_BYTES, "big")
 
 
+def encode_refusal(kind: int, message: bytes) -> bytes:
+    """The effect for one of REFUSED_WITH_MESSAGE."""
+    return encode_effect(kind, len(message)) + message
+
+
 def encode_outcome(
     verdict: Verdict, log_time_ms: int, fingerprint: bytes = bytes(8), version: int = 0, effects: bytes = b""
 ) -> bytes:
@@ -308,7 +319,7 @@ def decode_outcome(encoded: bytes) -> Outcome:
             results.append(OperationResult(0, existed=False))
         elif effect in THEN + OTHERWISE:
             succeeded = effect in THEN
-        elif effect in (FOUND, NOT_INDEXABLE):
+        elif effect == FOUND or effect in REFUSED_WITH_MESSAGE:
             start = position + NUMBER_BYTES
             position = start + int.from_bytes(encoded[position:start], "big")
             if position > end:

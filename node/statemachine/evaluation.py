@@ -16,6 +16,7 @@ from .encoding import (
     NUMBER_OUT_OF_RANGE,
     ROW_HEAD_BYTES,
     encode_effect,
+    encode_refusal,
     value_of,
 )
 from .entry_conditions import meets_conditions
@@ -27,6 +28,7 @@ from .operations import (
     INCREMENT,
     INCREMENT_WITH_TTL,
     OPCODES,
+    PATCH,
     SET,
     SET_KEEPING_TTL,
     SET_WITH_TTL,
@@ -34,6 +36,7 @@ from .operations import (
     Acts,
     split_operation,
 )
+from .patches import UPSERT, VALUE, result_for
 
 NUMBER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 NUMBER_MIN, NUMBER_MAX = -(2**63), 2**63 - 1
@@ -42,9 +45,9 @@ NUMBER_MIN, NUMBER_MAX = -(2**63), 2**63 - 1
 class Refused(Exception):
     """The operation changes nothing. `effect` is its effect in the outcome."""
 
-    def __init__(self, reason: int, version: int) -> None:
+    def __init__(self, reason: int, version: int, message: bytes | None = None) -> None:
         super().__init__(reason)
-        self.effect = encode_effect(reason, version)
+        self.effect = encode_effect(reason, version) if message is None else encode_refusal(reason, message)
 
 
 class PlainOperation(NamedTuple):
@@ -60,7 +63,7 @@ class PlainOperation(NamedTuple):
 
 
 def to_plain_operation(kind: int, rest: bytes, row: bytes) -> PlainOperation | None:
-    """What a valid operation does to its record; None for nothing. Raises Refused.
+    """What a valid operation does to its record; None for nothing. Raises Refused, and OtherBase for a PATCH.
 
     `row` is the payload of the present row without its expiry, empty if there is none.
     """
@@ -75,8 +78,9 @@ def to_plain_operation(kind: int, rest: bytes, row: bytes) -> PlainOperation | N
         return PlainOperation(DELETE, b"", 0)
     if kind == DELETE_MATCHING:
         return PlainOperation(DELETE, b"", 0) if row and meets_conditions(row, operand) else None
-    if kind == SET_KEEPING_TTL:
-        return PlainOperation(SET, operand, None if row else ttl_ms)
+    if kind in (SET_KEEPING_TTL, PATCH):
+        content = patched(operand, row, version) if kind == PATCH else operand
+        return PlainOperation(SET, content, None if row else ttl_ms)
     if kind in (INCREMENT, INCREMENT_WITH_TTL):
         content, number = incremented(operand, row, version)
         return PlainOperation(SET, content, None if row else ttl_ms, number)
@@ -89,6 +93,16 @@ def to_plain_operation(kind: int, rest: bytes, row: bytes) -> PlainOperation | N
     # No assertion against ON_GROUP: another node can send such an operation in a place where it does not act (P11).
     assert OPCODES[kind].acts in (Acts.NEVER, Acts.ON_GROUP), f"the kind {kind} has a row of OPCODES, but no effect"
     return None
+
+
+def patched(operand: bytes, row: bytes, version: int) -> bytes:
+    """The content of a record after a patch. Raises Refused and OtherBase."""
+    if not row and not operand[0] & UPSERT:
+        raise Refused(NOT_FOUND, 0)
+    kind, content = result_for(operand, row)
+    if kind != VALUE:
+        raise Refused(kind, version, content)
+    return content
 
 
 def incremented(delta: bytes, row: bytes, version: int) -> tuple[bytes, bytes]:

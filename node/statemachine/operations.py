@@ -8,7 +8,7 @@ it is: nothing that a client has sent is parsed and encoded again. Numbers are u
     operation   kind (1) | size of key (4) | size of the rest (4) | key | condition if CONDITIONAL | TTL (8) | operand
     condition   kind (1) | version (8)
     wrapped     WRAPPED (1) | stamp of the catalog (8) | size of the command (4) | command | additions
-    addition    position of an operation (4) | ENTRIES or REFUSAL (1) | size (4) | derived entries or message
+    addition    position of an operation (4) | kind (1) | size (4) | content
 
 A new kind of operation needs a number, a row of `OPCODES` and a function that encodes it here, and its effect on a
 record in evaluation.py.
@@ -27,21 +27,39 @@ from ...api.limits import TTL_MS_MAX
 from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand
 from .catalog import INDEX_COMMAND, parse_index_command
 from .contract import UnknownCommand
-from .encoding import NUMBER_BYTES, IndexEntry, encode_content, is_valid_content, is_valid_derived, with_derived
+from .encoding import (
+    NOT_INDEXABLE,
+    NUMBER_BYTES,
+    PATCHES_TOO_LARGE,
+    IndexEntry,
+    encode_content,
+    encode_refusal,
+    is_valid_content,
+    is_valid_derived,
+    with_derived,
+)
+from .patches import is_valid_requested, is_valid_result, with_result
 
 MUTATE = 1
 RESOLVE = 2
 OWNED_MUTATE = 3
 OWNED_RESOLVE = 4
 WRAPPED = 5
-"""The kinds of commands, besides INDEX_COMMAND. Never reuse a value."""
+PATCHING = 7
+"""The kinds of commands, besides INDEX_COMMAND. Never reuse a value. PATCHING is an OWNED_MUTATE that may have patches,
+so that no other command is searched for them."""
 
 LEADER_KINDS = (bytes([WRAPPED]), INDEX_COMMAND)
 """The first bytes of the commands that only the leader of their group makes."""
 
 ENTRIES = 1
 REFUSAL = 2
-"""The kinds of additions."""
+PATCH_RESULT = 3
+TOO_MUCH = 4
+PREDECESSOR = 5
+"""The kinds of additions: derived entries; why a record can't be indexed; see patches.py; why a patch was not computed;
+a command without operations that names the request which must have an outcome first. That one comes last, with the
+number of operations as its position."""
 
 Addition: TypeAlias = tuple[int, int, bytes]
 """What a leader adds to an operation: (its position in the command, kind, content)."""
@@ -64,13 +82,16 @@ SET_KEEPING_TTL = 12
 INCREMENT_WITH_TTL = 13
 KEEP_ELASTIC_HISTORY = 14
 DELETE_MATCHING = 15
+PATCH = 16
 """The kinds of operations. Never reuse a value. Their order means nothing."""
 
 REFUSE = 0x7F
-"""Takes the place of an operation with a REFUSAL, and has its message. It is never encoded, so it has no opcode."""
+"""Takes the place of an operation that the leader refuses, and has its effect. No command encodes it."""
 
 CONDITIONAL = 0x80
 """Added to the kind of an operation that has a condition."""
+
+PATCH_KINDS = frozenset((PATCH, PATCH | CONDITIONAL))
 
 _COMMAND_HEAD = Struct(">BQI")
 _HEAD_BYTES = _COMMAND_HEAD.size
@@ -100,7 +121,7 @@ class Operand(Enum):
     """What an operation has after its condition and its TTL.
 
     `CONTENT` is that of a record, `NUMBER` is signed (8), `BRANCHES` are the BRANCH_SIZES. `BYTES` are the value that
-    is compared, or the end of a range that starts with the key.
+    is compared, or the end of a range that starts with the key. patches.py describes `PATCH`.
     """
 
     NONE = auto()
@@ -108,6 +129,7 @@ class Operand(Enum):
     NUMBER = auto()
     BRANCHES = auto()
     BYTES = auto()
+    PATCH = auto()
 
 
 _OPERAND_SIZES = {Operand.NONE: 0, Operand.NUMBER: NUMBER_BYTES, Operand.BRANCHES: BRANCH_SIZES.size}
@@ -144,6 +166,7 @@ OPCODES: Mapping[int, Opcode] = {
     INCREMENT_WITH_TTL: Opcode(Acts.ON_RECORD, Operand.NUMBER, level=2, has_ttl=True, needs_space=True),
     KEEP_ELASTIC_HISTORY: Opcode(Acts.ON_GROUP, Operand.NONE, level=2, has_ttl=False, needs_space=False),
     DELETE_MATCHING: Opcode(Acts.ON_RECORD, Operand.BYTES, level=2, has_ttl=False, needs_space=False),
+    PATCH: Opcode(Acts.ON_RECORD, Operand.PATCH, level=2, has_ttl=True, needs_space=True),
 }
 
 PLAIN_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts is Acts.PLAINLY)
@@ -180,7 +203,7 @@ class Command(msgspec.Struct):
     `operations` are encoded; `operation_count` is their number. `is_resolve`: there are no operations. The command
     returns the outcome of the request. If the request was not applied yet, it never will be. `owner` is the name of the
     user whose request it is, empty if there are no users. It is None below feature level 2, and in the commands that
-    nodes make for themselves.
+    nodes make for themselves. `has_patches` must be set if an operation is a PATCH, and needs an owner.
     """
 
     request_id: bytes
@@ -189,12 +212,14 @@ class Command(msgspec.Struct):
     operation_count: int = 0
     is_resolve: bool = False
     owner: bytes | None = None
+    has_patches: bool = False
 
     def encode(self) -> bytes:
         if self.owner is None:
             kind, owner = RESOLVE if self.is_resolve else MUTATE, b""
         else:
-            kind, owner = OWNED_RESOLVE if self.is_resolve else OWNED_MUTATE, with_owner(self.owner, b"")
+            kind = OWNED_RESOLVE if self.is_resolve else PATCHING if self.has_patches else OWNED_MUTATE
+            owner = with_owner(self.owner, b"")
         head = _COMMAND_HEAD.pack(kind, self.anchor_ms, len(self.request_id))
         return head + self.request_id + owner + self.operations
 
@@ -203,6 +228,7 @@ class ParsedCommand(msgspec.Struct, frozen=True):
     """A command as the state machine applies it. The fingerprint has 8 bytes.
 
     The operations of a wrapped command contain its additions. Those of an `index_command` only name its keys.
+    It is applied only if the request of its `predecessor` has an outcome.
     """
 
     request_id: bytes
@@ -213,6 +239,8 @@ class ParsedCommand(msgspec.Struct, frozen=True):
     owner: bytes | None = None
     catalog_stamp: int = 0
     index_command: IndexCommand | None = None
+    has_patches: bool = False
+    predecessor: "ParsedCommand | None" = None
 
     @property
     def operation_count(self) -> int:
@@ -230,7 +258,7 @@ def parse_command(encoded: bytes) -> ParsedCommand:
         parsed = parse_index_command(encoded)
         keys = [(CHECK, record.key, b"") for record in parsed.step.records]
         return ParsedCommand(b"", 0, keys, bytes(8), is_resolve=False, index_command=parsed)
-    stamp, additions = 0, b""
+    stamp, additions, predecessor = 0, b"", None
     try:
         kind, anchor_ms, size = _COMMAND_HEAD.unpack_from(encoded)
         if kind == WRAPPED:
@@ -240,47 +268,69 @@ def parse_command(encoded: bytes) -> ParsedCommand:
             kind, anchor_ms, size = _COMMAND_HEAD.unpack_from(encoded)
         start = _HEAD_BYTES + size
         request_id, owner = encoded[_HEAD_BYTES:start], None
-        if kind in (OWNED_MUTATE, OWNED_RESOLVE):
+        has_patches = kind == PATCHING
+        if kind in (OWNED_MUTATE, OWNED_RESOLVE, PATCHING):
             owner, _ = split_owner(encoded[start : start + OWNER_MARK])
             if owner is None:
                 raise UnknownCommand("the command lacks its owner")
-            kind, start = MUTATE if kind == OWNED_MUTATE else RESOLVE, start + 1 + len(owner)
-        operations = parse_operations(encoded, start)
+            kind, start = RESOLVE if kind == OWNED_RESOLVE else MUTATE, start + 1 + len(owner)
+        operations = parse_operations(encoded, start, has_patches)
         if additions:
-            _merge_additions(operations, additions)
+            predecessor = _merge_additions(operations, additions)
+            has_patches = has_patches and any(each[0] in PATCH_KINDS for each in operations)  # all may be refused
     except error as problem:
         raise UnknownCommand(f"{len(encoded)} bytes are not a valid command") from problem
     if kind not in (MUTATE, RESOLVE) or (kind == RESOLVE and operations):
         raise UnknownCommand("the command has parts that this version does not know")
     fingerprint = xxh3_64_digest(encoded[start:])
-    return ParsedCommand(request_id, anchor_ms, operations, fingerprint, kind == RESOLVE, owner, stamp)
+    return ParsedCommand(
+        request_id, anchor_ms, operations, fingerprint, kind == RESOLVE, owner, stamp, None, has_patches, predecessor
+    )
 
 
 def wrap_command(encoded: bytes, catalog_stamp: int, additions: Iterable[Addition]) -> bytes:
-    """The command that a leader appends for a client's in a partition with declared indexes."""
+    """The command that a leader appends for a client's if it has patches, or the partition has declared indexes."""
     parts = [_COMMAND_HEAD.pack(WRAPPED, catalog_stamp, len(encoded)), encoded]
     for position, kind, content in additions:
         parts += (_ADDITION_HEAD.pack(position, kind, len(content)), content)
     return b"".join(parts)
 
 
-def _merge_additions(operations: list[Operation], encoded: bytes) -> None:
-    """Put the additions of a wrapped command into its operations. Raises UnknownCommand and struct.error."""
+def _merge_additions(operations: list[Operation], encoded: bytes) -> ParsedCommand | None:
+    """Put the additions of a wrapped command into its operations, and return its predecessor if it has one.
+
+    Raises UnknownCommand and struct.error.
+    """
     start, last = 0, -1
     while start != len(encoded):
         position, addition, size = _ADDITION_HEAD.unpack_from(encoded, start)
         start += _ADDITION_HEAD.size + size
         added = encoded[start - size : start]
+        if addition == PREDECESSOR and (position, start) == (len(operations), len(encoded)):
+            if added[:1] in LEADER_KINDS:
+                raise UnknownCommand("the predecessor is not the command of a client")
+            return parse_command(added)
         if start > len(encoded) or not last < position < len(operations):
             raise UnknownCommand("an addition is incomplete, or belongs to no operation")
-        last, (kind, key, rest) = position, operations[position]
-        content = rest if kind == SET else record_content(kind, rest)
-        if content and addition == REFUSAL:
-            operations[position] = REFUSE, key, added
-        elif content and addition == ENTRIES and is_valid_derived(added):
-            operations[position] = kind, key, rest[: -len(content)] + with_derived(content, added)
-        else:
-            raise UnknownCommand("the command has an addition that this version does not know")
+        last, operations[position] = position, with_addition(operations[position], addition, added)
+    return None
+
+
+def with_addition(operation: Operation, addition: int, added: bytes) -> Operation:
+    """A valid operation as replicas apply it with what the leader has added. Raises UnknownCommand."""
+    kind, key, rest = operation
+    if content := rest if kind == SET else record_content(kind, rest):
+        if addition == ENTRIES and is_valid_derived(added):
+            return kind, key, rest[: -len(content)] + with_derived(content, added)
+        if addition == REFUSAL:
+            return REFUSE, key, encode_refusal(NOT_INDEXABLE, added)
+    elif kind in PATCH_KINDS:
+        if addition == PATCH_RESULT and is_valid_result(added):
+            requested = split_operation(kind, rest)[2]
+            return kind, key, rest[: -len(requested)] + with_result(requested, added)
+        if addition == TOO_MUCH:
+            return REFUSE, key, encode_refusal(PATCHES_TOO_LARGE, added)
+    raise UnknownCommand("the command has an addition that this version does not know")
 
 
 def with_owner(owner: bytes, rest: bytes) -> bytes:
@@ -294,7 +344,7 @@ def split_owner(encoded: bytes) -> tuple[bytes | None, bytes]:
     return (encoded[1:end], encoded[end:]) if 0 < end <= len(encoded) else (None, encoded)
 
 
-def parse_operations(encoded: bytes, start: int = 0) -> list[Operation]:
+def parse_operations(encoded: bytes, start: int = 0, may_patch: bool = True) -> list[Operation]:
     """The operations that are encoded from `start` on. Raises UnknownCommand and struct.error."""
     operations: list[Operation] = []
     end = len(encoded)
@@ -304,7 +354,10 @@ def parse_operations(encoded: bytes, start: int = 0) -> list[Operation]:
         content_start = key_start + key_size
         start = content_start + content_size
         content = encoded[content_start:start]
-        is_valid = is_valid_content(content) if kind == SET else is_valid_operation(kind, content)
+        if kind == SET:
+            is_valid = is_valid_content(content)
+        else:
+            is_valid = is_valid_operation(kind, content) and (may_patch or kind not in PATCH_KINDS)
         if start > end or not is_valid:
             raise UnknownCommand("the command has an operation that this version does not know")
         operations.append((kind, encoded[key_start:content_start], content))
@@ -324,6 +377,8 @@ def is_valid_operation(kind: int, rest: bytes) -> bool:
     expected = OPCODES[kind & ~CONDITIONAL].operand
     if expected is Operand.CONTENT:
         return is_valid_content(operand)
+    if expected is Operand.PATCH:
+        return is_valid_requested(operand)
     return expected is Operand.BYTES or len(operand) == _OPERAND_SIZES[expected]
 
 
@@ -406,6 +461,11 @@ def encode_increment(key: bytes, delta: int, condition: Condition | None = None,
 def encode_touch(key: bytes, ttl_ms: int, condition: Condition | None = None) -> bytes:
     """The operation that replaces the TTL of a record, or removes it if `ttl_ms` is 0."""
     return encode_operation(TOUCH, key, ttl_ms.to_bytes(NUMBER_BYTES, "big"), condition)
+
+
+def encode_patch(key: bytes, requested: bytes, condition: Condition | None = None, ttl_ms: int = 0) -> bytes:
+    """The operation that changes fields of a record. See `encode_requested`. `ttl_ms` is for a new one."""
+    return encode_operation(PATCH, key, ttl_ms.to_bytes(NUMBER_BYTES, "big") + requested, condition)
 
 
 def encode_transaction(key: bytes, when: Sequence[bytes], then: Sequence[bytes], otherwise: Sequence[bytes]) -> bytes:

@@ -23,7 +23,6 @@ from .encoding import (
     EXPIRY_SET,
     FOUND,
     NO_INDEXES,
-    NOT_INDEXABLE,
     OTHERWISE,
     READS_TOO_LARGE,
     REFUSED,
@@ -62,6 +61,7 @@ from .operations import (
     is_read_only,
     parse_command,
 )
+from .patches import OtherBase
 from .staged import StagedBatch
 
 NO_EFFECT = bytes([UNCHANGED])
@@ -172,12 +172,18 @@ class RecordStateMachine:
             return known
         if command.catalog_stamp != self.state.catalog_stamp and depends_on_catalog(command):
             return encode_outcome(Verdict.OTHER_CATALOG, self.state.log_time_ms)
+        if command.predecessor is not None and not self._may_follow(command.predecessor, staged):
+            return encode_outcome(Verdict.OTHER_BASE, self.state.log_time_ms)
         if command.is_resolve:
             outcome = encode_outcome(Verdict.ABORTED, self.state.log_time_ms)
         else:
             progress = self._progress
-            if not self._execute(command, progress, staged):
-                return None
+            try:
+                if not self._execute(command, progress, staged):
+                    return None
+            except OtherBase:
+                progress.end_command()
+                return encode_outcome(Verdict.OTHER_BASE, self.state.log_time_ms)
             version, effects = progress.end_command()
             log_time_ms = self.state.log_time_ms
             outcome = encode_outcome(Verdict.APPLIED, log_time_ms, command.fingerprint, version, effects)
@@ -187,8 +193,15 @@ class RecordStateMachine:
             self.dedupe.record(key, kept, command.owner, staged)
         return outcome
 
+    def _may_follow(self, predecessor: ParsedCommand, staged: StagedBatch) -> bool:
+        """Whether a request has an outcome. It is the same after a pause, because an entry evicts only before that."""
+        return staged.get(self.dedupe.key(predecessor, staged)) is not None
+
     def _execute(self, command: ParsedCommand, progress: EntryProgress, staged: StagedBatch) -> bool:
-        """Remove the expired records under the keys of a command, then run it. Returns False after a pause."""
+        """Remove the expired records under the keys of a command, then run it. Returns False after a pause.
+
+        Raises OtherBase if the command itself has changed nothing.
+        """
         operations = command.operations
         if not progress.version:
             while self.state.expiring_keys and progress.operations < len(operations):
@@ -202,6 +215,18 @@ class RecordStateMachine:
             progress.effects += self._change_records(operations[progress.operations :], staged)
             progress.operations = len(progress.effects)
             return progress.operations == len(operations)
+        if not command.has_patches:
+            return self._execute_by_kind(command, progress, staged)
+        before = self.state.SerializeToString()
+        try:
+            return self._execute_by_kind(command, progress, staged)
+        except OtherBase:
+            self.state.ParseFromString(before)
+            raise
+
+    def _execute_by_kind(self, command: ParsedCommand, progress: EntryProgress, staged: StagedBatch) -> bool:
+        """Run a command whose first operation says how. Returns False after a pause. Raises OtherBase."""
+        operations = command.operations
         kind, key, rest = operations[0]
         if kind == TRANSACT:
             sizes = accumulate(len(self._row(named, staged)) for _, named, _ in operations[1:])
@@ -213,6 +238,8 @@ class RecordStateMachine:
         elif kind in KEEPING_HISTORY:
             self.history.keep(kind)
             progress.effects = NO_EFFECT
+        elif command.has_patches:
+            progress.effects = self._patch(operations, staged)
         else:
             assert kind not in GROUP_KINDS, f"the kind {kind} has a row of OPCODES, but no effect"
             for operation in operations[progress.operations :]:
@@ -250,6 +277,16 @@ class RecordStateMachine:
             start = rows[-1][0] + b"\x00"
         return effects
 
+    def _patch(self, operations: Sequence[Operation], staged: StagedBatch) -> bytes:
+        """Apply operations with patches among them, without a pause. Raises OtherBase, and then stages nothing."""
+        keys = {key: None for kind, key, _ in operations if kind != REFUSE}
+        if any(size > NAMED_BYTES_MAX for size in accumulate(len(self._row(key, staged)) for key in keys)):
+            raise OtherBase  # the leader has seen far smaller records
+        tentative = StagedBatch(staged, WriteBatch())
+        effects = b"".join([self._evaluate(operation, tentative) for operation in operations])
+        staged.changes.update(tentative.changes)
+        return effects
+
     def _transact(self, operations: Sequence[Operation], staged: StagedBatch) -> bytes:
         """Apply one branch of a transaction, or nothing if one of its operations is refused. Returns the effects."""
         (_, _, sizes), *rest = operations
@@ -281,7 +318,7 @@ class RecordStateMachine:
         """Apply an operation of any kind to a record that has not expired. Returns its effect."""
         kind, key, rest = operation
         if kind == REFUSE:
-            return encode_effect(NOT_INDEXABLE, len(rest)) + rest
+            return rest
         row, old_expiry_ms = split_expiry(self._row(key, staged))
         try:
             plain = to_plain_operation(kind, rest, row)

@@ -22,9 +22,11 @@ def resolve_answers_without_logging() -> Iterator[None]:
     """A leader resolves a request from its applied state only, although the request may already be in the log."""
 
     def make(original: Any) -> Any:
-        def append(proposals: Proposals, group: int, command: Command, encoded: bytes) -> "asyncio.Future[Applied]":
+        def append(
+            proposals: Proposals, group: int, command: Command, encoded: bytes, after: Command | None = None
+        ) -> "asyncio.Future[Applied]":
             if not command.is_resolve:
-                future: asyncio.Future[Applied] = original(proposals, group, command, encoded)
+                future: asyncio.Future[Applied] = original(proposals, group, command, encoded, after)
                 return future
             return answer_from_dedupe_table(proposals, group, command)
 

@@ -14,12 +14,12 @@ from .._core.declared_indexes import (
     declared_index_of,
     not_built,
 )
-from .base_client import AsyncBaseClient
+from .patches import AsyncPatchMethods
 
 PAUSE_S = 0.1
 
 
-class AsyncIndexMethods(AsyncBaseClient):
+class AsyncIndexMethods(AsyncPatchMethods):
     """A part of `AsyncClient`. `timeout` is that of each call to the cluster; waiting for a build has no limit."""
 
     async def create_index(

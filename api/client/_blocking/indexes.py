@@ -15,12 +15,12 @@ from .._core.declared_indexes import (
     declared_index_of,
     not_built,
 )
-from .base_client import BaseClient
+from .patches import PatchMethods
 
 PAUSE_S = 0.1
 
 
-class IndexMethods(BaseClient):
+class IndexMethods(PatchMethods):
     """A part of `Client`. `timeout` is that of each call to the cluster; waiting for a build has no limit."""
 
     def create_index(

@@ -4,9 +4,9 @@
 from collections.abc import Callable, Iterable
 from copy import deepcopy
 from dataclasses import replace
-from typing import Any, Generic, Self, TypeVar, Unpack, cast, overload
+from typing import Any, Generic, Literal, Self, TypeVar, Unpack, cast, overload
 
-from ...arguments import Duration, NoDefault, Text, check_keys, check_updated, selector, to_bytes
+from ...arguments import Duration, NoDefault, Text, check_bool, check_keys, check_updated, selector, to_bytes
 from ...errors import InvalidRequest, Reason, RingholdError, format_key
 from ...index_values import encode_index_value
 from ...keys import prefix_end
@@ -20,6 +20,7 @@ from ..operations import (
     Compare,
     Delete,
     DeleteOptions,
+    Fields,
     FindOptions,
     Get,
     Increment,
@@ -28,6 +29,8 @@ from ..operations import (
     IndexSelection,
     MatchOptions,
     MutationOptions,
+    Patch,
+    PatchOptions,
     RangeOptions,
     ReadOptions,
     ScanOptions,
@@ -137,6 +140,34 @@ class View(Generic[Decoded]):
         """Adds `by` to the number under `key`, and returns the new number. The codec is not used."""
         return self.client.increment(self.key(key), by, **options)
 
+    @overload
+    def patch(
+        self,
+        key: Text,
+        merge: Fields | None = None,
+        *,
+        return_record: Literal[False] = False,
+        **options: Unpack[PatchOptions],
+    ) -> int: ...
+
+    @overload
+    def patch(
+        self, key: Text, merge: Fields | None = None, *, return_record: Literal[True], **options: Unpack[PatchOptions]
+    ) -> Record[Decoded]: ...
+
+    def patch(
+        self, key: Text, merge: Fields | None = None, *, return_record: bool = False, **options: Unpack[PatchOptions]
+    ) -> int | Record[Decoded]:
+        """Changes some fields of the JSON object under `key`. The codec only decodes the record that is returned."""
+        if not check_bool("return_record", return_record):
+            return self.client.patch(self.key(key), merge, **options)
+        record = self.client.patch(self.key(key), merge, return_record=True, **options)
+        try:
+            return self._record(record)
+        except ValueError as error:
+            error.add_note(f"the patch has been applied, with version {record.version}")
+            raise
+
     def touch(self, key: Text, ttl: Duration | None, **options: Unpack[MutationOptions]) -> int:
         """Lets the record of `key` expire after `ttl` from now, or never if it is None. Returns its version."""
         return self.client.touch(self.key(key), ttl, **options)
@@ -190,7 +221,7 @@ class View(Generic[Decoded]):
 
     def batch(
         self,
-        operations: Iterable[Get | Set[Decoded] | Delete | Increment | Touch],
+        operations: Iterable[Get | Set[Decoded] | Delete | Increment | Touch | Patch],
         *,
         request_id: bytes | None = None,
         timeout: Duration | None = None,
@@ -360,12 +391,12 @@ class ViewTransaction(Generic[Decoded]):
         self._whole.when(*[whole_operation(self._view, each) for each in comparisons])
         return self
 
-    def then(self, *operations: Get | Set[Decoded] | Delete | Increment | Touch) -> Self:
+    def then(self, *operations: Get | Set[Decoded] | Delete | Increment | Touch | Patch) -> Self:
         """Adds operations for the case that all comparisons hold."""
         self._whole.then(*[whole_operation(self._view, each) for each in operations])
         return self
 
-    def otherwise(self, *operations: Get | Set[Decoded] | Delete | Increment | Touch) -> Self:
+    def otherwise(self, *operations: Get | Set[Decoded] | Delete | Increment | Touch | Patch) -> Self:
         """Adds operations for the case that a comparison does not hold."""
         self._whole.otherwise(*[whole_operation(self._view, each) for each in operations])
         return self
@@ -385,6 +416,6 @@ def whole_operation(view: View[Any], operation: Any) -> Any:
     """An operation or a comparison with its whole key and its encoded value. The client refuses any other object."""
     if isinstance(operation, Set) or (isinstance(operation, Compare) and operation.value is not None):
         return replace(operation, key=view.key(operation.key), value=view.codec.encode(operation.value))
-    if isinstance(operation, Get | Delete | Increment | Touch | Compare):
+    if isinstance(operation, Get | Delete | Increment | Touch | Patch | Compare):
         return replace(operation, key=view.key(operation.key))
     return operation

@@ -6,7 +6,7 @@
 import random
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from google.protobuf.message import Message
 
@@ -25,7 +25,7 @@ from ...commands import REQUEST_ID_BYTES
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ...transactions import keys_of_transaction
-from ..operations import Consistency, Mutation, Operation, check_operations, consistency_of, fill_condition
+from ..operations import Consistency, Mutation, Operation, Patch, check_operations, consistency_of, fill_condition
 from ..results import ClusterChange, Record, Resolution, TransactionResult, WithPrevious
 from . import wire
 from .access import AccessChange, check_token, credentials
@@ -85,6 +85,18 @@ class ClientCore:
         mutation.fill(request)
         fill_condition(request, mutation.if_absent, mutation.if_present, mutation.if_version)
         return self.mutation_call(request, mutation.request_id, mutation.anchor, timeout, return_previous)
+
+    def patch(self, patch: Patch, timeout: Duration | None, return_record: bool) -> Call[int | Record]:
+        """Its result is a version, or the new `Record`."""
+        if not check_bool("return_record", return_record):
+            return cast("Call[int | Record]", self.mutate(patch, timeout))
+        request = kv_pb2.PatchRequest(return_record=True)
+        patch.fill(request)
+        fill_condition(request, patch.if_absent, patch.if_present, patch.if_version)
+        timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(patch.request_id)
+        return PreviousRecordCall(
+            self._context, request.key, timeout_s, request, wire.patched_record, request_id, check_anchor(patch.anchor)
+        )
 
     def mutation_call(
         self, request: Any, request_id: bytes | None, anchor: int | None, timeout: Duration | None, with_previous: bool

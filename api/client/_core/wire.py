@@ -78,12 +78,28 @@ def transaction_result_of(request: kv_pb2.TransactRequest, answer: kv_pb2.Transa
 
 
 def explained(error: RingholdError, request: OperationRequest | kv_pb2.TransactRequest) -> RingholdError:
-    """Names the cause if a node of an earlier release has refused `Condition.wrapped`. Returns other errors."""
-    if error.reason != Reason.CONDITION_INVALID or not has_wrapped_condition(request):
+    """Names the cause if a node of an earlier release has refused `Condition.wrapped` or a patch. Returns others."""
+    if error.reason == Reason.CONDITION_INVALID and has_wrapped_condition(request):
+        needing = "keep_ttl, update and the ttl of an increment need"
+    elif is_unknown_patch(error, request):
+        needing = "a patch needs"
+    else:
         return error
-    message = "keep_ttl, update and the ttl of an increment need feature level 2, and this node runs an earlier release"
+    message = f"{needing} feature level 2, and this node runs an earlier release"
     advice = "upgrade all nodes, then run `ringhold cluster upgrade`"
     return error_for(Reason.FEATURE_NOT_ENABLED, f"{message}: {advice}", {"needed_level": "2", "feature_level": "1"})
+
+
+def is_unknown_patch(error: RingholdError, request: OperationRequest | kv_pb2.TransactRequest) -> bool:
+    """An earlier release lacks the method, and takes a patch among other operations for an empty one."""
+    if isinstance(request, kv_pb2.TransactRequest):
+        # It has no reason of its own, but the message of a release does not change.
+        is_empty = (
+            error.reason == Reason.TRANSACTION_INVALID and "operation of the transaction is empty" in error.message
+        )
+        return is_empty and any(each.HasField("patch") for each in (*request.then, *request.otherwise))
+    is_unknown = error.reason in (Reason.UNIMPLEMENTED, Reason.BATCH_OPERATION_EMPTY)
+    return is_unknown and isinstance(request, kv_pb2.PatchRequest)
 
 
 def has_wrapped_condition(request: OperationRequest | kv_pb2.TransactRequest) -> bool:
@@ -101,6 +117,10 @@ def version_or_number(response: Any) -> int:
 
 def with_previous(response: kv_pb2.SetResponse | kv_pb2.DeleteResponse | kv_pb2.IncrementResponse) -> WithPrevious:
     return WithPrevious(version_or_number(response), optional_record(response.previous))
+
+
+def patched_record(response: kv_pb2.PatchResponse) -> Record:
+    return found_record(response.record, False, 0)
 
 
 def resolve_request(

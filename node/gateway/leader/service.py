@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Coroutine, Sequence
 from typing import Any
 
+from ....api.commands import MUTATIONS_PER_COMMAND_MAX
 from ....api.errors import RingholdError
 from ....api.index_definitions import FIELDS_MAX, PATH_BYTES_MAX
 from ....api.limits import MIB, Limits
@@ -23,7 +24,16 @@ from ...replication.proposals import Proposals
 from ...statemachine.assumed_indexes import CatalogDiffers
 from ...statemachine.contract import UnknownCommand
 from ...statemachine.encoding import NO_INDEXES, decode_indexes, value_of
-from ...statemachine.operations import LEADER_KINDS, SET, ParsedCommand, parse_command, record_content
+from ...statemachine.operations import (
+    LEADER_KINDS,
+    PATCH_KINDS,
+    SET,
+    ParsedCommand,
+    parse_command,
+    record_content,
+    split_operation,
+)
+from ...statemachine.patches import check_requested
 from ...statemachine.projection import PATHS_MAX
 from ...statemachine.queries import FILTERS_MAX, RANGES_MAX, QuerySpec
 from ...storage.keyspace import Bounds
@@ -78,13 +88,16 @@ class LeaderService:
         if len(groups) != len(commands):
             raise RingholdError("UNKNOWN_REQUEST", "each command needs a group")
         pending: list[asyncio.Future[Applied]] = []
+        after: ParsedCommand | None = None
         for group, encoded in zip(groups, commands, strict=True):
             if request.in_order and pending and pending[-1].done():
                 outcome = pending[-1]  # it was rejected, and no later command may overtake it
             else:
                 try:
                     command = parse_proposed(group, encoded, self._limits)
-                    outcome = self._proposals.propose_request(group, command, encoded)
+                    outcome = self._proposals.propose_request(group, command, encoded, after)
+                    if request.in_order and (command.has_patches or after is not None):
+                        after = command
                 except NOT_APPENDED as error:  # the other commands of the request don't depend on this one
                     outcome = loop.create_future()
                     outcome.set_exception(error)
@@ -211,6 +224,8 @@ def parse_proposed(group: int, encoded: bytes, limits: Limits) -> ParsedCommand:
         raise RingholdError("UNKNOWN_REQUEST", f"this node can't run the command: {error}") from error
     if not command.anchor_ms:
         raise RingholdError("UNKNOWN_REQUEST", "this node can't run a command without an anchor")
+    if command.has_patches and command.operation_count > MUTATIONS_PER_COMMAND_MAX + 1:  # with a TRANSACT
+        raise RingholdError("UNKNOWN_REQUEST", "the command has too many operations")
     for kind, key, operand in command.operations:
         limits.check_key(key)
         content = operand if kind == SET else record_content(kind, operand)
@@ -218,4 +233,6 @@ def parse_proposed(group: int, encoded: bytes, limits: Limits) -> ParsedCommand:
             limits.check_value(value_of(content))
             if not content.startswith(NO_INDEXES):
                 limits.check_indexes(decode_indexes(content))
+        elif kind in PATCH_KINDS:
+            check_requested(split_operation(kind, operand)[2], limits)
     return command

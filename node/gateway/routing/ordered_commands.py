@@ -6,6 +6,8 @@ remove entries from the end of the log. So a command is in the log only if all c
 
 Without an outcome for a command, all further ones wait until its retries have ended. A retry can't change the order:
 commands that an earlier attempt has appended are applied where they are first in the log.
+
+A command with patches may be in the log and still get no outcome. So each command after one names its predecessor.
 """
 
 import asyncio
@@ -24,6 +26,8 @@ from .router import Router, applied_in
 
 ORDERED_COMMANDS_MAX = MUTATIONS_PER_COMMAND_MAX
 """Commands in one request. If each has one mutation, they fill one log entry."""
+
+REPEATED_VERDICTS = (Verdict.EXPIRED, Verdict.OTHER_CATALOG, Verdict.OTHER_BASE)
 
 Outcome: TypeAlias = Applied | BaseException
 """What an attempt of a command returned or raised."""
@@ -46,7 +50,7 @@ async def run_in_order(
                 command.anchor_ms = command.anchor_ms or previous.log_time_ms
             attempted = await attempt_in_order(router, group, some, router.retry_policy.timeout_s(deadline))
             for outcome in attempted:
-                if not isinstance(outcome, Applied) or outcome.outcome[0] in (Verdict.EXPIRED, Verdict.OTHER_CATALOG):
+                if not isinstance(outcome, Applied) or outcome.outcome[0] in REPEATED_VERDICTS:
                     break  # the router retries it, and decides what an expiry means
                 outcomes.append(outcome)
             if not all(isinstance(outcome, NOT_APPENDED) for outcome in attempted[len(outcomes) - start :]):
@@ -85,9 +89,11 @@ async def attempt_in_order(router: Router, group: int, commands: Sequence[Comman
         return [outcome_in(reply, position, group) for position in range(len(commands))]
     pending: list[asyncio.Future[Applied]] = []
     rejected: list[Outcome] = []
+    after: Command | None = None
     for command in commands:
         try:
-            pending.append(router.proposals.propose_request(group, command, command.encode()))
+            pending.append(router.proposals.propose_request(group, command, command.encode(), after))
+            after = command if command.has_patches or after is not None else None
         except NOT_APPENDED as error:  # no later command may overtake it
             rejected = [error] * (len(commands) - len(pending))
             break

@@ -18,7 +18,15 @@ from ....api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, RelayReques
 from ...peers.exchange import Exchange, RequestLost, RequestNotSent
 from ...replication.groups import Groups
 from ...replication.liveness import Liveness
-from ...replication.pending import AnchorOutOfRange, Applied, DiskFullForNow, LeadershipLost, NotLeader, ReadAnswer
+from ...replication.pending import (
+    AnchorOutOfRange,
+    Applied,
+    DiskFullForNow,
+    LeadershipLost,
+    Mispredicted,
+    NotLeader,
+    ReadAnswer,
+)
 from ...replication.proposals import Proposals
 from ...runtime.clock import Clock
 from ...statemachine.dedupe import DEDUPE_WINDOW_MS
@@ -287,7 +295,7 @@ class Router:
                         raise attempts.anchor_error(failure) from failure
                     proposal.command.anchor_ms = log_time_ms
                 case RingholdError() if not (
-                    isinstance(failure, Unavailable | DiskFullForNow) or attempts.is_outcome_unknown
+                    isinstance(failure, Unavailable | DiskFullForNow | Mispredicted) or attempts.is_outcome_unknown
                 ):
                     raise failure  # the next attempt would be rejected too, and no earlier one was applied
                 case _:  # a retry may succeed, or provide the outcome of an earlier attempt

@@ -15,6 +15,7 @@ from ringhold.node.statemachine.operations import (
     encode_operation,
     is_valid_operation,
 )
+from ringhold.node.statemachine.patches import encode_requested
 from ringhold.ring.topology import FEATURE_LEVEL
 
 OPERANDS = {
@@ -23,6 +24,7 @@ OPERANDS = {
     Operand.NUMBER: (1000).to_bytes(8, "big"),
     Operand.BRANCHES: bytes(4),
     Operand.BYTES: b"z",
+    Operand.PATCH: encode_requested(b'{"a":1}', {}, upsert=False),
 }
 UNUSED_KIND = CONDITIONAL - 2
 
@@ -40,7 +42,7 @@ def test_the_kinds_keep_their_numbers() -> None:
     """Logs store them. A kind without a row is not valid, and a row needs no level that this release lacks."""
     stored = (
         "SET DELETE INCREMENT SET_WITH_TTL TOUCH CHECK CHECK_VALUE READ TRANSACT DELETE_RANGE KEEP_HISTORY "
-        "SET_KEEPING_TTL INCREMENT_WITH_TTL KEEP_ELASTIC_HISTORY DELETE_MATCHING"
+        "SET_KEEPING_TTL INCREMENT_WITH_TTL KEEP_ELASTIC_HISTORY DELETE_MATCHING PATCH"
     )
     assert [getattr(operations, name) for name in stored.split()] == list(OPCODES) == list(range(1, len(OPCODES) + 1))
     valid = {kind for kind in range(CONDITIONAL) for size in range(17) if is_valid_operation(kind, bytes(size))}
@@ -54,6 +56,8 @@ def test_an_operation_does_what_its_row_says(kind: int) -> None:
     opcode, group = OPCODES[kind], Group()
     assert is_valid_operation(kind, rest_of(opcode))
     assert not opcode.has_ttl or not is_valid_operation(kind, rest_of(opcode)[:7])
+    if kind == operations.PATCH:
+        return  # only with the result of a leader, as in test_patches.py
     group.run(set_of(b"k", b"1"))
     before, size = contents(group), group.state_machine.state.bytes
     # Without conditions, every record matches.

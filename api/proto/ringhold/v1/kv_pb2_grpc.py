@@ -70,6 +70,11 @@ class KVStub(object):
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TouchRequest.SerializeToString,
                 response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TouchResponse.FromString,
                 _registered_method=True)
+        self.Patch = channel.unary_unary(
+                '/ringhold.v1.KV/Patch',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.PatchRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.PatchResponse.FromString,
+                _registered_method=True)
         self.Transact = channel.unary_unary(
                 '/ringhold.v1.KV/Transact',
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TransactRequest.SerializeToString,
@@ -157,6 +162,14 @@ class KVServicer(object):
 
     def Touch(self, request, context):
         """Touch replaces or removes the TTL of a record, which keeps its version. It fails with KEY_NOT_FOUND if there is none.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Patch(self, request, context):
+        """Patch changes some fields of a record whose value is a JSON object. The record keeps its TTL and its explicit index
+        entries. It needs feature level 2.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -255,6 +268,11 @@ def add_KVServicer_to_server(servicer, server):
                     servicer.Touch,
                     request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TouchRequest.FromString,
                     response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TouchResponse.SerializeToString,
+            ),
+            'Patch': grpc.unary_unary_rpc_method_handler(
+                    servicer.Patch,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.PatchRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.PatchResponse.SerializeToString,
             ),
             'Transact': grpc.unary_unary_rpc_method_handler(
                     servicer.Transact,
@@ -482,6 +500,33 @@ class KV(object):
             '/ringhold.v1.KV/Touch',
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TouchRequest.SerializeToString,
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.TouchResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Patch(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ringhold.v1.KV/Patch',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.PatchRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2.PatchResponse.FromString,
             options,
             channel_credentials,
             insecure,

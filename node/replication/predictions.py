@@ -1,0 +1,126 @@
+"""The rows that a leader expects after its pending commands, so that many patches of a record share a write cycle.
+
+Only commands that name a recently patched key are followed. See docs/internals/patches.md.
+"""
+
+from collections import OrderedDict
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+
+from xxhash import xxh3_64_intdigest
+
+from ..runtime.clock import Clock
+from ..statemachine.encoding import Verdict, split_expiry
+from ..statemachine.operations import PATCH_KINDS, TRANSACT, Operation
+from ..statemachine.rehearsal import Rehearsal
+from ..storage.checksums import verify_checksum
+from ..storage.engine import Reader
+from ..storage.keyspace import row_key
+from .pending import Applied, CommandId
+
+FOLLOWED_S = 2.0
+"""How long a key is followed after a patch was proposed or has failed. It exceeds the pause of a gateway's retry."""
+
+FOLLOWED_KEYS_MAX = 16_384
+
+PENDING_OPERATIONS_MAX = 2_048
+"""A group with so many followed operations takes no patches. After a failure all are rehearsed in one callback (P8)."""
+
+
+@dataclass(slots=True)
+class GroupPrediction:
+    """`commands` are the followed operations of pending commands, in the order of the log.
+
+    `rows` has each row that they change, with the last command that does. `is_outdated`: a command has failed,
+    so `rows` must be computed again.
+    """
+
+    commands: dict[CommandId, Sequence[Operation]] = field(default_factory=dict)
+    operation_count: int = 0
+    rows: dict[bytes, tuple[bytes, CommandId]] = field(default_factory=dict)
+    is_outdated: bool = False
+
+
+class Predictions:
+    """The predictions for all groups of a node. They hold rows only for pending commands, which admission limits."""
+
+    def __init__(self, *, engine: Reader, clock: Clock) -> None:
+        self._engine = engine
+        self._clock = clock
+        self.followed: OrderedDict[int, float] = OrderedDict()
+        """The hash of each followed key, and until when. While it is empty, only patches need this class."""
+        self._groups: dict[int, GroupPrediction] = {}
+
+    def is_full(self, group: int) -> bool:
+        return group in self._groups and self._groups[group].operation_count >= PENDING_OPERATIONS_MAX
+
+    def follow(self, group: int, operations: Sequence[Operation]) -> None:
+        """Follow the keys on which the patches among the operations depend."""
+        until, is_transaction = self._clock.now() + FOLLOWED_S, is_transacting(operations)
+        for kind, key, _ in operations:
+            if is_transaction or kind in PATCH_KINDS:
+                self.followed[hashed := xxh3_64_intdigest(key, group)] = until
+                self.followed.move_to_end(hashed)
+        self._forget_old_keys()
+
+    def followed_among(self, group: int, operations: Sequence[Operation]) -> Sequence[Operation]:
+        """The operations that name a followed key. Of a transaction, all or none."""
+        self._forget_old_keys()
+        found = [each for each in operations if xxh3_64_intdigest(each[1], group) in self.followed]
+        return operations if found and is_transacting(operations) else found
+
+    def _forget_old_keys(self) -> None:
+        followed, now = self.followed, self._clock.now()
+        while followed and (len(followed) > FOLLOWED_KEYS_MAX or next(iter(followed.values())) < now):
+            followed.popitem(last=False)
+
+    def row(self, group: int, log_time_ms: int, key: bytes) -> bytes:
+        """The expected row without its expiry; no bytes if there is none. Raises Damaged."""
+        if group in self._groups and (predicted := self._groups[group].rows.get(key)) is not None:
+            return predicted[0]
+        stored = self._engine.get(row_key(group, key))
+        row, expiry_ms = split_expiry(b"" if stored is None else verify_checksum(stored))
+        return b"" if 0 < expiry_ms <= log_time_ms else row
+
+    def renew(self, group: int, log_time_ms: int, revision: int) -> None:
+        """Rehearse the pending commands again if one has failed, and with it those that built on it. Raises Damaged.
+
+        Otherwise their retries would build on them, too, and fail forever.
+        """
+        prediction = self._groups.get(group)
+        if prediction is None or not prediction.is_outdated:
+            return
+        prediction.rows.clear()
+        for command_id, operations in prediction.commands.items():
+            rehearsal = Rehearsal(lambda key: self.row(group, log_time_ms, key), revision)
+            rehearsal.run(operations)
+            prediction.rows.update((key, (row, command_id)) for key, row in rehearsal.changes.items())
+        prediction.is_outdated = False
+
+    def add(
+        self, command_id: CommandId, operations: Sequence[Operation], changes: Iterable[tuple[bytes, bytes]]
+    ) -> None:
+        """Count a command that was just proposed, with the rows that it is expected to leave."""
+        prediction = self._groups.setdefault(command_id[0], GroupPrediction())
+        prediction.commands[command_id] = operations
+        prediction.operation_count += len(operations)
+        prediction.rows.update((key, (row, command_id)) for key, row in changes)
+
+    def complete(self, command_id: CommandId, outcome: Applied | Exception) -> None:
+        """The command is no longer pending. The engine has what it has changed."""
+        group = command_id[0]
+        prediction = self._groups[group]
+        operations = prediction.commands.pop(command_id)
+        prediction.operation_count -= len(operations)
+        for _, key, _ in operations:
+            if key in prediction.rows and prediction.rows[key][1] == command_id:
+                del prediction.rows[key]
+        if isinstance(outcome, Exception) or outcome.outcome[0] != Verdict.APPLIED:
+            prediction.is_outdated = True
+            self.follow(group, operations)
+        if not prediction.commands:
+            del self._groups[group]
+
+
+def is_transacting(operations: Sequence[Operation]) -> bool:
+    return bool(operations) and operations[0][0] == TRANSACT

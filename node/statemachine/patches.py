@@ -1,0 +1,124 @@
+"""The operand of a PATCH, as the client has sent it and as the leader has computed it. See docs/internals/patches.md.
+
+    requested   flags (1) | size of the merge patch (4) | merge patch | the numbers to add, a JSON object of texts
+    computed    flags with COMPUTED (1) | result
+    result      guard (16) | VALUE and a content with only derived entries, or the effect of a refusal and its message
+
+No command contains the computed form: it takes the place of the other when a wrapped command is parsed.
+"""
+
+from collections.abc import Mapping
+from struct import Struct
+
+import msgspec
+from xxhash import xxh3_128_digest
+
+from ...api.errors import InvalidRequest, Reason
+from ...api.limits import KIB, Limits
+from ...api.merge_patch import check_patch
+from ..storage.checksums import Damaged
+from .encoding import (
+    NO_INDEXES,
+    REFUSED_WITH_MESSAGE,
+    ROW_HEAD_BYTES,
+    SIZE_BYTES,
+    is_valid_derived,
+    split_indexes,
+    value_of,
+)
+
+UPSERT = 0x01
+COMPUTED = 0x80
+
+VALUE = 0
+GUARD_BYTES = 16
+NO_RECORD = bytes(GUARD_BYTES)
+
+SUMS_BYTES_MAX = 128 * KIB
+"""More than the most paths and numbers need, with every character escaped."""
+
+_HEAD = Struct(">BI")
+_decode_sums = msgspec.json.Decoder(dict[str, str]).decode
+
+
+class OtherBase(Exception):
+    """The leader has not computed a patch from the value that the record has now."""
+
+
+def encode_requested(merge: bytes, add: Mapping[str, str], *, upsert: bool) -> bytes:
+    """The paths are sorted, because all attempts must have the same fingerprint (P3)."""
+    return _HEAD.pack(UPSERT if upsert else 0, len(merge)) + merge + msgspec.json.encode(dict(sorted(add.items())))
+
+
+def is_valid_requested(operand: bytes) -> bool:
+    """Checks what replicas read of it."""
+    return len(operand) >= _HEAD.size and operand[0] in (0, UPSERT)
+
+
+def decode_requested(operand: bytes) -> tuple[bytes, dict[str, str]]:
+    """The merge patch and the numbers to add, which nothing has checked yet. Raises InvalidRequest."""
+    end = _HEAD.size + _HEAD.unpack_from(operand)[1]
+    if len(operand) - end > SUMS_BYTES_MAX:
+        raise InvalidRequest(Reason.PATCH_INVALID, "the numbers to add are too large")
+    try:
+        return operand[_HEAD.size : end], _decode_sums(operand[end:])
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise InvalidRequest(Reason.PATCH_INVALID, "the numbers to add can't be read") from error
+
+
+def check_requested(operand: bytes, limits: Limits) -> None:
+    """Raises InvalidRequest unless a gateway can have encoded the operand."""
+    merge, add = decode_requested(operand)
+    limits.check_value(merge)
+    check_patch(merge, add)
+
+
+def guard_of(row: bytes) -> bytes:
+    """Stands for the value in a row without an expiry. A patch depends on nothing else of it."""
+    return xxh3_128_digest(value_of(row[ROW_HEAD_BYTES:])) if row else NO_RECORD
+
+
+def encode_result(row: bytes, kind: int, content: bytes) -> bytes:
+    """The result of a patch of `row`: VALUE and a content, or a refusal and its message."""
+    return guard_of(row) + bytes([kind]) + content
+
+
+def is_valid_result(result: bytes) -> bool:
+    if len(result) <= GUARD_BYTES:
+        return False
+    if result[GUARD_BYTES] != VALUE:
+        return result[GUARD_BYTES] in REFUSED_WITH_MESSAGE
+    start = GUARD_BYTES + 1 + SIZE_BYTES
+    end = start + int.from_bytes(result[start - SIZE_BYTES : start], "big")
+    return end <= len(result) and is_valid_derived(result[start:end])
+
+
+def with_result(requested: bytes, result: bytes) -> bytes:
+    """The computed form of an operand."""
+    return bytes([requested[0] | COMPUTED]) + result
+
+
+def result_for(operand: bytes, row: bytes) -> tuple[int, bytes]:
+    """VALUE and the new content with the explicit entries of `row`, or a refusal and its message. Raises OtherBase."""
+    if not operand[0] & COMPUTED or operand[1 : 1 + GUARD_BYTES] != guard_of(row):
+        raise OtherBase
+    kind, content = operand[1 + GUARD_BYTES], operand[2 + GUARD_BYTES :]
+    if kind != VALUE or not row or row.startswith(NO_INDEXES, ROW_HEAD_BYTES):
+        return kind, content
+    explicit = explicit_entries(row[ROW_HEAD_BYTES:])
+    size = len(explicit) + int.from_bytes(content[:SIZE_BYTES], "big")
+    return kind, size.to_bytes(SIZE_BYTES, "big") + explicit + content[SIZE_BYTES:]
+
+
+def explicit_entries(content: bytes) -> bytes:
+    """The explicit entries of a stored content, each after its size. Raises Damaged."""
+    try:
+        entries = split_indexes(content)
+    except ValueError as error:
+        raise Damaged(f"the index entries of a row can't be read: {error}") from error
+    end = SIZE_BYTES
+    for entry in entries:
+        if content[end] & 0x80:
+            break  # the derived ones follow
+        end += SIZE_BYTES + len(entry)
+    return content[SIZE_BYTES:end]

@@ -1,0 +1,171 @@
+"""Runs a command on the rows that a leader expects, to compute its patches. See docs/internals/patches.md.
+
+Nothing here decides an outcome. If a rehearsal differs from what the replicas do, a guard fails.
+"""
+
+from collections.abc import Callable, Sequence
+
+from ...api.index_derivation import Deriver, NotIndexable
+from ...api.limits import MIB
+from ...api.merge_patch import WORK_BYTES_MAX, NotPatchable, Patcher, TooMuchWork
+from .encoding import (
+    NO_INDEXES,
+    NOT_INDEXABLE,
+    NOT_PATCHABLE,
+    ROW,
+    ROW_HEAD_BYTES,
+    encode_derived,
+    value_of,
+    with_derived,
+)
+from .evaluation import Refused, to_plain_operation
+from .operations import (
+    BRANCH_SIZES,
+    DELETE,
+    PATCH_KINDS,
+    PATCH_RESULT,
+    REFUSE,
+    SET,
+    TOO_MUCH,
+    TRANSACT,
+    Addition,
+    Operation,
+    split_operation,
+    with_addition,
+)
+from .patches import VALUE, OtherBase, decode_requested, encode_result
+
+READ_BYTES_MAX = 8 * MIB
+"""The rows of one command, each as often as it is named. It must stay below `NAMED_BYTES_MAX` of the replicas."""
+
+LOGGED_BYTES_MAX = 3 * MIB
+"""A command with the results of its patches, so that it fits into a frame like the largest batch."""
+
+TOO_MUCH_MESSAGE = b"the patches of one request in one partition are too much work together: patch fewer at a time"
+
+
+class ReadTooMuch(Exception):
+    """The command names more than READ_BYTES_MAX."""
+
+
+class Rehearsal:
+    """One run of one command. `read` returns the expected row of a key without its expiry, or no bytes.
+
+    `changes` has the rows afterwards. Their versions follow `revision`, which is right if no other command is pending.
+    """
+
+    def __init__(self, read: Callable[[bytes], bytes], revision: int) -> None:
+        self.changes: dict[bytes, bytes] = {}
+        self._read = read
+        self._revision = revision
+        self._bytes_read = 0
+
+    def run(self, operations: Sequence[Operation]) -> None:
+        """Run operations that have their additions. Raises Damaged."""
+        try:
+            self._run(operations)
+        except (OtherBase, ReadTooMuch):
+            self.changes.clear()
+
+    def _run(self, operations: Sequence[Operation]) -> None:
+        if not operations or operations[0][0] != TRANSACT:
+            for position, operation in enumerate(operations):
+                self._step(position, operation)
+            return
+        compared, then = BRANCH_SIZES.unpack(operations[0][2])
+        steps = list(enumerate(operations))[1:]
+        succeeded = all(self._step(*each) for each in steps[:compared])
+        branch = steps[compared : compared + then] if succeeded else steps[compared + then :]
+        if not all(self._step(*each) for each in branch):
+            self.changes.clear()
+
+    def _step(self, _position: int, operation: Operation) -> bool:
+        """Returns False if the operation is refused."""
+        return operation[0] != REFUSE and self._change(operation, self._row(operation[1]))
+
+    def _row(self, key: bytes) -> bytes:
+        row = self.changes[key] if key in self.changes else self._read(key)
+        self._bytes_read += len(row)
+        if self._bytes_read > READ_BYTES_MAX:
+            raise ReadTooMuch
+        return row
+
+    def _change(self, operation: Operation, row: bytes) -> bool:
+        kind, key, rest = operation
+        try:
+            plain = to_plain_operation(kind, rest, row)
+        except Refused:
+            return False
+        if plain is not None and (plain.kind == SET or (plain.kind == DELETE and row)):
+            self._revision += 1
+            # No operation depends on the create version.
+            self.changes[key] = (
+                ROW + self._revision.to_bytes(8, "big") * 2 + plain.content if plain.kind == SET else b""
+            )
+        return True
+
+
+class PatchingRehearsal(Rehearsal):
+    """Also computes each patch that it reaches. `logged_bytes` is the size of the command without their results."""
+
+    def __init__(
+        self,
+        *,
+        read: Callable[[bytes], bytes],
+        revision: int,
+        deriver: Deriver | None,
+        value_bytes_max: int,
+        logged_bytes: int,
+    ) -> None:
+        super().__init__(read, revision)
+        self._deriver = deriver
+        self._value_bytes_max = value_bytes_max
+        self._room = max(LOGGED_BYTES_MAX, 3 * value_bytes_max) - logged_bytes
+        self._patcher = Patcher(max(WORK_BYTES_MAX, 8 * value_bytes_max))
+        self._additions: list[Addition] = []
+
+    def compute(self, operations: Sequence[Operation]) -> list[Addition]:
+        """The additions to the patches, which must be valid. Raises Damaged."""
+        try:
+            self._run(operations)
+        except ReadTooMuch:
+            patches = [position for position, (kind, _, _) in enumerate(operations) if kind in PATCH_KINDS]
+            self.changes.clear()
+            return [(position, TOO_MUCH, TOO_MUCH_MESSAGE) for position in patches]
+        return self._additions
+
+    def _step(self, position: int, operation: Operation) -> bool:
+        if operation[0] not in PATCH_KINDS:
+            return super()._step(position, operation)
+        if self._room >= 0:
+            row = self._row(operation[1])
+            try:
+                return self._change(operation, row)  # its condition, or the lack of a record, may refuse it
+            except OtherBase:
+                result = self._result(operation, row)
+            if result is not None:
+                self._additions.append((position, PATCH_RESULT, result))
+                return self._change(with_addition(operation, PATCH_RESULT, result), row)
+        self._additions.append((position, TOO_MUCH, TOO_MUCH_MESSAGE))
+        return False
+
+    def _result(self, operation: Operation, row: bytes) -> bytes | None:
+        """None if it is beyond the limits of the command, as all further ones are then."""
+        kind, key, rest = operation
+        merge, add = decode_requested(split_operation(kind, rest)[2])
+        try:
+            value = self._patcher.patched(value_of(row[ROW_HEAD_BYTES:]) if row else b"{}", merge, add)
+            if len(value) > self._value_bytes_max:
+                limit = self._value_bytes_max
+                raise NotPatchable(f"the new value has {len(value)} bytes, at most {limit} are allowed")
+            entries = self._deriver.entries(key, value) if self._deriver else ()
+            result = encode_result(row, VALUE, with_derived(NO_INDEXES, encode_derived(entries)) + value)
+        except NotPatchable as error:
+            result = encode_result(row, NOT_PATCHABLE, str(error).encode())
+        except NotIndexable as error:
+            result = encode_result(row, NOT_INDEXABLE, str(error).encode())
+        except TooMuchWork:
+            self._room = -1
+            return None
+        self._room -= len(result)
+        return result if self._room >= 0 else None
