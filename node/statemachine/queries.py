@@ -9,6 +9,7 @@ from bisect import bisect_right
 from collections import Counter
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import zip_longest
 from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
 
@@ -402,15 +403,21 @@ def _first_pairs(
 def _first_pairs_of_ranges(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes
 ) -> Generator[None, None, tuple[list[GroupPair], int, bytes]]:
-    """`_first_pairs` for one range after the other. They share the limits of the page."""
+    """`_first_pairs` for one range after the other. They share `limit` and `examined_max`."""
     found: list[GroupPair] = []
     examined = 0
-    for part in spec.parts():
+    skips_pairs = spec.where or spec.key_prefixes or spec.hash_tag
+    parts = spec.parts()
+    for part, following in zip_longest(parts, parts[1:]):
         rest = replace(part, limit=max(1, spec.limit - len(found)), examined_max=spec.examined_max - examined)
         some, read, until = yield from _first_pairs(view, groups, rest, times)
         found, examined = found + some, examined + read
         if until or len(found) > spec.limit:
             return found, examined, until
+        if following and read and skips_pairs and examined >= spec.examined_max:
+            # No key is empty, so this pair is between the matches of the two ranges.
+            between = (part if spec.descending else following).bounds.start
+            return found, examined, between if END in between else between + END
         yield
     return found, examined, b""
 

@@ -14,6 +14,7 @@ from support.virtual_time import virtual_time
 from ringhold import AnyOf, Between, InvalidRequest, RingholdError, StartsWith
 from ringhold.api.client._core.wire import options_request, query_request, with_fields
 from ringhold.api.index_values import UntypedText
+from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.routing.failures import to_failure
@@ -77,6 +78,24 @@ async def test_only_records_that_still_match_are_deleted():
         left = await gateway.scan(kv_pb2.ScanRequest(prefix=b"", keys_only=True), cluster.deadline)
         assert count == 299
         assert {each.key for each in left.records} == {b"other", b"k1", *(b"k%d" % n for n in range(300, 310))}
+
+
+@pytest.mark.parametrize("descending", [False, True])
+@virtual_time
+async def test_the_ranges_of_a_query_share_the_limit_of_a_page(descending):
+    """Also if each range alone stays below it. No match is lost or repeated where a page ends."""
+    async with small_cluster(limits=Limits(page_examined_max=5)) as cluster:
+        await cluster.store(*(set_request(f"k{n:02}", "", {"i": n, "j": n % 3}) for n in range(60)))
+        request, found = options_request("i", AnyOf(*range(60)), {"where": {"j": 0}}), []
+        request.descending = descending
+        while True:
+            page = await cluster.nodes["a"].gateway.get_by_index(request, cluster.deadline)
+            assert page.examined <= 5 * len(cluster.nodes)
+            found += [each.key for each in page.matches]
+            request.page_token = page.next_page_token
+            if not request.page_token:
+                break
+        assert found == [b"k%02d" % n for n in range(0, 60, 3)][:: -1 if descending else 1]
 
 
 @pytest.mark.parametrize("wanted", [Between(), Between(""), Between(b""), StartsWith(""), None])
