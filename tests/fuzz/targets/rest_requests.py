@@ -56,6 +56,7 @@ BODIES: Mapping[str, Any] = {
     "Transact": {"when": [{"key": "k", "exists": False}], "then": OPERATIONS[:2], "otherwise": OPERATIONS[3:]},
 }
 FILTERS = [{"index": "i", "from": {"date": "2026-01-31"}, "to": None}, {"index": "i", "prefix": "v"}]
+LEADING = [["v", {"number": "1"}], None]
 
 
 class DiscardingTransport(asyncio.Transport):
@@ -90,6 +91,8 @@ def any_request(choices: Choices) -> bytes:
             headers.append(f"{parameter.name}: {any_text(choices)}")
         elif parameter.name == "where":
             query.append(f"where={quote(Choices(choices.take(8)).json_text(FILTERS)[:4_000])}")
+        elif parameter.name == "leading":
+            query.append(f"leading={quote(Choices(choices.take(8)).json_text(LEADING)[:4_000])}")
         else:
             query.append(f"{parameter.name}={quote(any_text(choices), safe='%', errors='surrogateescape')}")
     body = Choices(choices.take(choices.byte() % 16)).json_text(BODIES[route.rpc]) if route.rpc in BODIES else None

@@ -1,0 +1,125 @@
+"""Selections, chosen fields and deletions by a query, from clients and other nodes, and their page tokens."""
+
+import asyncio
+from contextlib import suppress
+from itertools import chain
+
+import msgspec
+from fuzz.choices import Choices
+from support.client_core import set_request
+from support.small_cluster import SmallCluster, small_cluster
+from support.virtual_time import virtual_time
+
+from ringhold.api import page_token
+from ringhold.api.errors import InvalidRequest, RingholdError
+from ringhold.api.index_definitions import IndexDefinition
+from ringhold.api.index_values import encode_index_value
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest, Request
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.selections import selects_whole_index
+from ringhold.node.gateway.queries.selections import equal_values, selected_ranges
+from ringhold.node.statemachine.encoding import StoredRecord, decode_row
+from ringhold.node.statemachine.projection import chosen_by, project_row
+
+VALUES = (b"", b"v", b"1", b"1\x00", b"-1e999", b"true", b"2026-01-31", b"\xf8", b"\xfb", b"\xff", b"\xfdv\x00")
+TYPED = tuple(map(encode_index_value, (1, 2, True, ("v",), ("v", None, 1))))
+FIELDS = ("a", "b.c", "n:number", "d:date", "t:datetime", "u:uuid")
+PATHS = ("a", "b", "b.c", "b.c.d", "e.f", "", ".")
+DOCUMENT = {"a": 1.5, "b": {"c": {"d": None}, "g": "text"}, "e": [{"f": 1}]}
+KEPT = b"other"
+
+
+def any_value(choices: Choices) -> bytes:
+    return choices.pick((*VALUES, *TYPED)) if choices.byte() % 4 < 3 else choices.octets()
+
+
+def select(choices: Choices, selecting: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter) -> None:
+    selecting.index, selecting.infer_types = choices.pick("ij"), bool(choices.byte() % 2)
+    if choices.byte() % 4 == 3:
+        selecting.equals = any_value(choices)
+        return
+    selecting.select.SetInParent()
+    for _ in range(choices.byte() % 4):
+        field = selecting.select.fields.add()
+        match choices.byte() % 4:
+            case 0 | 1:
+                for _ in range(choices.byte() % 4):
+                    field.any_of.values.add(value=any_value(choices) if choices.byte() % 8 < 7 else None)
+            case 2:
+                field.prefix = any_value(choices)
+            case _:
+                start, end = (any_value(choices) if choices.byte() % 2 else None for _ in range(2))
+                field.range.CopyFrom(kv_pb2.Range(start=start, end=end))
+
+
+def check_selection(choices: Choices) -> None:
+    """Ranges are in order and do not overlap, or a match would be found twice."""
+    query, fields = (
+        kv_pb2.GetByIndexRequest(),
+        dict.fromkeys(choices.pick(FIELDS) for _ in range(choices.byte() % 3 + 1)),
+    )
+    select(choices, query)
+    definition = IndexDefinition.parse("i", b"", list(fields))
+    with suppress(InvalidRequest):
+        edges = list(chain.from_iterable(selected_ranges(query, definition, Limits())))
+        closed = edges if edges[-1:] != [b""] else edges[:-1]
+        assert closed == sorted(closed)
+        if query.HasField("equals"):
+            assert len(equal_values(query, definition, Limits())) == len(edges) // 2
+
+
+def check_projection(choices: Choices) -> None:
+    """Any value becomes a JSON object, which a second cut leaves as it is."""
+    chosen = chosen_by(choices.pick(PATHS) for _ in range(choices.byte() % 4))
+    row = project_row(StoredRecord(choices.json_text(DOCUMENT), 1, 1).encode(), chosen)
+    assert decode_row(row).value.startswith(b"{")
+    assert project_row(row, chosen) == row
+
+
+async def ask_as_client(choices: Choices, cluster: SmallCluster) -> None:
+    gateway, query = cluster.nodes["a"].gateway, choices.message(kv_pb2.GetByIndexRequest)
+    select(choices, query)
+    for _ in range(choices.byte() % 3):
+        select(choices, query.where.add())
+    query.fields.extend(choices.pick(PATHS) for _ in range(choices.byte() % 3))
+    query.hash_tag = choices.pick((query.hash_tag, b"t"))
+    with suppress(RingholdError):
+        if token := (await gateway.get_by_index(query, cluster.deadline)).next_page_token:
+            query.page_token = page_token.encode(choices.octets(), token[1 : page_token.HEADER_BYTES])
+            await gateway.get_by_index(query, cluster.deadline)
+    deletion = kv_pb2.DeleteMatchesRequest(query=query, key_prefix=b"{", whole_index=selects_whole_index(query))
+    with suppress(RingholdError):
+        if token := (await gateway.delete_matches(deletion, cluster.deadline)).next_page_token:
+            keys = [[choices.number(64), choices.pick((b"{t}1", KEPT, b""))] for _ in range(choices.byte() % 3)]
+            position = choices.pick((msgspec.msgpack.encode([choices.octets(), keys, choices.octets()]), b"\x93"))
+            forged = page_token.encode(position, token[1 : page_token.HEADER_BYTES])
+            deletion.page_token = choices.pick((token, forged))
+            await gateway.delete_matches(deletion, cluster.deadline)
+
+
+async def ask_as_node(choices: Choices, cluster: SmallCluster) -> None:
+    query = QueryRequest(groups=cluster.nodes["a"].groups.led_groups, index="i", limit=3, bytes_max=999)
+    query.MergeFrom(choices.message(QueryRequest))
+    for ranges in (query.ranges, query.where):
+        for _ in range(choices.byte() % 3):
+            ranges.add(start=any_value(choices), end=any_value(choices), alternatives=[b"j"] * (choices.byte() % 3))
+    query.fields.extend(choices.pick(PATHS) for _ in range(choices.byte() % 3))
+    answer = asyncio.get_running_loop().create_future()
+    cluster.nodes["a"].service.serve(Request(query=query, timeout_ms=100), answer.set_result)
+    await asyncio.wait_for(answer, 5)
+
+
+@virtual_time
+async def check_requests(choices: Choices) -> None:
+    async with small_cluster("a") as cluster:
+        indexes, value = {"i": [*VALUES, *TYPED], "j": "v"}, msgspec.json.encode(DOCUMENT)
+        await cluster.store(*(set_request(key, value, indexes) for key in (b"{t}1", b"{u}2", KEPT)))
+        await choices.pick((ask_as_client, ask_as_node))(choices, cluster)
+        await cluster.nodes["a"].gateway.get(kv_pb2.GetRequest(key=KEPT), cluster.deadline)
+
+
+def check(data: bytes) -> None:
+    """Each request has an answer or an error of api/errors.py, and no token deletes a key outside of its prefix."""
+    choices = Choices(data)
+    choices.pick((check_requests, check_selection, check_projection))(choices)
