@@ -4,7 +4,6 @@ A step is made from the leader's rows, which may be outdated: the replicas check
 """
 
 import asyncio
-from contextlib import suppress
 
 from ...api.errors import Reason, RingholdError
 from ...api.index_derivation import NotIndexable, deriver_of
@@ -21,21 +20,15 @@ from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Reader
 
-STEP_RECORDS_MAX = 32
+STEP_RECORDS_MAX = 64
 STEP_BYTES_MAX = 64 * KIB
 """What a step reads, and what it adds. Raising them delays the commands of clients for longer."""
 
-PAUSE_FACTOR = 12
-"""The pause after a step, as a multiple of the time that it took to make it. Each replica needs about as long to apply
-it. Lowering it makes builds faster, and more commands of clients wait for a step."""
+PAUSE_FACTOR, PAUSE_FACTOR_BUSY = 1, 4
+"""The pause after a step, as a multiple of the time until it was applied, which grows with the load of its replicas.
+The second is for a node with more than BUSY_COMMANDS in progress. Lowering them speeds up builds and slows clients."""
 BUSY_COMMANDS = 4
-"""With more commands of clients in progress, the pause is twice as long."""
-PAUSE_S_MIN, PAUSE_S_MAX = 0.002, 0.25
-STEP_GROWTH_MAX = 1.25
-"""A step counts as at most so much longer than the one before: the process may have been waiting for a processor."""
-
-PARTITIONS_AT_ONCE_MAX = 8
-"""A node works on one partition at a time, unless a commit takes longer than a pause."""
+PAUSE_S_MIN, PAUSE_S_MAX = 0.001, 0.25
 
 
 class IndexBuilder:
@@ -48,8 +41,6 @@ class IndexBuilder:
         self._groups = replication.groups
         self._unfinished: dict[int, None] = {}
         """The groups that may have work, in the order in which it is done."""
-        self._steps: dict[int, asyncio.Future[Applied]] = {}
-        """The step that each group is committing."""
 
     def wake(self, group: int) -> None:
         """Look for work in a group whose leader or catalog has changed."""
@@ -62,44 +53,22 @@ class IndexBuilder:
         return self._groups.is_leader(group) and self._groups.state_machine(group).state.has_unfinished_index
 
     async def _run(self) -> None:
+        """One step at a time. Staying in one partition, each step tells the followers that the last is committed."""
         clock, admission = self._context.clock, self._replication.admission
-        step_s = PAUSE_S_MAX
-        while True:
-            self._forget_ended_steps()
-            began = clock.now()
+        while self._unfinished:
+            group, began = next(iter(self._unfinished)), clock.now()
             try:
-                has_started = self._start_step()
-            except PEER_ERRORS:  # the disk is full or the node is overloaded: the position stays
+                if (step := self._propose_step(group)) is None:
+                    del self._unfinished[group]
+                    continue
+                await step
+            except PEER_ERRORS:  # a full disk, overload or another leader: the stored position stays
+                self._unfinished[group] = self._unfinished.pop(group)  # it must not hold up the others
                 pause_s = PAUSE_S_MAX
             else:
-                is_busy = admission.pending_commands - len(self._steps) > BUSY_COMMANDS
-                if has_started:
-                    step_s = min(clock.now() - began, max(step_s * STEP_GROWTH_MAX, PAUSE_S_MIN / PAUSE_FACTOR))
-                pause_s = step_s * PAUSE_FACTOR * (2 if is_busy else 1) if has_started else PAUSE_S_MIN
-            if not self._unfinished:
-                return
+                factor = PAUSE_FACTOR_BUSY if admission.pending_commands > BUSY_COMMANDS else PAUSE_FACTOR
+                pause_s = (clock.now() - began) * factor
             await clock.sleep(min(max(pause_s, PAUSE_S_MIN), PAUSE_S_MAX))
-
-    def _forget_ended_steps(self) -> None:
-        for group in [group for group, step in self._steps.items() if step.done()]:
-            with suppress(*PEER_ERRORS):  # the next leader continues from the stored position
-                self._steps.pop(group).result()
-
-    def _start_step(self) -> bool:
-        """Propose a step in the first group that has work and waits for none, if any. Raises the PEER_ERRORS."""
-        if len(self._steps) >= PARTITIONS_AT_ONCE_MAX:
-            return False
-        for group in [group for group in self._unfinished if group not in self._steps]:
-            try:
-                step = self._propose_step(group)
-            except PEER_ERRORS:
-                self._unfinished[group] = self._unfinished.pop(group)  # it must not hold up the others
-                raise
-            if step is not None:
-                self._steps[group] = step
-                return True
-            del self._unfinished[group]
-        return False
 
     def _propose_step(self, group: int) -> "asyncio.Future[Applied] | None":
         """None if there is nothing to do here."""
@@ -129,7 +98,7 @@ def next_step(reader: Reader, group: int, stamp: int, index: LocalIndex) -> Inde
     deriver = deriver_of(definition_of(entry)) if index.state == BUILDING else deriver_of()
     bounds = keyspace.Bounds(index.position, keyspace.keys_with_prefix(entry.prefix).end)
     ((start, end),) = keyspace.row_ranges([group], bounds)
-    step, size = IndexStep(stamp=stamp, id=entry.id, start=index.position), 0
+    step, size, examined = IndexStep(stamp=stamp, id=entry.id, start=index.position), 0, 0
     for stored_key, stored in reader.scan(start, end, limit=STEP_RECORDS_MAX, bytes_max=STEP_BYTES_MAX):
         key, row = stored_key[keyspace.PREFIX_BYTES :], verify_checksum(stored)
         try:
@@ -143,8 +112,9 @@ def next_step(reader: Reader, group: int, stamp: int, index: LocalIndex) -> Inde
         else:
             if entries != [each for each in derived if each[0] == entry.name]:
                 size += len(step.records.add(key=key, version=record.version, entries=encode_derived(entries)).entries)
-        step.examined += 1
-        step.next = key + b"\x00"
+        examined += 1
         if size >= STEP_BYTES_MAX:
             break
+    if examined:
+        step.examined, step.next = examined, key + b"\x00"
     return step

@@ -15,7 +15,7 @@ from ..statemachine.catalog import BUILDING, DROPPED, DROPPING
 from .catalogs import Catalogs
 
 ROUND_S_MAX = 5.0
-INTERVAL_S = 0.5
+INTERVAL_S = 1.0
 SETTLED_INTERVAL_S = 30.0
 """While there are definitions, partitions are still checked, because `ringhold recover` may have set one back."""
 

@@ -30,7 +30,7 @@ from .catalog import (
     load_catalog,
     next_unfinished,
 )
-from .encoding import ROW_HEAD_BYTES, replace_derived, split_indexes
+from .encoding import NO_INDEXES, ROW_HEAD_BYTES, replace_derived, split_indexes, split_valid_indexes, with_derived
 from .staged import StagedBatch
 
 FAILURES_KEPT_MAX = 5
@@ -46,6 +46,8 @@ class DeclaredIndexes:
     def __init__(self, group: int, state: GroupState) -> None:
         self._group = group
         self._state = state
+        self._row_prefix = keyspace.prefix(keyspace.Kind.ROW, group)
+        self._index_prefix = keyspace.prefix(keyspace.Kind.INDEX, group)
         self._derivation: tuple[int, Deriver, frozenset[str]] | None = None
 
     def derivation(self, engine: Reader) -> tuple[Deriver, frozenset[str]]:
@@ -133,7 +135,7 @@ class DeclaredIndexes:
     def _index_record(self, index: LocalIndex, name: bytes, record: StepRecord, staged: StagedBatch) -> None:
         """Replace the entries of a record in one index. If it has changed since it was read, that write has done so."""
         key = record.key
-        row_key = keyspace.row_key(self._group, key)
+        row_key = self._row_prefix + key
         stored = staged.get(row_key)
         if stored is None or int.from_bytes((row := verify_checksum(stored))[1:9], "big") != record.version:
             return
@@ -142,18 +144,21 @@ class DeclaredIndexes:
             if len(index.failures) < FAILURES_KEPT_MAX:
                 index.failures.add(key=key, reason=record.problem)
         old_content = row[ROW_HEAD_BYTES:]  # with the expiry, which stays at its end
+        old: list[bytes]
         try:
-            content = replace_derived(old_content, name, record.entries)
-            old, new = set(split_indexes(old_content)), set(split_indexes(content))
+            if old_content.startswith(NO_INDEXES):  # as below, but faster
+                old, content = [], with_derived(old_content, record.entries)
+            else:
+                old, content = split_indexes(old_content), replace_derived(old_content, name, record.entries)
         except ValueError as error:
             raise Damaged(f"the index entries of a row can't be read: {error}") from error
         if self._state.bytes + len(content) < len(old_content):
             raise Damaged("the group has more records than its state says")
         self._state.bytes += len(content) - len(old_content)
         staged.changes[row_key] = add_checksum(row[:ROW_HEAD_BYTES] + content)
-        prefix = keyspace.prefix(keyspace.Kind.INDEX, self._group)
-        for entry in sorted(old ^ new):
-            staged.changes[prefix + entry + key] = b"" if entry in new else None
+        new = set(split_valid_indexes(content))
+        for entry in sorted(new.symmetric_difference(old)):
+            staged.changes[self._index_prefix + entry + key] = b"" if entry in new else None
 
 
 def _key_of_entry(stored_key: bytes) -> bytes:

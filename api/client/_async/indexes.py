@@ -1,7 +1,7 @@
 """The methods of a client for declared indexes."""
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from ...arguments import Duration, Text, check_bool
 from ...proto.ringhold.v1.indexes_pb2 import DropIndexRequest, ListDefinitionsRequest
@@ -16,7 +16,9 @@ from .._core.declared_indexes import (
 )
 from .patches import AsyncPatchMethods
 
-PAUSE_S = 0.1
+PAUSES_S = (0.05, 0.1, 0.1, 0.2, 0.2, 0.5)
+PAUSE_S_MAX = 1.0
+"""Between the lists with which a call waits. Each of them asks all partitions."""
 
 
 class AsyncIndexMethods(AsyncPatchMethods):
@@ -40,8 +42,9 @@ class AsyncIndexMethods(AsyncPatchMethods):
         request = create_request(name, prefix, fields)
         response = await self._run(self._core.change_indexes(request, timeout))
         index: DeclaredIndex | None = declared_index_of(response.index)
+        pauses = iter(PAUSES_S)
         while wait and index is not None and index.state in MAY_BE_BUILDING:
-            index = await self._index_after_pause(name, timeout)
+            index = await self._index_after_pause(name, pauses, timeout)
         if index is None or (wait and index.state is not DeclaredIndexState.READY):
             raise not_built(name, index)
         return index
@@ -50,8 +53,9 @@ class AsyncIndexMethods(AsyncPatchMethods):
         """Drops a declared index, and returns whether it existed. With `wait` it returns when the name is free."""
         check_bool("wait", wait)
         response = await self._run(self._core.change_indexes(DropIndexRequest(name=checked_name(name)), timeout))
+        pauses = iter(PAUSES_S)
         while wait and response.existed:
-            index = await self._index_after_pause(name, timeout)
+            index = await self._index_after_pause(name, pauses, timeout)
             if index is None or index.state is not DeclaredIndexState.DROPPING:
                 break
         return bool(response.existed)
@@ -61,7 +65,9 @@ class AsyncIndexMethods(AsyncPatchMethods):
         response = await self._run(self._core.bulk_read(ListDefinitionsRequest(), timeout))
         return [declared_index_of(each) for each in response.indexes]
 
-    async def _index_after_pause(self, name: str, timeout: Duration | None) -> DeclaredIndex | None:
-        await asyncio.sleep(PAUSE_S)
+    async def _index_after_pause(
+        self, name: str, pauses: Iterator[float], timeout: Duration | None
+    ) -> DeclaredIndex | None:
+        await asyncio.sleep(next(pauses, PAUSE_S_MAX))
         indexes = await self.index_definitions(timeout=timeout)
         return next((each for each in indexes if each.name == name), None)

@@ -2,7 +2,7 @@
 """The methods of a client for declared indexes."""
 
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from ...arguments import Duration, Text, check_bool
 from ...proto.ringhold.v1.indexes_pb2 import DropIndexRequest, ListDefinitionsRequest
@@ -17,7 +17,9 @@ from .._core.declared_indexes import (
 )
 from .patches import PatchMethods
 
-PAUSE_S = 0.1
+PAUSES_S = (0.05, 0.1, 0.1, 0.2, 0.2, 0.5)
+PAUSE_S_MAX = 1.0
+"""Between the lists with which a call waits. Each of them asks all partitions."""
 
 
 class IndexMethods(PatchMethods):
@@ -41,8 +43,9 @@ class IndexMethods(PatchMethods):
         request = create_request(name, prefix, fields)
         response = self._run(self._core.change_indexes(request, timeout))
         index: DeclaredIndex | None = declared_index_of(response.index)
+        pauses = iter(PAUSES_S)
         while wait and index is not None and index.state in MAY_BE_BUILDING:
-            index = self._index_after_pause(name, timeout)
+            index = self._index_after_pause(name, pauses, timeout)
         if index is None or (wait and index.state is not DeclaredIndexState.READY):
             raise not_built(name, index)
         return index
@@ -51,8 +54,9 @@ class IndexMethods(PatchMethods):
         """Drops a declared index, and returns whether it existed. With `wait` it returns when the name is free."""
         check_bool("wait", wait)
         response = self._run(self._core.change_indexes(DropIndexRequest(name=checked_name(name)), timeout))
+        pauses = iter(PAUSES_S)
         while wait and response.existed:
-            index = self._index_after_pause(name, timeout)
+            index = self._index_after_pause(name, pauses, timeout)
             if index is None or index.state is not DeclaredIndexState.DROPPING:
                 break
         return bool(response.existed)
@@ -62,7 +66,7 @@ class IndexMethods(PatchMethods):
         response = self._run(self._core.bulk_read(ListDefinitionsRequest(), timeout))
         return [declared_index_of(each) for each in response.indexes]
 
-    def _index_after_pause(self, name: str, timeout: Duration | None) -> DeclaredIndex | None:
-        time.sleep(PAUSE_S)
+    def _index_after_pause(self, name: str, pauses: Iterator[float], timeout: Duration | None) -> DeclaredIndex | None:
+        time.sleep(next(pauses, PAUSE_S_MAX))
         indexes = self.index_definitions(timeout=timeout)
         return next((each for each in indexes if each.name == name), None)
