@@ -16,11 +16,12 @@ from struct import pack
 from xxhash import xxh3_64_digest
 
 from .errors import InvalidRequest, Reason
-from .merge import VALUE_END
+from .merge import VALUE_END, Page
 
 FORMAT = 1
 HEADER_BYTES = 9
 CHECKSUM_BYTES = 8
+GROUP_BYTES = 4
 
 
 def query_checksum(index: str, match_kind: str, *bounds: Sequence[bytes], descending: bool) -> bytes:
@@ -37,6 +38,16 @@ def encode(position: bytes, checksum: bytes) -> bytes:
     """Return the token that follows a page which ends at `position`; `checksum` is that of the query."""
     token = bytes([FORMAT]) + checksum + position
     return token + xxh3_64_digest(token)
+
+
+def after_page(page: Page, checksum: bytes) -> bytes:
+    """The token of the next page; empty if this is the last one."""
+    return encode(page.resume, checksum) if page.more and page.resume is not None else b""
+
+
+def count_position(group: int, last: bytes) -> bytes:
+    """The position of a count that continues in a group: after the pair `last`, or at its start if that is empty."""
+    return group.to_bytes(GROUP_BYTES, "big") + last
 
 
 def check_intact(token: bytes) -> None:

@@ -29,3 +29,14 @@ def selects_whole_index(query: kv_pb2.GetByIndexRequest) -> bool:
     if first.HasField("range"):
         return not first.range.start and (not first.range.HasField("end") or first.range.end == TYPED_START)
     return first.HasField("prefix") and not first.prefix
+
+
+def has_shares(request: kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest) -> bool:
+    """Whether the page can be merged from the shares of all leaders. Of a count only the first page can."""
+    if request.allow_partial or request.consistency == kv_pb2.CONSISTENCY_STALE:
+        return False
+    if request.count_only and request.page_token:
+        return False
+    if isinstance(request, kv_pb2.ScanRequest):
+        return not request.HasField("segment")
+    return not (request.hash_tag or request.count_by_value or request.explain)

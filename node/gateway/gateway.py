@@ -45,6 +45,7 @@ from .queries.coverage import Coverage
 from .queries.index_query import index_page
 from .queries.plans import Planner
 from .queries.scan import scan_page
+from .queries.shares import offers_shares
 from .records import fill_record, get_response, header_of, is_stale, stale_header_of, unreadable
 from .routing.retries import RetryConfig
 from .routing.router import Router
@@ -223,17 +224,27 @@ class Gateway:
     ) -> kv_pb2.GetByIndexResponse:
         """Return one page of matches, or their number. Raises Incomplete, DataLoss, InvalidRequest."""
         topology = self._topology()
+        is_offered = offers_shares(request, topology, user)
         if request.count_only or request.count_by_value:
             answer = partial(self._counts.matches, request, topology, deadline)
         else:
             answer = partial(index_page, self._coverage, request, topology, deadline, user)
-        return await self._planner.run(request, topology, deadline, answer, user)
+        response = await self._planner.run(request, topology, deadline, answer, user)
+        response.offers_shares = is_offered
+        return response
 
-    async def scan(self, request: kv_pb2.ScanRequest, deadline: float) -> kv_pb2.ScanResponse:
+    async def scan(
+        self, request: kv_pb2.ScanRequest, deadline: float, user: Permissions | None = None
+    ) -> kv_pb2.ScanResponse:
         """Return one page of records, or their number. Raises Incomplete, DataLoss, InvalidRequest."""
+        topology = self._topology()
+        is_offered = offers_shares(request, topology, user)
         if request.count_only:
-            return await self._counts.records(request, self._topology(), deadline)
-        return await scan_page(self._coverage, request, self._topology(), deadline)
+            response = await self._counts.records(request, topology, deadline)
+        else:
+            response = await scan_page(self._coverage, request, topology, deadline)
+        response.offers_shares = is_offered
+        return response
 
     async def list_indexes(self, request: kv_pb2.ListIndexesRequest, deadline: float) -> kv_pb2.ListIndexesResponse:
         """Count one page of index entries. Raises Incomplete, DataLoss, InvalidRequest."""

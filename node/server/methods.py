@@ -138,7 +138,7 @@ METHODS: Final = {method.name: method for method in (
            check=rights.check_query, takes_user=True, lane="queries",
            check_lists=check_lengths, long_list_reason=Reason.QUERY_INVALID),
     Method(f"{KV}/Scan", kv_pb2.ScanRequest, lambda node: node.gateway.scan,
-           check=needs_for_range(Right.READ), lane="queries"),
+           check=needs_for_range(Right.READ), takes_user=True, lane="queries"),
     # It needs the right to read because its tokens contain keys.
     mutation(f"{KV}/DeleteRange", kv_pb2.DeleteRangeRequest, lambda node: node.gateway.delete_range,
              check=needs_for_range(Right.READ, Right.WRITE), lane="queries"),

@@ -65,6 +65,8 @@ IndexEntry: TypeAlias = tuple[str, bytes]
 _read_size = Struct(">I").unpack_from
 _ROW_HEAD = Struct(">cQQI")
 """With the size of the index entries."""
+_DERIVED_SIZE_START = b"\x80\x00"
+"""Each row with a derived entry has these bytes, because an entry is shorter than 64 KiB."""
 _OUTCOME_HEAD = Struct(">BQ8sQ")
 
 
@@ -198,6 +200,24 @@ def split_expiry(row: bytes) -> tuple[bytes, int]:
     if row[:1] != EXPIRING_ROW:
         return row, 0
     return ROW + row[1:-NUMBER_BYTES], int.from_bytes(row[-NUMBER_BYTES:], "big")
+
+
+def without_derived(rows: Iterable[bytes]) -> list[bytes]:
+    """The payloads of rows with only their explicit index entries. What is no row stays as it is."""
+    return [_without_derived(row) if _DERIVED_SIZE_START in row else row for row in rows]
+
+
+def _without_derived(row: bytes) -> bytes:
+    start = first = ROW_HEAD_BYTES + SIZE_BYTES
+    try:
+        end = first + _read_size(row, ROW_HEAD_BYTES)[0]
+        while start < end and (size := _read_size(row, start)[0]) < DERIVED:
+            start += SIZE_BYTES + size
+    except error:
+        return row
+    if start >= end:
+        return row
+    return row[:ROW_HEAD_BYTES] + (start - first).to_bytes(SIZE_BYTES, "big") + row[first:start] + row[end:]
 
 
 def decode_row(row: bytes) -> StoredRecord:

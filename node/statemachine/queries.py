@@ -16,7 +16,7 @@ from typing import NamedTuple, TypeAlias
 from ...api.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
 from ...api.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 from ...ring.hashing import hashed_part
-from ..storage.checksums import Damaged, verify_checksum
+from ..storage.checksums import HEADER_BYTES, Damaged, verify_checksum
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import (
     END,
@@ -299,7 +299,7 @@ def count_in_slices(
     assert spec.limit > 0, "a count of nothing"
     skip = spec.pair_offset()
     counts: list[GroupCount] = []
-    left, names_left, tested_bytes = spec.limit, INDEX_NAMES_PER_PAGE_MAX, 0
+    left, names_left, tested_bytes, in_slice = spec.limit, INDEX_NAMES_PER_PAGE_MAX, 0, 0
     stored_ranges = [part.stored_ranges(groups) for part in spec.parts()]
     for place, group in enumerate(groups):
         counted = 0
@@ -325,7 +325,9 @@ def count_in_slices(
                 if keys and (not left or has_names_max or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX):
                     count = GroupCount(group, counted, keys[-1][skip:], indexes or (), tuple(values.items()))
                     return NodeCounts([*counts, count], spec.limit - left)
-                yield
+                if (in_slice := in_slice + len(keys) + PAIRS_PER_SLICE // SCANS_PER_SLICE) >= PAIRS_PER_SLICE:
+                    in_slice = 0
+                    yield
                 if len(keys) < chunk:
                     break
                 rest = _after(rest, keys[-1], spec)
@@ -518,16 +520,14 @@ def _matches(
                 raise RowsDamaged(group, "an index entry can't be read: its value has no end")
     if not spec.with_records:
         return [(pair, b"") for pair, _ in found]
-    matches: list[Match] = []
-    for start in range(0, len(found), ROWS_PER_READ):
-        some = found[start : start + ROWS_PER_READ]
-        stored = view.get_many([row_key(group, split_pair(pair)[1] if spec.index else pair) for pair, group in some])
-        read = [(pair, _row_of(pair, group, row, times)) for (pair, group), row in zip(some, stored, strict=True)]
-        matches += read
-        bytes_max -= sum([len(row) for _, row in read])
+    keys = [row_key(group, pair.partition(END)[2] if spec.index else pair) for pair, group in found]
+    stored: list[bytes | None] = []
+    for start in range(0, len(keys), ROWS_PER_READ):
+        stored += (some := view.get_many(keys[start : start + ROWS_PER_READ]))
+        bytes_max -= sum(map(len, filter(None, some))) - HEADER_BYTES * len(some)
         if bytes_max < 0:
             break
-    return matches
+    return [(pair, _row_of(pair, group, row, times)) for (pair, group), row in zip(found, stored, strict=False)]
 
 
 def _row_of(pair: bytes, group: int, stored: bytes | None, times: ReadTimes) -> bytes:

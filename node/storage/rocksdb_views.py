@@ -73,6 +73,9 @@ class RocksdbView:
     """Two iterators, which see the state at their creation: one with a bound, and an *impatient* one without."""
 
     def __init__(self, *, database: Rdict, guard: EngineCallGuard, views: "dict[RocksdbView, None]") -> None:
+        self._database = database
+        self._sequence = database.latest_sequence_number()
+        """Taken before the iterators. While it is the latest one, the database still is as they see it."""
         options = _view_options()
         options.set_max_skippable_internal_keys(SKIPPED_MAX)
         self._iterators: tuple[BoundedCursor, RdictIter] | None = BoundedCursor(database), database.iter(options)
@@ -87,6 +90,11 @@ class RocksdbView:
         cursor, impatient = self._open_iterators()
         found: list[bytes | None] = []
         with self._guard:
+            if self._is_current():  # a lookup uses the bloom filters, and a seek must visit every level
+                values = self._database.get(list(keys))
+                assert isinstance(values, list), "a list of keys gives a list of values"
+                if self._is_current():  # another thread may write
+                    return values
             for key in keys:
                 rows = impatient  # most keys exist, and need no bound
                 rows.seek(key)
@@ -118,6 +126,9 @@ class RocksdbView:
     def close(self) -> None:
         self._iterators = None
         self._views.pop(self, None)
+
+    def _is_current(self) -> bool:
+        return self._database.latest_sequence_number() == self._sequence
 
     def _open_iterators(self) -> tuple[BoundedCursor, RdictIter]:
         if self._iterators is None:

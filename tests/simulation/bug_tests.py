@@ -58,6 +58,7 @@ LONG_TESTS_ONLY = frozenset(
         "query_refusals_ignored",
         "replica_id_reused",
         "resolve_answers_without_logging",
+        "shares_merged_without_a_partition",
         "snapshot_without_index_entries",
         "stale_epoch_accepted",
         "reads_served_from_stale_cache",

@@ -183,6 +183,13 @@ def query_refusals_ignored() -> Iterator[None]:
 
 
 @contextmanager
+def shares_merged_without_a_partition() -> Iterator[None]:
+    """A client merges the shares of the leaders that it knows, although another node leads a partition by now."""
+    with patched(seams.PAGE_CALLS_HAS_EACH_PARTITION_ONCE, lambda _: lambda *_: True):
+        yield
+
+
+@contextmanager
 def page_repeats_last_entry() -> Iterator[None]:
     """A page starts with the last entry of the previous page."""
 
@@ -212,6 +219,7 @@ BUGS: dict[str, PlantedBug] = {
         visible_before_commit,
         query_refusals_ignored,
         page_repeats_last_entry,
+        shares_merged_without_a_partition,
         *RAFT_BUGS,
         *STORAGE_BUGS,
         *REBALANCE_BUGS,

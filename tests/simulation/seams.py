@@ -12,7 +12,7 @@ from types import ModuleType
 from typing import Any
 
 from ringhold.api import merge, page_token
-from ringhold.api.client._core import watch_stream
+from ringhold.api.client._core import page_calls, watch_stream
 from ringhold.api.merge import merge_page
 from ringhold.node.datadir import verification
 from ringhold.node.gateway.delete_range import RangeDeletes
@@ -142,6 +142,7 @@ MEMORY_ENGINE_WRITE = method(MemoryEngine.write)
 MERGE_UP_TO_FIRST_CUT = used_by(merge, merge._up_to_first_cut)
 NODE_ADMISSION_COMMIT_DIFFERENCES = method(NodeAdmission._commit_differences)
 PAGE_TOKEN_QUERY_CHECKSUM = used_by(page_token, page_token.query_checksum)
+PAGE_CALLS_HAS_EACH_PARTITION_ONCE = used_by(page_calls, page_calls.has_each_partition_once)
 PAGE_QUESTION_ASSIGN = method(PageQuestion.assign)
 PLACEMENT_SERVICE_CHANGE_REPLICAS = method(PlacementService.change_replicas)
 POSITIONS_ACCEPT = method(Positions.accept)

@@ -10,12 +10,15 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from ringhold.api.client._core.calls import (
+    AllEnded,
     AttemptFailed,
     Call,
+    Event,
     Fail,
     Finish,
     MutationCall,
     ResponseReceived,
+    RunAll,
     SendRequest,
     SleepEnded,
 )
@@ -367,11 +370,20 @@ class WorkloadClient:
                 case Fail(error):
                     raise error
                 case SendRequest():
-                    event: ResponseReceived | AttemptFailed | SleepEnded = await self._send(effect)
+                    event: Event = await self._send(effect)
+                case RunAll(calls):
+                    self._trace.count("leaders asked for shares")
+                    event = AllEnded(await asyncio.gather(*map(self._result_or_error, calls)))
                 case _:
                     await asyncio.sleep(effect.seconds)
                     event = SleepEnded()
             effect = call.handle(event, self._call_clock())
+
+    async def _result_or_error(self, call: Call[Result]) -> "Result | RingholdError":
+        try:
+            return await self._run_call(call)
+        except RingholdError as error:
+            return error
 
     async def _send(self, send: SendRequest) -> ResponseReceived | AttemptFailed:
         try:

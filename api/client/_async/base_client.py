@@ -39,7 +39,7 @@ from ...proto.ringhold.v1.kv_pb2 import (
 )
 from .._core import wire
 from .._core.access import AuthenticatedUser, authenticated_user_of
-from .._core.calls import Call, Fail, Finish, SendRequest, SleepEnded
+from .._core.calls import AllEnded, Call, Fail, Finish, RunAll, SendRequest, SleepEnded
 from .._core.client_core import ClientCore
 from .._core.config import ClientConfig
 from .._core.conflicts import conflict_pauses
@@ -779,8 +779,9 @@ class AsyncBaseClient:
         return await self._run(call)
 
     async def _all_pages(self, request: Any, timeout: Duration | None) -> AsyncIterator[Any]:
+        call_of = self._core.count if getattr(request, "count_only", False) else self._core.bulk_read
         while True:
-            page = await self._run(self._core.bulk_read(request, timeout))
+            page = await self._run(call_of(request, timeout))
             yield page
             if not page.next_page_token:
                 return
@@ -802,6 +803,8 @@ class AsyncBaseClient:
                 return effect.result
             elif isinstance(effect, Fail):
                 raise effect.error
+            elif isinstance(effect, RunAll):
+                event = AllEnded(await connections.run_all(effect.calls, self._outcome_of))
             else:
                 await asyncio.sleep(effect.seconds)
                 event = SleepEnded()

@@ -40,7 +40,7 @@ from ...proto.ringhold.v1.kv_pb2 import (
 )
 from .._core import wire
 from .._core.access import AuthenticatedUser, authenticated_user_of
-from .._core.calls import Call, Fail, Finish, SendRequest, SleepEnded
+from .._core.calls import AllEnded, Call, Fail, Finish, RunAll, SendRequest, SleepEnded
 from .._core.client_core import ClientCore
 from .._core.config import ClientConfig
 from .._core.conflicts import conflict_pauses
@@ -778,8 +778,9 @@ class BaseClient:
         return self._run(call)
 
     def _all_pages(self, request: Any, timeout: Duration | None) -> Iterator[Any]:
+        call_of = self._core.count if getattr(request, "count_only", False) else self._core.bulk_read
         while True:
-            page = self._run(self._core.bulk_read(request, timeout))
+            page = self._run(call_of(request, timeout))
             yield page
             if not page.next_page_token:
                 return
@@ -801,6 +802,8 @@ class BaseClient:
                 return effect.result
             elif isinstance(effect, Fail):
                 raise effect.error
+            elif isinstance(effect, RunAll):
+                event = AllEnded(connections.run_all(effect.calls, self._outcome_of))
             else:
                 time.sleep(effect.seconds)
                 event = SleepEnded()

@@ -84,6 +84,12 @@ class Sleep:
     seconds: float
 
 
+class RunAll(Struct):
+    """Effect: run the calls side by side. AllEnded must follow."""
+
+    calls: "Sequence[Call[Any]]"
+
+
 class Finish(Struct, Generic[Result]):
     """Effect: return the result to the caller."""
 
@@ -111,8 +117,14 @@ class SleepEnded:
     pass
 
 
-Effect: TypeAlias = SendRequest | Sleep | Finish[Result] | Fail
-Event: TypeAlias = ResponseReceived | AttemptFailed | SleepEnded
+class AllEnded(Struct):
+    """The result or the RingholdError of each call."""
+
+    outcomes: Sequence[Any]
+
+
+Effect: TypeAlias = SendRequest | Sleep | RunAll | Finish[Result] | Fail
+Event: TypeAlias = ResponseReceived | AttemptFailed | SleepEnded | AllEnded
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,6 +200,7 @@ class Call(ABC, Generic[Result]):
             self._context.routing.mark_reachable(self._address)
             self._context.retry_budget.answers += 1
             return on_response(event.response, now) if on_response else self._handle_response(event.response, now)
+        assert isinstance(event, AttemptFailed), "only a call that returns RunAll gets AllEnded"
         if isinstance(event.error, ClusterMismatch):
             return self._leave_other_cluster(event.error, now)
         self._record_failure(event.error, now)

@@ -24,6 +24,7 @@ from ...arguments import (
 from ...commands import REQUEST_ID_BYTES
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
+from ...stored_rows import STORED_FORMAT
 from ...transactions import keys_of_transaction
 from ..operations import Consistency, Mutation, Operation, Patch, check_operations, consistency_of, fill_condition
 from ..results import ClusterChange, Record, Resolution, TransactionResult, WithPrevious
@@ -41,6 +42,7 @@ from .calls import (
 )
 from .cluster_operations import ClusterOperation
 from .config import ClientConfig
+from .page_calls import PageCall, ShareOffer
 from .pages import Pages
 from .retry_state import ChangeRetryState, ReadRetryState
 from .routing import Routing
@@ -69,6 +71,7 @@ class ClientCore:
             endpoints=self.endpoints, config=self.config, rng=rng, credentials=credentials(check_token(token))
         )
         self._context = CallContext(self.routing, self.config, rng)
+        self._offer = ShareOffer()
 
     def get(self, key: Text, timeout: Duration | None, consistency: Consistency = "linearizable") -> Call[Record]:
         key = key if type(key) is bytes else to_bytes("key", key)
@@ -143,7 +146,18 @@ class ClientCore:
     def page(self, pages: Pages, timeout: Duration | None) -> Call[list[Any]] | None:
         """The call that fetches the next page of a query. None if there is none."""
         request = pages.next_request()
-        return None if request is None else self.bulk_read(request, timeout, pages.accept)
+        return None if request is None else self._page_call(request, timeout, pages.accept)
+
+    def count(self, request: wire.PageRequest, timeout: Duration | None) -> Call[Any]:
+        """The call that fetches the response with one page of a count."""
+        return self._page_call(request, timeout, lambda response, _matches=(): response)
+
+    def _page_call(self, request: wire.PageRequest, timeout: Duration | None, accept: Callable[..., Any]) -> Call[Any]:
+        request.stored_format = STORED_FORMAT
+        if isinstance(request, kv_pb2.ScanRequest) and request.HasField("segment"):
+            return self.bulk_read(request, timeout, accept)
+        timeout_s = self.call_timeout_s(timeout)
+        return PageCall(context=self._context, offer=self._offer, request=request, timeout_s=timeout_s, accept=accept)
 
     def watch_stream(self, watches: WatchMultiplexer) -> Call[None]:
         return WatchStreamCall(self._context, watches)

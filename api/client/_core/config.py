@@ -98,6 +98,10 @@ class ClientConfig:
     """Whether calls use direct connections to the HTTP ports of the nodes where they work, which need far less CPU than
     gRPC. `use_proxy` and the environment variable RINGHOLD_DIRECT=false also turn them off."""
 
+    ask_leaders: bool = True
+    """Whether the client may ask all leaders for their shares of a page or a count, and merge them. If false, it always
+    asks one node to do that: the client needs less CPU and fewer connections, and the cluster more CPU."""
+
     def __post_init__(self) -> None:
         """Raises TypeError for a value of the wrong type and InvalidRequest for a negative one."""
         for each in fields(self):

@@ -8,6 +8,7 @@ first result that it has not got. The page is fetched again, and what lies befor
 results would not do: records may have come or gone since. See docs/guide/queries.md.
 """
 
+from collections.abc import Sequence
 from copy import copy
 from itertools import dropwhile
 from typing import Any, TypeAlias
@@ -17,10 +18,12 @@ from xxhash import xxh32_digest
 from ...arguments import check_bool, check_int, check_str
 from ...errors import InvalidRequest, Reason
 from ...json_forms import parse_token, token_text
+from ...merge import Match as StoredMatch
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Consistency, consistency_of
 from ..results import Match, Record
 from . import wire
+from .stored_pages import matches_in, stored_items
 
 Position: TypeAlias = tuple[bytes, bytes]
 """(index value, key). Results are in this order. Those of a scan have an empty index value."""
@@ -102,9 +105,13 @@ class Pages:
             self._query.limit = min(self._page_size, self._left)
         return self._query
 
-    def accept(self, page: wire.PageResponse) -> list[Any]:
-        """Records a page and returns its items."""
-        items = self._wanted(wire.items_of(self._query, page))
+    def accept(self, page: wire.PageResponse, merged: Sequence[StoredMatch] | None = None) -> list[Any]:
+        """Records a page and returns its items. `merged` has its matches if the client has merged them itself."""
+        if merged is None and page.HasField("stored"):
+            merged = matches_in(page.stored)
+        items = self._wanted(
+            wire.items_of(self._query, page) if merged is None else stored_items(self._query, page, merged)
+        )
         self._last_page_token = self._query.page_token
         if self._left is not None and len(items) > self._left:
             self._first, items = position_of(items[self._left]), items[: self._left]

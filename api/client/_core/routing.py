@@ -124,6 +124,14 @@ class Routing:
         has_trouble = self._backoffs or self._unresponsive or self._without_quorum_until
         return None if has_trouble and self._is_avoided(state.leader, now) else state
 
+    def settled_leaders(self, now: float) -> Sequence[str]:
+        """The nodes that lead partitions. Empty unless all are known, and none has failed since its last answer."""
+        if self._is_outdated or self.endpoints_to_check or now - self._updated_at > self._config.topology_age_s_max:
+            return ()
+        leaders = list(dict.fromkeys([state.leader or "" for state in self._partitions]))
+        has_trouble = any(not each or each in self._backoffs or self._is_avoided(each, now) for each in leaders)
+        return () if has_trouble or self.mixed_endpoints_error else leaders
+
     def choose_endpoint(self, partition: int | None, tried: Collection[str], now: float) -> str:
         """Returns the leader of the partition if it is known, healthy and untried.
 
@@ -244,6 +252,10 @@ class Routing:
         """Records the topology epoch of a node. If it is newer, the topology will be requested."""
         if epoch > self._epoch:
             self._is_outdated = True
+
+    def observe_moved_leader(self) -> None:
+        """Records that some partition is not led by the known node. The topology will be requested."""
+        self._is_outdated = True
 
     def observe_log_time(self, partition: int, value_ms: int, now: float) -> None:
         """Records a log time that came from the leader of the partition."""

@@ -8,6 +8,7 @@ from typing import NamedTuple, TypeAlias
 
 from ....api.errors import Overloaded, Reason
 from ....api.merge import NodeMatches
+from ....ring.topology import group_of_partition
 from ...replication.groups import Groups
 from ...replication.pending import NotLeader
 from ...replication.replicas import ReplicaSet
@@ -83,6 +84,10 @@ class LocalQueries:
     def hosted(self) -> frozenset[int]:
         """The groups that have a replica on this node."""
         return frozenset(self._groups.group_ids)
+
+    def led(self, partitions: int) -> list[int]:
+        """The groups of partitions that this node believes to lead. `query` finds out whether it does."""
+        return list(filter(self._groups.is_leader, range(group_of_partition(0), group_of_partition(partitions))))
 
     async def query(self, groups: Sequence[int], spec: QuerySpec) -> NodeAnswer:
         """Return the first matches of those `groups` that this node leads, all as of one moment within the call.

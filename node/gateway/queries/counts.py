@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from ....api import page_token
 from ....api.index_values import split_fields
+from ....api.page_token import GROUP_BYTES
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology
 from ...statemachine.queries import WHOLE_VALUE, QuerySpec, sum_indexes
@@ -18,8 +19,7 @@ from ..records import incomplete_error
 from .coverage import Coverage, GatheredPage, PageRequest
 from .plans import Plan
 from .scan import NO_INDEX, check_selection, segment_name, selected_groups, selected_keys
-
-GROUP_BYTES = 4
+from .shares import fill_share
 
 
 class Counts:
@@ -41,6 +41,9 @@ class Counts:
     async def records(self, request: kv_pb2.ScanRequest, topology: Topology, deadline: float) -> kv_pb2.ScanResponse:
         check_selection(request, self._limits)
         spec = replace(self._all_records, bounds=selected_keys(request))
+        if request.shares:
+            share, checksum = kv_pb2.ScanResponse(), count_checksum(spec, request, None)
+            return await fill_share(share, self._coverage, topology, spec, request.shares, checksum, deadline)
         count, gathered, token = await self._page(spec, request, topology, deadline)
         response = kv_pb2.ScanResponse(count=count, next_page_token=token)
         gathered.describe(response, topology)
@@ -51,6 +54,9 @@ class Counts:
     ) -> kv_pb2.GetByIndexResponse:
         """Their number, or their numbers by value."""
         spec = replace(plan.spec, count_only=True)
+        if request.shares:
+            share, checksum = kv_pb2.GetByIndexResponse(), count_checksum(spec, request, plan)
+            return await fill_share(share, self._coverage, topology, spec, request.shares, checksum, deadline)
         leading = [len(each.any_of.values) for each in request.select.fields if each.HasField("any_of")]
         if request.count_by_value:
             fields = len(plan.definition.fields) if plan.definition else 1
@@ -85,10 +91,7 @@ class Counts:
         self, spec: QuerySpec, request: PageRequest, topology: Topology, deadline: float, plan: Plan | None = None
     ) -> tuple[int, GatheredPage, bytes]:
         """Count in the next partitions, or in a part of the next one. Returns the sum, their answers, and the token."""
-        kind = "indexes" if spec.all_indexes else "values" if spec.counted_fields else "count" + segment_name(request)
-        checksum = page_token.query_checksum(
-            spec.index, kind, *(plan.identity() if plan else [spec.bounds]), descending=False
-        )
+        checksum = count_checksum(spec, request, plan)
         groups, last = plan.groups if plan else selected_groups(request, topology), b""
         if request.page_token:
             groups, last = decode_count_position(page_token.decode_position(request.page_token, checksum), groups)
@@ -112,8 +115,13 @@ class Counts:
         gathered.missing = [group for group in gathered.missing if group in covered]
         gathered.counts = {group: count for group, count in gathered.counts.items() if group in covered}
         left = groups[complete:]
-        token = page_token.encode(left[0].to_bytes(GROUP_BYTES, "big") + last, checksum) if left else b""
+        token = page_token.encode(page_token.count_position(left[0], last), checksum) if left else b""
         return total, gathered, token
+
+
+def count_checksum(spec: QuerySpec, request: PageRequest, plan: Plan | None) -> bytes:
+    kind = "indexes" if spec.all_indexes else "values" if spec.counted_fields else "count" + segment_name(request)
+    return page_token.query_checksum(spec.index, kind, *(plan.identity() if plan else [spec.bounds]), descending=False)
 
 
 def decode_count_position(position: bytes, groups: Sequence[int]) -> tuple[Sequence[int], bytes]:

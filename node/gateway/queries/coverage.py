@@ -156,10 +156,7 @@ class PageQuestion(Question):
 
     def _share(self, groups: Sequence[int]) -> QuerySpec:
         """The query with the limits for the node that answers for `groups`."""
-        spec = self._spec
-        bytes_max = min(spec.bytes_max, max(1, spec.bytes_max * PAGES_GATHERED_MAX * len(groups) // self._groups))
-        limit = node_limit(spec.limit, len(groups), self._groups, self._nodes_in_round)
-        return replace(spec, limit=limit, bytes_max=bytes_max)
+        return node_spec(self._spec, len(groups), self._groups, self._nodes_in_round)
 
     async def ask_here(self, groups: Sequence[int]) -> Refusals:
         await asyncio.sleep(0)  # lets the requests to other nodes be sent before the local read
@@ -240,6 +237,12 @@ class PageQuestion(Question):
         if lost := [group for group in missing if self._lost_replicas.is_group_lost(group)]:
             raise no_healthy_replica(lost)
         return self.router.is_isolated
+
+
+def node_spec(spec: QuerySpec, groups: int, groups_in_all: int, nodes: int) -> QuerySpec:
+    """The query with the limits for one of `nodes` nodes, which answers for `groups` of `groups_in_all` groups."""
+    bytes_max = min(spec.bytes_max, max(1, spec.bytes_max * PAGES_GATHERED_MAX * groups // groups_in_all))
+    return replace(spec, limit=node_limit(spec.limit, groups, groups_in_all, nodes), bytes_max=bytes_max)
 
 
 @lru_cache(maxsize=LIMITS_CACHED_MAX)

@@ -18,6 +18,7 @@ from ..leader.local_query import MATCHES_PER_SLICE, max_behind_ms
 from ..records import fill_record, incomplete_error, is_stale
 from .coverage import Coverage, GatheredPage
 from .plans import Plan
+from .shares import fill_share, fill_stored
 from .visible_matches import bounds_of_keys, visible_page
 
 PAGE_ITEMS_DEFAULT = 100
@@ -51,6 +52,9 @@ async def index_page(
         examined_max=plan.spec.limit,
         key_prefixes=prefixes or (),
     )
+    if request.shares:
+        share = kv_pb2.GetByIndexResponse()
+        return await fill_share(share, coverage, topology, spec, request.shares, checksum, deadline)
     whole = GatheredPage(is_stale(request.consistency))
     response, now = kv_pb2.GetByIndexResponse(), coverage.router.clock.now
     began_at = now()
@@ -68,8 +72,11 @@ async def index_page(
         page = await read(spec)
     else:
         page = await visible_page(spec, read, coverage.router.clock, deadline) if prefixes else Page([], False, None)
-    await fill_matches(response, page, groups, with_records=spec.with_records)
-    response.next_page_token = next_token(page, checksum)
+    if request.stored_format:
+        fill_stored(response.stored, page.matches, with_records=spec.with_records)
+    else:
+        await fill_matches(response, page, groups, with_records=spec.with_records)
+    response.next_page_token = page_token.after_page(page, checksum)
     whole.describe(response, topology)
     if request.explain:
         explain_plan(response.explanation, plan, now() - began_at if prefixes is None else 0)
@@ -120,8 +127,3 @@ def page_limit(asked: int, limits: Limits) -> int:
         message = f"a page has at most {items_max} items, {asked} were requested"
         raise InvalidRequest(Reason.PAGE_LIMIT_TOO_LARGE, message, {"limit": str(items_max), "asked": str(asked)})
     return asked or min(PAGE_ITEMS_DEFAULT, items_max)
-
-
-def next_token(page: Page, checksum: bytes) -> bytes:
-    """The token of the next page; empty if this is the last one."""
-    return page_token.encode(page.resume, checksum) if page.more and page.resume is not None else b""

@@ -18,7 +18,8 @@ from ...statemachine.queries import QuerySpec
 from ...storage.keyspace import Bounds, bounds_after, keys_between, keys_with_prefix
 from ..records import fill_record, incomplete_error
 from .coverage import Coverage, PageRequest
-from .index_query import groups_of, next_token, page_limit
+from .index_query import groups_of, page_limit
+from .shares import fill_share, fill_stored
 
 NO_INDEX = ""
 RECORDS_PER_SLICE = 256
@@ -47,10 +48,15 @@ async def scan_page(
         bytes_max=limits.page_bytes_max,
         with_records=not request.keys_only,
     )
+    if request.shares:
+        return await fill_share(kv_pb2.ScanResponse(), coverage, topology, spec, request.shares, checksum, deadline)
     gathered = await coverage.gather(groups, spec, request, deadline)
     page = gathered.merge(spec, groups)
-    response = kv_pb2.ScanResponse(next_page_token=next_token(page, checksum))
+    response = kv_pb2.ScanResponse(next_page_token=page_token.after_page(page, checksum))
     gathered.describe(response, topology)
+    if request.stored_format:
+        fill_stored(response.stored, page.matches, with_records=spec.with_records)
+        return response
     add = response.records.add
     try:
         for start in range(0, len(page.matches), RECORDS_PER_SLICE):

@@ -10,9 +10,11 @@ from contextlib import suppress
 from copy import copy
 from typing import TYPE_CHECKING, Any
 
-from ....api.page_token import invalid_token
+from ....api.errors import InvalidRequest
+from ....api.page_token import check_intact, invalid_token
+from ....api.proto.ringhold.v1.kv_pb2 import GetByIndexRequest
 from ....gossip.cluster_secrets import ClusterSecrets, prove
-from ....ring.access import Permissions
+from ....ring.access import Permissions, Right
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESSIV
@@ -24,7 +26,7 @@ def with_encrypted_tokens(
     """The same handler, but users get its page tokens encrypted."""
 
     async def handle(request: Any, deadline: float, user: Permissions | None = None) -> Any:
-        if user is not None and request.page_token:
+        if user is not None and request.page_token and not is_made_by_client(request, user):
             request = copy(request)  # REST keeps its request, and shows the token in it
             request.page_token = decrypt_token(request.page_token, secrets)
         response = await handler(request, deadline, user)
@@ -33,6 +35,17 @@ def with_encrypted_tokens(
         return response
 
     return handle
+
+
+def is_made_by_client(request: Any, user: Permissions) -> bool:
+    """A client that has merged a page itself makes a plain token. Its user may read all keys anyway."""
+    if not isinstance(request, GetByIndexRequest) or not user.allows(Right.READ):
+        return False
+    try:
+        check_intact(request.page_token)
+    except InvalidRequest:
+        return False
+    return True
 
 
 def encrypt_token(token: bytes, secrets: ClusterSecrets) -> bytes:

@@ -324,7 +324,7 @@ class IndexFilter(_message.Message):
     def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., infer_types: bool = ...) -> None: ...
 
 class GetByIndexRequest(_message.Message):
-    __slots__ = ("index", "equals", "prefix", "range", "select", "descending", "limit", "page_token", "with_records", "allow_partial", "consistency", "where", "count_only", "infer_types", "hash_tag", "count_by_value", "fields", "explain")
+    __slots__ = ("index", "equals", "prefix", "range", "select", "descending", "limit", "page_token", "with_records", "allow_partial", "consistency", "where", "count_only", "infer_types", "hash_tag", "count_by_value", "fields", "explain", "stored_format", "shares")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     EQUALS_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
@@ -343,6 +343,8 @@ class GetByIndexRequest(_message.Message):
     COUNT_BY_VALUE_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
     EXPLAIN_FIELD_NUMBER: _ClassVar[int]
+    STORED_FORMAT_FIELD_NUMBER: _ClassVar[int]
+    SHARES_FIELD_NUMBER: _ClassVar[int]
     index: str
     equals: bytes
     prefix: bytes
@@ -361,7 +363,9 @@ class GetByIndexRequest(_message.Message):
     count_by_value: bool
     fields: _containers.RepeatedScalarFieldContainer[str]
     explain: bool
-    def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., with_records: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., where: _Optional[_Iterable[_Union[IndexFilter, _Mapping]]] = ..., count_only: bool = ..., infer_types: bool = ..., hash_tag: _Optional[bytes] = ..., count_by_value: bool = ..., fields: _Optional[_Iterable[str]] = ..., explain: bool = ...) -> None: ...
+    stored_format: int
+    shares: int
+    def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., with_records: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., where: _Optional[_Iterable[_Union[IndexFilter, _Mapping]]] = ..., count_only: bool = ..., infer_types: bool = ..., hash_tag: _Optional[bytes] = ..., count_by_value: bool = ..., fields: _Optional[_Iterable[str]] = ..., explain: bool = ..., stored_format: _Optional[int] = ..., shares: _Optional[int] = ...) -> None: ...
 
 class Match(_message.Message):
     __slots__ = ("key", "index_value", "record")
@@ -382,7 +386,7 @@ class ValueCount(_message.Message):
     def __init__(self, value: _Optional[bytes] = ..., count: _Optional[int] = ...) -> None: ...
 
 class GetByIndexResponse(_message.Message):
-    __slots__ = ("matches", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "count", "examined", "value_counts", "explanation")
+    __slots__ = ("matches", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "count", "examined", "value_counts", "explanation", "stored", "offers_shares", "share")
     MATCHES_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     MISSING_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -393,6 +397,9 @@ class GetByIndexResponse(_message.Message):
     EXAMINED_FIELD_NUMBER: _ClassVar[int]
     VALUE_COUNTS_FIELD_NUMBER: _ClassVar[int]
     EXPLANATION_FIELD_NUMBER: _ClassVar[int]
+    STORED_FIELD_NUMBER: _ClassVar[int]
+    OFFERS_SHARES_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
     matches: _containers.RepeatedCompositeFieldContainer[Match]
     next_page_token: bytes
     missing_partitions: _containers.RepeatedScalarFieldContainer[int]
@@ -403,7 +410,10 @@ class GetByIndexResponse(_message.Message):
     examined: int
     value_counts: _containers.RepeatedCompositeFieldContainer[ValueCount]
     explanation: QueryExplanation
-    def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ..., value_counts: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ..., explanation: _Optional[_Union[QueryExplanation, _Mapping]] = ...) -> None: ...
+    stored: StoredMatches
+    offers_shares: bool
+    share: PageShare
+    def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ..., value_counts: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ..., explanation: _Optional[_Union[QueryExplanation, _Mapping]] = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ...) -> None: ...
 
 class QueryExplanation(_message.Message):
     __slots__ = ("fields", "ranges", "partitions", "nodes", "gather_ms", "merge_ms")
@@ -465,7 +475,7 @@ class Segment(_message.Message):
     def __init__(self, number: _Optional[int] = ..., total: _Optional[int] = ...) -> None: ...
 
 class ScanRequest(_message.Message):
-    __slots__ = ("prefix", "range", "descending", "limit", "page_token", "keys_only", "count_only", "allow_partial", "consistency", "segment")
+    __slots__ = ("prefix", "range", "descending", "limit", "page_token", "keys_only", "count_only", "allow_partial", "consistency", "segment", "stored_format", "shares")
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     RANGE_FIELD_NUMBER: _ClassVar[int]
     DESCENDING_FIELD_NUMBER: _ClassVar[int]
@@ -476,6 +486,8 @@ class ScanRequest(_message.Message):
     ALLOW_PARTIAL_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
+    STORED_FORMAT_FIELD_NUMBER: _ClassVar[int]
+    SHARES_FIELD_NUMBER: _ClassVar[int]
     prefix: bytes
     range: Range
     descending: bool
@@ -486,10 +498,12 @@ class ScanRequest(_message.Message):
     allow_partial: bool
     consistency: Consistency
     segment: Segment
-    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., keys_only: bool = ..., count_only: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., segment: _Optional[_Union[Segment, _Mapping]] = ...) -> None: ...
+    stored_format: int
+    shares: int
+    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., keys_only: bool = ..., count_only: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., segment: _Optional[_Union[Segment, _Mapping]] = ..., stored_format: _Optional[int] = ..., shares: _Optional[int] = ...) -> None: ...
 
 class ScanResponse(_message.Message):
-    __slots__ = ("records", "count", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms")
+    __slots__ = ("records", "count", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "stored", "offers_shares", "share")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
@@ -497,6 +511,9 @@ class ScanResponse(_message.Message):
     TOPOLOGY_EPOCH_FIELD_NUMBER: _ClassVar[int]
     STALE_FIELD_NUMBER: _ClassVar[int]
     BEHIND_MS_FIELD_NUMBER: _ClassVar[int]
+    STORED_FIELD_NUMBER: _ClassVar[int]
+    OFFERS_SHARES_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
     records: _containers.RepeatedCompositeFieldContainer[Record]
     count: int
     next_page_token: bytes
@@ -504,7 +521,10 @@ class ScanResponse(_message.Message):
     topology_epoch: int
     stale: bool
     behind_ms: int
-    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ...) -> None: ...
+    stored: StoredMatches
+    offers_shares: bool
+    share: PageShare
+    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ...) -> None: ...
 
 class DeleteRangeRequest(_message.Message):
     __slots__ = ("prefix", "range", "page_token", "dry_run")
@@ -754,3 +774,29 @@ class MutationOutcome(_message.Message):
     version: int
     existed: bool
     def __init__(self, version: _Optional[int] = ..., existed: bool = ...) -> None: ...
+
+class StoredMatches(_message.Message):
+    __slots__ = ("format", "pairs", "rows")
+    FORMAT_FIELD_NUMBER: _ClassVar[int]
+    PAIRS_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    format: int
+    pairs: _containers.RepeatedScalarFieldContainer[bytes]
+    rows: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, format: _Optional[int] = ..., pairs: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class PageShare(_message.Message):
+    __slots__ = ("partitions", "query_checksum", "has_more", "read_until", "page_bytes_max", "counts")
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    QUERY_CHECKSUM_FIELD_NUMBER: _ClassVar[int]
+    HAS_MORE_FIELD_NUMBER: _ClassVar[int]
+    READ_UNTIL_FIELD_NUMBER: _ClassVar[int]
+    PAGE_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
+    COUNTS_FIELD_NUMBER: _ClassVar[int]
+    partitions: _containers.RepeatedScalarFieldContainer[int]
+    query_checksum: bytes
+    has_more: bool
+    read_until: bytes
+    page_bytes_max: int
+    counts: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, partitions: _Optional[_Iterable[int]] = ..., query_checksum: _Optional[bytes] = ..., has_more: bool = ..., read_until: _Optional[bytes] = ..., page_bytes_max: _Optional[int] = ..., counts: _Optional[_Iterable[int]] = ...) -> None: ...

@@ -1,0 +1,79 @@
+"""Makes the results of a page from matches that have travelled as stored (api/stored_rows.py).
+
+The constructor of a frozen dataclass makes a call for each field, which was the largest cost of a page. So each result
+is filled in as a draft that has the same slots, and then gets its class.
+"""
+
+from collections.abc import Iterable
+from struct import error
+from typing import Any, Generic, TypeVar
+
+from ...errors import Reason, error_for
+from ...merge import VALUE_END
+from ...merge import Match as StoredMatch
+from ...proto.ringhold.v1 import kv_pb2
+from ...stored_rows import ESCAPED_ZERO, EXPIRING_KIND, HEAD, HEAD_BYTES, PLAIN_KIND, TTL_BYTES
+from ..results import Match, Record
+from . import wire
+
+Content = TypeVar("Content")
+
+
+class RecordDraft(Generic[Content]):
+    __slots__ = Record.__slots__
+
+
+class MatchDraft(Generic[Content]):
+    __slots__ = Match.__slots__
+
+
+def matches_in(stored: kv_pb2.StoredMatches) -> list[StoredMatch]:
+    """A match whose row is missing has an empty one, which can't be decoded."""
+    pairs, rows = stored.pairs[:], stored.rows[:]
+    return list(zip(pairs, rows if len(rows) == len(pairs) else [b""] * len(pairs), strict=True))
+
+
+def stored_items(query: wire.PageRequest, page: wire.PageResponse, matches: Iterable[StoredMatch]) -> list[Any]:
+    """The keys, records or matches of a page, as `wire.items_of` returns them. Raises RingholdError."""
+    stale, behind_ms = page.stale, wire.behind_ms_of(page)
+    try:
+        if isinstance(query, kv_pb2.GetByIndexRequest):
+            return _matches_of(matches, query.with_records, stale, behind_ms)
+        if query.keys_only:
+            return [key for key, _ in matches]
+        return [_record_of(key, row, stale, behind_ms) for key, row in matches]
+    except (ValueError, error) as problem:
+        raise error_for(Reason.INCOMPLETE, f"a match of the page can't be read: {problem}") from problem
+
+
+def _matches_of(matches: Iterable[StoredMatch], with_records: bool, stale: bool, behind_ms: int | None) -> list[Any]:
+    found = []
+    for pair, row in matches:
+        value, key = pair.split(VALUE_END, 1)
+        match: Any = MatchDraft()
+        match.key = key
+        match.index_value = value.replace(ESCAPED_ZERO, b"\x00")
+        match.record = _record_of(key, row, stale, behind_ms) if with_records else None
+        match.stale = stale
+        match.behind_ms = behind_ms
+        match.__class__ = Match
+        found.append(match)
+    return found
+
+
+def _record_of(key: bytes, row: bytes, stale: bool, behind_ms: int | None) -> Any:
+    record: Any = RecordDraft()
+    kind, record.version, record.create_version, size = HEAD.unpack_from(row)
+    value_start = HEAD_BYTES + size
+    if kind == PLAIN_KIND and value_start <= len(row):
+        record.value, record.ttl_s = row[value_start:], None
+    elif kind == EXPIRING_KIND and value_start <= len(row) - TTL_BYTES:
+        record.value, record.ttl_s = row[value_start:-TTL_BYTES], int.from_bytes(row[-TTL_BYTES:]) / 1000 or None
+    else:
+        raise ValueError("it is not a row")
+    record.key = key
+    record.indexes = row[HEAD_BYTES:value_start]  # `Record.indexes` decodes them
+    record.stale = stale
+    record.behind_ms = behind_ms
+    record.__class__ = Record
+    return record
