@@ -4,8 +4,9 @@ Each node returns its matches in the order of pairs (node/storage/keyspace.py), 
 comes after its last match, so the page must not go beyond the earliest last match of such a node.
 """
 
+from bisect import bisect_left
 from collections.abc import Iterable, Sequence
-from itertools import chain, islice, takewhile
+from itertools import chain, islice
 from operator import gt, itemgetter, lt
 from typing import NamedTuple, TypeAlias
 
@@ -94,9 +95,7 @@ def _up_to_first_cut(answers: Sequence[NodeMatches], cut: bytes | None, *, desce
     matches = sorted(chain.from_iterable(answer.matches for answer in answers), key=_pair_of, reverse=descending)
     if cut is None:
         return matches
-    if descending:
-        return takewhile(lambda match: match[0] >= cut, matches)
-    return takewhile(lambda match: match[0] <= cut, matches)
+    return matches[: bisect_left(matches, True, key=lambda match: match[0] < cut if descending else match[0] > cut)]
 
 
 def _check(answer: NodeMatches, *, descending: bool) -> None:

@@ -32,7 +32,7 @@ def decode_entries(entries: bytes) -> dict[str, list[bytes]]:
     {'city': [b'\x00a']}
     """
     found: dict[str, list[bytes]] = {}
-    start, end, has_zeros = 0, len(entries), ESCAPED_ZERO in entries
+    start, end, has_zeros = 0, len(entries), entries.find(ESCAPED_ZERO) >= 0
     try:
         while start < end:
             entry_start = start + SIZE_BYTES

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import zip_longest
+from operator import itemgetter
 from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
 
@@ -44,6 +45,10 @@ LARGE_SHARE = 24
 SCANS_PER_SLICE = 64
 ROWS_PER_SLICE = 32
 PAIRS_PER_SLICE = 512
+COUNTED_PER_SLICE = 1024
+PAIRS_PER_SEEK = 16
+"""A count takes about as long for the start of a range as for this many pairs."""
+
 BYTES_PER_SLICE = 64 * 1024
 """Scans that read adjacent rows pause after this many bytes."""
 
@@ -80,6 +85,8 @@ ReadTimes: TypeAlias = Mapping[int, ReadTime]
 """The log times of a view, for those groups that have records with a TTL."""
 
 NO_TTL: ReadTimes = MappingProxyType({})
+
+_pair_of = itemgetter(0)
 
 
 class RowsDamaged(Exception):
@@ -325,7 +332,7 @@ def count_in_slices(
                 if keys and (not left or has_names_max or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX):
                     count = GroupCount(group, counted, keys[-1][skip:], indexes or (), tuple(values.items()))
                     return NodeCounts([*counts, count], spec.limit - left)
-                if (in_slice := in_slice + len(keys) + PAIRS_PER_SLICE // SCANS_PER_SLICE) >= PAIRS_PER_SLICE:
+                if (in_slice := in_slice + len(keys) + PAIRS_PER_SEEK) >= COUNTED_PER_SLICE:
                     in_slice = 0
                     yield
                 if len(keys) < chunk:
@@ -378,12 +385,12 @@ def _first_pairs(
                 if spec.where or group in times:
                     tested, live, size = yield from _matching(view, group, visible, spec, times, tested_bytes)
                     tested_bytes += size
-                if _has_expired_rows(group, times):
-                    expired += len(tested) - len(live)
+                    if _has_expired_rows(group, times):
+                        expired += len(tested) - len(live)
                 found += [(key[skip:], group) for key in live]
                 if (is_cut := len(tested) < len(visible)) or len(scanned) == chunk:
                     last_keys[group] = tested[-1] if is_cut else scanned[-1]
-            found.sort(reverse=spec.descending)
+            found.sort(key=_pair_of, reverse=spec.descending)
             del found[spec.limit + 1 :]
             if len(some) == SCANS_PER_SLICE or hidden:
                 yield
@@ -516,7 +523,7 @@ def _matches(
     """The matches of the pairs. With records, they end soon after those exceed `bytes_max`."""
     if spec.index:
         for pair, group in found:
-            if END not in pair:
+            if pair.find(END) < 0:
                 raise RowsDamaged(group, "an index entry can't be read: its value has no end")
     if not spec.with_records:
         return [(pair, b"") for pair, _ in found]

@@ -10,7 +10,10 @@ bounds hard to use (docs/internals/storage.md):
 
 import ctypes
 import sys
+from bisect import bisect_left
 from collections.abc import Sequence
+from itertools import islice
+from operator import itemgetter
 
 from rocksdict import Rdict, RdictIter, ReadOptions
 
@@ -28,6 +31,8 @@ BOUND_END = bytes(16)
 SKIPPED_MAX = 64
 """An iterator without a bound gives up after this many tombstones in a row. Lowering it: more reads need a second seek,
 and backward scans then walk over the tombstones at the start of their own range."""
+
+_first = itemgetter(0)
 
 
 class Values:
@@ -121,7 +126,7 @@ class RocksdbView:
         with self._guard:
             if reverse:
                 return [self._backward(start, end, limit, None) for start, end in ranges]
-            return [_forward(cursor.up_to(end), start, end, limit, None) for start, end in ranges]
+            return [_forward_keys(cursor.up_to(end), start, end, limit) for start, end in ranges]
 
     def close(self) -> None:
         self._iterators = None
@@ -150,7 +155,7 @@ class RocksdbView:
             return keys
         end = keys[-1] if keys else end
         rows = cursor.up_to(end)
-        if first := _forward(rows, start, end, 1, None):
+        if first := _forward_keys(rows, start, end, 1):
             keys += _down_to(rows, first[0], end, limit - len(keys), values)
             rows.status()
         return keys
@@ -162,7 +167,7 @@ def _view_options() -> ReadOptions:
     return options
 
 
-def _forward(rows: RdictIter, start: bytes, end: bytes, limit: int, values: Values | None) -> list[bytes]:
+def _forward(rows: RdictIter, start: bytes, end: bytes, limit: int, values: Values) -> list[bytes]:
     """Return the first keys of a range, and append their values to `values`.
 
     Row by row, because `items()` of rocksdict ends silently on an error, like a complete result.
@@ -173,16 +178,28 @@ def _forward(rows: RdictIter, start: bytes, end: bytes, limit: int, values: Valu
     rows.seek(start)
     while (key := rows.key()) is not None and key < end:
         keys.append(key)
-        if values is not None:
-            values.read.append(value := rows.value())
-            values.bytes_left -= len(value)
-            if values.bytes_left <= 0:
-                return keys
+        values.read.append(value := rows.value())
+        values.bytes_left -= len(value)
         limit -= 1
-        if not limit:
+        if not limit or values.bytes_left <= 0:
             return keys
         rows.next()
     rows.status()
+    return keys
+
+
+def _forward_keys(rows: RdictIter, start: bytes, end: bytes, limit: int) -> list[bytes]:
+    """`_forward` without values. The loop runs in C: `zip` takes a key and then a step, until there is no key."""
+    if start >= end or limit <= 0:
+        return []
+    rows.seek(start)
+    keys = list(map(_first, islice(zip(iter(rows.key, None), iter(rows.next, 0), strict=False), limit - 1)))
+    if (last := rows.key()) is None:
+        rows.status()
+    else:
+        keys.append(last)
+    if keys and keys[-1] >= end:  # the bound is not exact
+        del keys[bisect_left(keys, end) :]
     return keys
 
 

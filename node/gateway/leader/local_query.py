@@ -22,7 +22,7 @@ QUERIES_AT_ONCE_MAX = 32
 """Each query keeps an engine view open, and the engine closes the oldest one if there are too many. Others wait."""
 
 MATCHES_PER_SLICE = 128
-"""A query for no more matches than this begins and ends without waiting for its turn."""
+"""A count, or a query for no more matches than this, begins without waiting for its turn."""
 
 CONFIRM_S_MAX = 0.5
 """If no majority confirms the leader within this time, the group is refused."""
@@ -127,7 +127,7 @@ class LocalQueries:
         views_closed = 0
         try:
             async with self._query_slots:
-                if spec.limit > MATCHES_PER_SLICE:
+                if spec.limit > MATCHES_PER_SLICE and not spec.count_only:
                     await next_slice()
                 while views_closed < VIEWS_PER_QUERY_MAX:
                     try:

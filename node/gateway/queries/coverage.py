@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
-from math import ceil, exp, lgamma, log, log1p, sqrt
+from math import ceil, exp, lgamma, log, log1p, log10, sqrt
 from typing import TypeAlias
 
 from ....api.errors import InvalidRequest
@@ -239,20 +239,23 @@ class PageQuestion(Question):
         return self.router.is_isolated
 
 
-def node_spec(spec: QuerySpec, groups: int, groups_in_all: int, nodes: int) -> QuerySpec:
+def node_spec(
+    spec: QuerySpec, groups: int, groups_in_all: int, nodes: int, short_max: float = SHORT_PAGES_MAX
+) -> QuerySpec:
     """The query with the limits for one of `nodes` nodes, which answers for `groups` of `groups_in_all` groups."""
     bytes_max = min(spec.bytes_max, max(1, spec.bytes_max * PAGES_GATHERED_MAX * groups // groups_in_all))
-    return replace(spec, limit=node_limit(spec.limit, groups, groups_in_all, nodes), bytes_max=bytes_max)
+    return replace(spec, limit=node_limit(spec.limit, groups, groups_in_all, nodes, short_max), bytes_max=bytes_max)
 
 
 @lru_cache(maxsize=LIMITS_CACHED_MAX)
-def node_limit(limit: int, groups: int, groups_in_all: int, nodes: int) -> int:
+def node_limit(limit: int, groups: int, groups_in_all: int, nodes: int, short_max: float = SHORT_PAGES_MAX) -> int:
     """How many matches to request from each of `nodes` nodes, if it leads `groups` of `groups_in_all` groups.
 
     Keys are distributed by their hash. The number of matches that a node has among the first `limit` is therefore
     binomially distributed. A page is short if a node reaches its limit before the last match, which becomes more likely
-    with more nodes. The result is the smallest limit that keeps the probability of a short page below SHORT_PAGES_MAX,
-    and at least four standard deviations above the mean. A short page ends with a page token like any other.
+    with more nodes. The result is the smallest limit that keeps the probability of a short page below `short_max`,
+    and at least a standard deviation above the mean for each of its decimal places. A short page ends with a page
+    token like any other.
 
     >>> node_limit(100, 21, 64, 3), node_limit(100, 64, 64, 1), node_limit(7, 21, 64, 3)
     (56, 100, 7)
@@ -260,8 +263,8 @@ def node_limit(limit: int, groups: int, groups_in_all: int, nodes: int) -> int:
     (9, 5)
     """
     mean = limit * groups / groups_in_all
-    share = min(limit, ceil(mean + 4 * sqrt(mean)))
-    while share < limit and nodes * binomial_tail(limit - 1, groups / groups_in_all, share) > SHORT_PAGES_MAX:
+    share = min(limit, ceil(mean - log10(short_max) * sqrt(mean)))
+    while share < limit and nodes * binomial_tail(limit - 1, groups / groups_in_all, share) > short_max:
         share += 1
     return share
 

@@ -19,12 +19,15 @@ from ...statemachine.encoding import without_derived
 from ...statemachine.queries import QuerySpec
 from ..leader.local_query import without
 from ..records import is_stale
-from .coverage import Coverage, PageRequest, PageResponse, node_spec
+from .coverage import SHORT_PAGES_MAX, Coverage, PageRequest, PageResponse, node_spec
 
 Response = TypeVar("Response", bound=PageResponse)
 
 SHARES_LEVEL = 2
 """Then all nodes answer with shares, and accept the page tokens that clients make."""
+
+SHORT_MERGES_MAX = 0.01
+"""SHORT_PAGES_MAX for shares. A client's iterator fetches what a short page lacks, so nodes read a sixth less."""
 
 
 def offers_shares(request: PageRequest, topology: Topology, user: Permissions | None) -> bool:
@@ -51,7 +54,10 @@ async def fill_share(
 ) -> Response:
     """Answer as one of `nodes` that the caller asks. Raises Overloaded, TimedOut, CatalogDiffers."""
     groups = coverage.local_queries.led(topology.partitions)
-    own = node_spec(spec, len(groups), topology.partitions, min(nodes, topology.partitions)) if groups else spec
+    own = spec
+    if groups:
+        short_max = SHORT_PAGES_MAX if spec.count_only else SHORT_MERGES_MAX
+        own = node_spec(spec, len(groups), topology.partitions, min(nodes, topology.partitions), short_max)
     try:
         async with asyncio.timeout(deadline - coverage.router.clock.now()):
             found, refused, _, _, counts = await coverage.local_queries.query(groups, own)
