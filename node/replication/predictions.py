@@ -4,11 +4,12 @@ Only commands that name a recently patched key are followed. See docs/internals/
 """
 
 from collections import OrderedDict
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from xxhash import xxh3_64_intdigest
 
+from ...api.limits import MIB
 from ..runtime.clock import Clock
 from ..statemachine.encoding import Verdict, split_expiry
 from ..statemachine.operations import PATCH_KINDS, TRANSACT, Operation
@@ -24,19 +25,22 @@ FOLLOWED_S = 2.0
 FOLLOWED_KEYS_MAX = 16_384
 
 PENDING_OPERATIONS_MAX = 2_048
-"""A group with so many followed operations takes no patches. After a failure all are rehearsed in one callback (P8)."""
+PENDING_BYTES_MAX = 16 * MIB
+"""A group takes no patches while its followed commands have so many operations, or have read so much. One callback may
+rehearse them all: after a failure, or if they come in one request (P8)."""
 
 
 @dataclass(slots=True)
 class GroupPrediction:
-    """`commands` are the followed operations of pending commands, in the order of the log.
+    """`commands` are the followed operations of pending commands, in the order of the log, with the bytes read.
 
     `rows` has each row that they change, with the last command that does. `is_outdated`: a command has failed,
     so `rows` must be computed again.
     """
 
-    commands: dict[CommandId, Sequence[Operation]] = field(default_factory=dict)
+    commands: dict[CommandId, tuple[Sequence[Operation], int]] = field(default_factory=dict)
     operation_count: int = 0
+    bytes_read: int = 0
     rows: dict[bytes, tuple[bytes, CommandId]] = field(default_factory=dict)
     is_outdated: bool = False
 
@@ -52,7 +56,9 @@ class Predictions:
         self._groups: dict[int, GroupPrediction] = {}
 
     def is_full(self, group: int) -> bool:
-        return group in self._groups and self._groups[group].operation_count >= PENDING_OPERATIONS_MAX
+        if (prediction := self._groups.get(group)) is None:
+            return False
+        return prediction.operation_count >= PENDING_OPERATIONS_MAX or prediction.bytes_read >= PENDING_BYTES_MAX
 
     def follow(self, group: int, operations: Sequence[Operation]) -> None:
         """Follow the keys on which the patches among the operations depend."""
@@ -91,26 +97,26 @@ class Predictions:
         if prediction is None or not prediction.is_outdated:
             return
         prediction.rows.clear()
-        for command_id, operations in prediction.commands.items():
+        for command_id, (operations, _) in prediction.commands.items():
             rehearsal = Rehearsal(lambda key: self.row(group, log_time_ms, key), revision)
             rehearsal.run(operations)
             prediction.rows.update((key, (row, command_id)) for key, row in rehearsal.changes.items())
         prediction.is_outdated = False
 
-    def add(
-        self, command_id: CommandId, operations: Sequence[Operation], changes: Iterable[tuple[bytes, bytes]]
-    ) -> None:
+    def add(self, command_id: CommandId, operations: Sequence[Operation], rehearsal: Rehearsal) -> None:
         """Count a command that was just proposed, with the rows that it is expected to leave."""
         prediction = self._groups.setdefault(command_id[0], GroupPrediction())
-        prediction.commands[command_id] = operations
+        prediction.commands[command_id] = operations, rehearsal.bytes_read
+        prediction.bytes_read += rehearsal.bytes_read
         prediction.operation_count += len(operations)
-        prediction.rows.update((key, (row, command_id)) for key, row in changes)
+        prediction.rows.update((key, (row, command_id)) for key, row in rehearsal.changes.items())
 
     def complete(self, command_id: CommandId, outcome: Applied | Exception) -> None:
         """The command is no longer pending. The engine has what it has changed."""
         group = command_id[0]
         prediction = self._groups[group]
-        operations = prediction.commands.pop(command_id)
+        operations, bytes_read = prediction.commands.pop(command_id)
+        prediction.bytes_read -= bytes_read
         prediction.operation_count -= len(operations)
         for _, key, _ in operations:
             if key in prediction.rows and prediction.rows[key][1] == command_id:

@@ -131,7 +131,7 @@ class Proposals:
         if command.has_patches and self._predictions.is_full(group):
             raise Overloaded(Reason.OVERLOADED, "too many patches wait for their commit", {"retry_after_ms": "50"})
         try:
-            additions, operations, changes = self._rehearse(group, machine, command, len(encoded))
+            additions, operations, rehearsal = self._rehearse(group, machine, command, len(encoded))
         except Damaged as error:
             raise self._after_damage(group, error) from error
         if after is not None:
@@ -140,14 +140,14 @@ class Proposals:
         logged = wrap_command(encoded, stamp, additions) if additions or stamp else encoded
         mutations = max(1, command.operation_count)
         outcome = self.propose(group, logged, anchor_ms, mutations, ahead_ms_max=ahead_ms_max, command_id=command_id)
-        self._predictions.add(command_id, operations, changes.items())
+        self._predictions.add(command_id, operations, rehearsal)
         self._admission.observe(command_id, self._predictions.complete)
         return outcome
 
     def _rehearse(
         self, group: int, machine: RecordStateMachine, command: ParsedCommand, size: int
-    ) -> tuple[list[Addition], Sequence[Operation], dict[bytes, bytes]]:
-        """The additions to a command, its followed operations with them, and the rows after it. Raises Damaged."""
+    ) -> tuple[list[Addition], Sequence[Operation], Rehearsal]:
+        """The additions to a command, its followed operations with them, and their rehearsal. Raises Damaged."""
         predictions, revision = self._predictions, machine.state.revision
         deriver: Deriver | None = None
         additions: list[Addition] = []
@@ -161,14 +161,14 @@ class Proposals:
         if not command.has_patches:
             followed, rehearsal = predictions.followed_among(group, operations), Rehearsal(read, revision)
             rehearsal.run(followed)
-            return additions, followed, rehearsal.changes
+            return additions, followed, rehearsal
         predictions.follow(group, operations)
         size += sum(len(added) for _, _, added in additions)
         patching = PatchingRehearsal(
             read=read, revision=revision, deriver=deriver, value_bytes_max=self._value_bytes_max, logged_bytes=size
         )
         results = patching.compute(operations)
-        return sorted(additions + results), with_additions(operations, results), patching.changes
+        return sorted(additions + results), with_additions(operations, results), patching
 
     def propose(
         self,

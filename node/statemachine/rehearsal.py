@@ -58,7 +58,7 @@ class Rehearsal:
         self.changes: dict[bytes, bytes] = {}
         self._read = read
         self._revision = revision
-        self._bytes_read = 0
+        self.bytes_read = 0
 
     def run(self, operations: Sequence[Operation]) -> None:
         """Run operations that have their additions. Raises Damaged."""
@@ -85,8 +85,8 @@ class Rehearsal:
 
     def _row(self, key: bytes) -> bytes:
         row = self.changes[key] if key in self.changes else self._read(key)
-        self._bytes_read += len(row)
-        if self._bytes_read > READ_BYTES_MAX:
+        self.bytes_read += len(row)
+        if self.bytes_read > READ_BYTES_MAX:
             raise ReadTooMuch
         return row
 

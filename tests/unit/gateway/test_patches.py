@@ -13,6 +13,7 @@ from ringhold.api.limits import MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.leader.service import parse_proposed
 from ringhold.node.gateway.routing import router
+from ringhold.node.replication import predictions
 from ringhold.node.statemachine.encoding import Verdict
 from ringhold.node.statemachine.operations import Command, encode_patch
 from ringhold.node.statemachine.patches import COMPUTED, encode_requested
@@ -135,9 +136,9 @@ async def test_a_patch_sees_the_operations_before_it_in_a_transaction(branch: st
 async def test_no_command_of_a_batch_overtakes_a_patch_that_is_computed_again(owner: str, monkeypatch) -> None:
     """The leader expects a wrong row once, in the middle of commands that are proposed together."""
     async with small_cluster() as cluster:
-        key, predictions = cluster.key_at(owner), cluster.nodes[owner].router.proposals._predictions
-        row, calls = predictions.row, count()
-        monkeypatch.setattr(predictions, "row", lambda *given: b"" if next(calls) == 0 else row(*given))
+        key, expected = cluster.key_at(owner), cluster.nodes[owner].router.proposals._predictions
+        row, calls = expected.row, count()
+        monkeypatch.setattr(expected, "row", lambda *given: b"" if next(calls) == 0 else row(*given))
         requests = [put(key, b"{}"), patch(key, add=ONE), put(key, b'{"n":10}'), patch(key, add=ONE)]
         for number, request in enumerate(requests):
             request.request_id = b"%d" % number
@@ -162,6 +163,25 @@ async def test_the_patches_of_a_batch_fail_one_by_one() -> None:
         assert json.loads((await get(cluster, key)).value)["n"] == 2
         results = await batch(cluster, [patch(key, add=ONE), *[kv_pb2.TouchRequest(key=key)] * 20])
         assert [each.error.reason for each in results] == ["PATCHES_TOO_LARGE"] + [""] * 20
+
+
+@virtual_time
+async def test_few_patches_of_a_large_record_are_pending_at_a_time(monkeypatch) -> None:
+    """Also if each is a command of its own. The others wait for their turn."""
+    monkeypatch.setattr(predictions, "PENDING_BYTES_MAX", 4_000)
+    async with small_cluster() as cluster:
+        key, proposals, pending = cluster.key_at("b"), cluster.nodes["b"].router.proposals, []
+        await mutate(cluster, put(key, b'{"a":"%b"}' % (b"x" * 1_000)))
+        propose = proposals.propose
+
+        def counting(*given, **named):
+            outcome = propose(*given, **named)
+            pending.append(proposals._admission.pending_commands)
+            return outcome
+
+        monkeypatch.setattr(proposals, "propose", counting)
+        results = await batch(cluster, [patch(key, add=ONE, request_id=b"%d" % number) for number in range(30)])
+        assert ([each.patch.version for each in results], max(pending)) == (list(range(2, 32)), 4)
 
 
 @virtual_time
@@ -190,8 +210,8 @@ async def test_64_callers_share_write_cycles_beside_sets(verdicts) -> None:
         assert 0 < verdicts.count(Verdict.OTHER_BASE) <= 64
         await cluster.clock.sleep(3)
         await mutate(cluster, put(key, b""))
-        predictions = cluster.nodes["b"].router.proposals._predictions
-        assert (predictions.followed, predictions._groups) == ({}, {})
+        expected = cluster.nodes["b"].router.proposals._predictions
+        assert (expected.followed, expected._groups) == ({}, {})
 
 
 @virtual_time
