@@ -14,7 +14,7 @@ from ringhold.node.server.rest.events import EVENTS_TYPE, ChangeJson
 from ringhold.node.server.rest.parsing import Parameter, ParameterParser
 from ringhold.node.server.rest.problems import PROBLEM_TYPE, STATUS_BY_CODE, STATUS_BY_REASON
 from ringhold.node.server.rest.queries import Filters
-from ringhold.node.server.rest.records import RAW_TYPE
+from ringhold.node.server.rest.records import MERGE_PATCH_TYPE, RAW_TYPE
 from ringhold.node.server.rest.routes import ROUTES
 
 DOCUMENT = Path(__file__).resolve().parent.parent / "api" / "openapi.json"
@@ -123,7 +123,10 @@ def operation(route: Route, components: Components) -> Json:
         "parameters": [parameter_object(each, parser.model, components) for each in parser.parameters],
         "responses": responses,
     }
-    if route.body is bytes:
+    if route.rpc == "Patch":
+        body = {"schema": {"type": "object"}, "example": {"status": "paid"}}
+        described["requestBody"] = {"content": {MERGE_PATCH_TYPE: body}}
+    elif route.body is bytes:
         described["requestBody"] = {"content": {RAW_TYPE: {"schema": BYTES}}}
     elif route.body is not None:
         body = {"schema": components.schema(route.body), "example": EXAMPLES[route.rpc]}

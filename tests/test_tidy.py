@@ -42,6 +42,7 @@ ONE_PARAMETER_PER_CONDITION = {
     "api/client/_blocking/base_client.py: set",
     "api/client/_blocking/patches.py: patch",
     "api/cli/commands/bench.py: run_bench",
+    "api/cli/commands/patches.py: patch_record",
     "api/cli/commands/queries.py: find_records",
     "api/cli/commands/records.py: delete_records",
     "api/cli/commands/records.py: set_record",

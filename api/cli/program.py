@@ -13,7 +13,20 @@ from typing import Annotated, Any, cast
 
 import typer
 
-from .commands import access, bench, bulk, changes, cluster, indexes, queries, records, scrub, transactions, watches
+from .commands import (
+    access,
+    bench,
+    bulk,
+    changes,
+    cluster,
+    indexes,
+    patches,
+    queries,
+    records,
+    scrub,
+    transactions,
+    watches,
+)
 from .declarations import Commands, examples, option, with_shared_options
 from .errors import ExitCode, UsageError
 from .options import ClientOptions
@@ -30,7 +43,7 @@ class Program:
         shell = Commands(records.PANEL)
         lines = ("ringhold shell", "ringhold shell --context production -o json", "ringhold shell < commands.txt")
         shell.subcommand("shell", *lines)(self._run_shell)
-        for_records = (module.app for module in (records, queries, indexes, transactions, watches, bulk))
+        for_records = (module.app for module in (records, patches, queries, indexes, transactions, watches, bulk))
         for_clusters = (module.app for module in (cluster, changes, access, scrub, bench))
         self._parts = (*for_records, shell, *for_clusters, *further)
         self._parsers: dict[str | None, Any] = {}

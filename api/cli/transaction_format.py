@@ -25,6 +25,9 @@ COMPARISON = re.compile(
 )
 NUMBER = re.compile(r"[-+]?[0-9]{1,20}")
 
+SWITCHES = ("--keep-ttl", "--upsert")
+"""The options without a value."""
+
 ETCDCTL_VERBS = {"put": "set", "del": "delete"}
 
 
@@ -113,7 +116,7 @@ def parse_operation(words: Sequence[str], verbs: Mapping[str, Verb]) -> Operatio
     arguments, options = split_options(words[1:])
     all_arguments, all_options = split_options(re.sub(r"[][]", "", verb.usage).split()[1:])
     required_arguments, required_options = split_options(verb.usage.partition("[")[0].split()[1:])
-    if options.keys() - all_options or any(options.get("--keep-ttl", ())):
+    if options.keys() - all_options or any(value for name in SWITCHES for value in options.get(name, ())):
         raise UsageError(f"expected {verb.usage}")
     ttl = parse_ttl(options.get("--ttl", [NEVER])[-1])
     if required_options.keys() - options or not len(required_arguments) <= len(arguments) <= len(all_arguments):
@@ -122,7 +125,7 @@ def parse_operation(words: Sequence[str], verbs: Mapping[str, Verb]) -> Operatio
 
 
 def split_options(words: Sequence[str]) -> tuple[list[str], dict[str, list[str]]]:
-    """The arguments, and the values of each option. All options but `--keep-ttl` have a value.
+    """The arguments, and the values of each option. All options but the SWITCHES have a value.
 
     >>> split_options(["k", "--ttl=2s", "--index", "a=b", "--", "--v"])
     (['k', '--v'], {'--ttl': ['2s'], '--index': ['a=b']})
@@ -135,7 +138,7 @@ def split_options(words: Sequence[str]) -> tuple[list[str], dict[str, list[str]]
             arguments += rest
         elif word.startswith("--"):
             name, sign, value = word.partition("=")
-            options.setdefault(name, []).append(value if sign or name == "--keep-ttl" else next(rest, ""))
+            options.setdefault(name, []).append(value if sign or name in SWITCHES else next(rest, ""))
         else:
             arguments.append(word)
     return arguments, options

@@ -12,6 +12,7 @@ from ..errors import ExitCode, print_note
 from ..index_values import indexes_of
 from ..options import ClientOptions, as_bytes, edited_text, read_input
 from ..output import OutputView, stacked, styled, tab_separated
+from .patches import patch_view, sums_of
 from .records import PANEL, delete_view, increment_view, operation_read_view, set_view, touch_view
 
 if TYPE_CHECKING:
@@ -25,13 +26,18 @@ app = Commands(PANEL)
 
 def verbs() -> "dict[str, Verb]":
     """The operations of a transaction, each of which is shown as its own command shows it."""
-    from ...client import Delete, Get, Increment, Set, Touch  # here, because the help does not need the client
+    from ...client import Delete, Get, Increment, Patch, Set, Touch  # here, because the help needs no client
     from ..transaction_format import OperationWords, Verb, parse_number
 
     def make_set(words: OperationWords) -> Set:
         key, [value], options, ttl = words
         indexes = indexes_of(options.get("--index", []), options.get("--typed-index", []))
         return Set(key, as_bytes(value), indexes, ttl=ttl, keep_ttl="--keep-ttl" in options)
+
+    def make_patch(words: OperationWords) -> Patch:
+        key, arguments, options, ttl = words
+        merge = as_bytes(arguments[0]) if arguments else None
+        return Patch(key, merge, add=sums_of(options.get("--add", [])), upsert="--upsert" in options, ttl=ttl)
 
     table = [
         Verb("get KEY", Get, lambda words: Get(words.key), lambda key, _, record: operation_read_view(key, record)),
@@ -53,6 +59,12 @@ def verbs() -> "dict[str, Verb]":
             Touch,
             lambda words: Touch(words.key, words.ttl),
             lambda key, touch, version: touch_view(key, version, touch.ttl),
+        ),
+        Verb(
+            "patch KEY [FIELDS] [--add PATH=NUMBER] [--upsert] [--ttl TIME]",
+            Patch,
+            make_patch,
+            lambda key, _, version: patch_view(key, version),
         ),
     ]
     return {verb.usage.split()[0]: verb for verb in table}
@@ -79,7 +91,7 @@ def run_transaction(
     not. An empty line ends each section. All keys must have the same hash tag, such as `{ann}`.
 
     Comparisons are `value("KEY") = "VALUE"`, `version("KEY") = N` (0: the key does not exist) and `version("KEY") > 0`.
-    Operations are `get`, `set`, `delete`, `incr` and `touch`. The exit code is 6 if a comparison does not hold.
+    Operations are `get`, `set`, `delete`, `incr`, `touch` and `patch`. The exit code is 6 if a comparison fails.
     """
     from ..transaction_format import parse_transaction
     from ..words import quoted_word

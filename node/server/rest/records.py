@@ -8,21 +8,24 @@ from typing import Annotated, Any, Final, Literal, TypeAlias
 from urllib.parse import quote
 
 from aiohttp import HttpVersion11, web
-from msgspec import UNSET, Meta, UnsetType, field
+from msgspec import UNSET, Meta, Raw, UnsetType, field
 
 from ....api.durations import DURATION, NEVER, parse_ttl
 from ....api.errors import InvalidRequest, Reason, error_for
 from ....api.index_values import IndexValue, encode_index_value
 from ....api.json_forms import TypeName, json_bytes, parse_bytes, typed_text
 from ....api.limits import KIB, TTL_MS_MAX, Limits
+from ....api.merge_patch import SUMS_MAX
 from ....api.proto.ringhold.v1 import kv_pb2
 from . import models
 from .call import RestCall, Route
 from .etags import TAG, VERSION, has_tag, tag_of, version_in
 from .parameters import ANCHOR, BEHIND, CREATE_VERSION, INDEX, REQUEST_ID, TTL, TYPED_INDEX, Parameters, Stale, text
+from .problems import malformed
 from .values import Fields, consistency_of, index_name, json_value, only_one, raw_bytes, typed_value, unescape
 
 RAW_TYPE: Final = "application/octet-stream"
+MERGE_PATCH_TYPE: Final = "application/merge-patch+json"
 
 PROXY_BYTES_MAX = 3 * KIB
 """nginx answers 502 if the headers exceed 4 KiB. The other headers take up to 1 KiB."""
@@ -237,6 +240,8 @@ async def mutate(call: RestCall, request: Any) -> ResultJson:
         call.headers.append(("ETag", tag_of(response.version)))
     if getattr(request, "return_previous", False):
         answer.previous = models.record_json(response.previous) if response.HasField("previous") else None
+    if getattr(request, "return_record", False):
+        answer.record = models.record_json(response.record)
     return answer
 
 
@@ -383,13 +388,58 @@ async def touch(call: RestCall, given: TouchParameters) -> ResultJson:
     return await mutate(call, kv_pb2.TouchRequest(ttl_ms=ttl_ms(given.ttl), **given.fields()))
 
 
-AnyOperation: TypeAlias = GetJson | SetJson | DeleteJson | IncrementJson | TouchJson
+class PatchParameters(MutationParameters, kw_only=True):
+    add: Annotated[
+        str,
+        text("Numbers to add: PATH=NUMBER, separated by commas.", "([^,]+=[^,=]+(,[^,]+=[^,=]+)*)?", "total=5"),
+    ] = ""
+    upsert: Annotated[bool, Meta(description=f"Create the record if there is none. {TTL} is for that.")] = False
+    ttl: Ttl = field(default=NEVER, name=TTL)
+    return_record: Annotated[bool, Meta(description="Include the new record.")] = False
+
+
+class PatchJson(MutationModel, kw_only=True, tag="patch"):
+    """Merge an object into a JSON record, then add numbers by their dotted paths. `ttl_s` is for a new record."""
+
+    # Raw, so that no number passes a float.
+    merge: Annotated[Raw, Meta(extra_json_schema={"type": "object"})] = field(default_factory=Raw)
+    add: Annotated[dict[str, Annotated[Raw, Meta(extra_json_schema={"type": "number"})]], Meta(max_length=SUMS_MAX)] = (
+        field(default_factory=dict)
+    )
+    upsert: bool = False
+    ttl_s: Seconds | None = None
+
+    def as_operation(self, _limits: Limits) -> kv_pb2.Operation:
+        add = {path: bytes(number).decode(errors="replace") for path, number in self.add.items()}
+        own = {"merge": bytes(self.merge), "add": add, "upsert": self.upsert, "ttl_ms": milliseconds(self.ttl_s)}
+        return kv_pb2.Operation(patch={**self.fields(), **own})
+
+
+async def patch(call: RestCall, given: PatchParameters) -> ResultJson:
+    """Change some fields of a JSON record.
+
+    The body is a JSON Merge Patch (RFC 7396), and may be empty if `add` is not. The record keeps its TTL and its
+    explicit index entries.
+    """
+    items = [item.rpartition("=") for item in given.add.split(",")] if given.add else []
+    if len(add := {path: number for path, _, number in items}) < len(items):
+        raise malformed("the query parameter add names a path twice")
+    own = {"upsert": given.upsert, "ttl_ms": ttl_ms(given.ttl), "return_record": given.return_record}
+    try:
+        request = kv_pb2.PatchRequest(merge=call.body, add=add, **own, **given.fields())
+    except UnicodeError as error:
+        raise malformed("the query parameter add has bytes that are not UTF-8") from error
+    return await mutate(call, request)
+
+
+AnyOperation: TypeAlias = GetJson | SetJson | DeleteJson | IncrementJson | TouchJson | PatchJson
 
 RECORD_HEADERS: Final = ("ETag", ANCHOR, CREATE_VERSION, TTL, INDEX, TYPED_INDEX, BEHIND)
 ROUTES: Final = (
     Route("GET", "/v1/kv/{key}", "Get", get, headers=RECORD_HEADERS),
     Route("HEAD", "/v1/kv/{key}", "Get", get, headers=RECORD_HEADERS),
     Route("PUT", "/v1/kv/{key}", "Set", put, body=bytes, headers=("ETag", ANCHOR)),
+    Route("PATCH", "/v1/kv/{key}", "Patch", patch, body=bytes, headers=("ETag", ANCHOR)),
     Route("DELETE", "/v1/kv/{key}", "Delete", delete, headers=(ANCHOR,)),
     Route("POST", "/v1/increment/{key}", "Increment", increment, headers=("ETag", ANCHOR)),
     Route("POST", "/v1/touch/{key}", "Touch", touch, headers=("ETag", ANCHOR)),

@@ -1,0 +1,39 @@
+"""Patches over HTTP."""
+
+from support.rest import rest_node
+
+MERGE_PATCH = "Content-Type: application/merge-patch+json"
+
+
+async def test_a_record_is_patched() -> None:
+    """With conditions as headers, numbers in the query, and a status for each refusal."""
+    async with rest_node() as node:
+        assert (await node.ask("PATCH /v1/kv/k", b"{}", [MERGE_PATCH])).status == 404
+        created = await node.ask("PATCH /v1/kv/k?upsert=true&add=n=0.1,a.b=-1", b"", ["Ringhold-TTL: 1h"])
+        headers = [MERGE_PATCH, f"If-Match: {created.headers['ETag']}"]
+        record = (await node.ask("PATCH /v1/kv/k?add=n=0.2&return_record=true", b'{"a": null}', headers)).json["record"]
+        assert (record["value"], record["ttl_s"] > 0) == ('{"n":0.3}', True)
+        assert (await node.ask("PATCH /v1/kv/k", b"{}", headers)).status == 412
+        for query, body, status in (
+            ("", b"[]", 422),
+            ("add=n", b"", 400),
+            ("add=n=1,n=2", b"", 400),
+            ("add=%FF=1", b"", 400),
+            ("add=n=x", b"", 422),
+            ("add=n.x=1", b"", 409),
+        ):
+            assert (await node.ask(f"PATCH /v1/kv/k?{query}", body)).status == status, query
+
+
+async def test_patches_in_batches_and_transactions_keep_their_digits() -> None:
+    """No number passes a float."""
+    async with rest_node() as node:
+        patch = (
+            b'{"op": "patch", "key": "k", "upsert": true, "merge": {"m": 1.10}, "add": {"n": 0.10000000000000000001}}'
+        )
+        assert "version" in (await node.ask("POST /v1/batch", b'{"operations": [%b]}' % patch)).json["results"][0]
+        done = await node.ask("POST /v1/txn", b'{"then": [%b, {"op": "get", "key": "k"}]}' % patch)
+        assert done.json["results"][1]["record"]["value"] == '{"m":1.10,"n":0.20000000000000000002}'
+        for wrong in (b'"add": {"n": "1"}', b'"add": {"n": "\xff"}', b'"merge": null'):
+            answer = await node.ask("POST /v1/txn", b'{"then": [{"op": "patch", "key": "k", %b}]}' % wrong)
+            assert answer.json["reason"] == "PATCH_INVALID"
