@@ -7,7 +7,7 @@ from support.changing_cluster import changing_cluster
 from support.nodes import node_processes, run_ringhold, running_nodes, wait_until
 from support.releases import FORMAT_2
 
-from ringhold import Client, Increment, Role, Set, Unsupported, __version__
+from ringhold import Client, Increment, Patch, Role, Set, Unsupported, __version__
 
 
 def ringhold(node, *arguments):
@@ -74,16 +74,22 @@ def test_the_earlier_release_ignores_no_option(tmp_path):
     node.release = FORMAT_2
     with running_nodes(nodes), Client([node.grpc], timeout=60) as client:
         version = client.set("k", "1", ttl=600)
-        operations = [Set("k", "2", keep_ttl=True, if_version=version), Increment("new", ttl=5)]
+        operations = [
+            Set("k", "2", keep_ttl=True, if_version=version),
+            Increment("new", ttl=5),
+            Patch("new", {}, upsert=True),
+        ]
         for call in (
             lambda: client.set("k", "2", keep_ttl=True),
             lambda: client.set("k", "2", keep_ttl=True, if_present=True, return_previous=True),
             lambda: client.increment("new", ttl=5),
+            lambda: client.patch("new", {}, upsert=True),
+            lambda: client.patch("new", {}, upsert=True, return_record=True),
             *(client.transact().then(each).commit for each in operations),
         ):
             with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
                 call()
-        assert [each.reason for each in client.batch(operations)] == ["FEATURE_NOT_ENABLED"] * 2
+        assert [each.reason for each in client.batch(operations)] == ["FEATURE_NOT_ENABLED"] * 3
         assert [(each.key, each.version) for each in client.scan()] == [(b"k", version)]
 
 

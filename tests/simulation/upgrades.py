@@ -15,7 +15,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
-from ringhold.api.proto.ringhold.v1.kv_pb2 import IncrementRequest, ResolveRequest, SetRequest
+from ringhold.api.proto.ringhold.v1.kv_pb2 import IncrementRequest, PatchRequest, ResolveRequest, SetRequest
 from ringhold.node.gateway.gateway import Gateway
 from ringhold.node.statemachine.operations import CONDITIONAL, KEEP_HISTORY, LEADER_KINDS, parse_command
 from ringhold.node.statemachine.topology import decode_change
@@ -119,6 +119,8 @@ class MixedReleases:
         fields = {"key": b"absent %d" % number, "ttl_ms": 1000, "condition": {"wrapped": {"present": True}}}
         if number % 2:
             mutation = node.gateway.mutate(SetRequest(keep_ttl=True, **fields), machine.clock.now() + 2)
+        elif number % 4:
+            mutation = node.gateway.mutate(PatchRequest(merge=b"{}", upsert=True, **fields), machine.clock.now() + 2)
         else:
             mutation = node.gateway.mutate(IncrementRequest(**fields), machine.clock.now() + 2)
         call = process.run(asyncio.ensure_future, mutation)

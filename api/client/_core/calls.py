@@ -549,6 +549,6 @@ class MutationCall(Call[Result]):
 
 
 class PreviousRecordCall(MutationCall[Result]):
-    """A mutation that returns the record before it, which a Batch does not."""
+    """A mutation that returns the record before or after it, which a Batch does not."""
 
     _shares_calls = False

@@ -32,6 +32,7 @@ REQUESTS: Mapping[str, type[Message]] = {
     "ringhold.v1.KV/Transact": kv_pb2.TransactRequest,
     "ringhold.v1.KV/DeleteRange": kv_pb2.DeleteRangeRequest,
     "ringhold.v1.KV/ListIndexes": kv_pb2.ListIndexesRequest,
+    "ringhold.v1.KV/Patch": kv_pb2.PatchRequest,
 }
 METHODS = tuple(REQUESTS)
 

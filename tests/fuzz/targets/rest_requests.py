@@ -48,6 +48,7 @@ OPERATIONS = [
     {"op": "touch", "key": "k", "ttl_s": None, "if_version": 1, "anchor": None},
     {"op": "get", "key": "k", "stale": False},
     {"op": "delete", "key": "k"},
+    {"op": "patch", "key": "k", "merge": {"a": None}, "add": {"b.c": 0.5}, "upsert": True},
 ]
 BODIES: Mapping[str, Any] = {
     "Set": 1,

@@ -1,0 +1,107 @@
+"""Patches from the request of another node, through the leader's rehearsal, to the rows of a replica."""
+
+from fuzz.choices import Choices
+
+from ringhold.api.errors import RingholdError
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
+from ringhold.node.gateway.leader.service import parse_proposed
+from ringhold.node.statemachine.contract import UnknownCommand
+from ringhold.node.statemachine.encoding import Verdict, decode_outcome, decode_row
+from ringhold.node.statemachine.operations import (
+    CHECK,
+    Command,
+    Condition,
+    ConditionKind,
+    encode_delete,
+    encode_operation,
+    encode_patch,
+    encode_set,
+    encode_transaction,
+    wrap_command,
+)
+from ringhold.node.statemachine.patches import encode_requested
+from ringhold.node.statemachine.records import RecordStateMachine
+from ringhold.node.statemachine.rehearsal import PatchingRehearsal
+from ringhold.node.statemachine.staged import StagedBatch
+from ringhold.node.storage.checksums import verify_checksum
+from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.storage.keyspace import row_key
+from ringhold.node.storage.memory import MemoryEngine
+
+GROUP = 1
+LIMITS = Limits()
+KEYS = (b"k", b"l")
+TEXTS = (b"{}", b'{"a":1}', b'{"a":{"b":0.1}}', b'{"a":null}', b'{"a":[{}],"b":1e400}', b'{"\\ud800":1}')
+
+
+def text(choices: Choices) -> bytes:
+    """Mostly JSON, sometimes with other bytes in it."""
+    valid = choices.pick(TEXTS)
+    if choices.byte() % 4 != 3:
+        return valid
+    at = choices.byte() % len(valid)
+    return valid[:at] + choices.octets() + valid[at + choices.byte() % 4 :]
+
+
+def operation(choices: Choices) -> bytes:
+    key = choices.pick(KEYS)
+    condition = choices.pick((None, None, Condition(choices.pick(tuple(ConditionKind)), choices.byte() % 8)))
+    match choices.byte() % 8:
+        case 0 | 1:
+            return encode_set(key, text(choices), [("i", b"v")] * (choices.byte() % 2), condition)
+        case 2:
+            return encode_delete(key, condition)
+        case 3:
+            return encode_operation(CHECK, key, condition=condition)
+        case 4 if choices.byte() % 4 == 3:
+            return encode_patch(key, choices.octets(), condition)
+        case _:
+            paths = [choices.pick(("a", "a.b", "b")) for _ in range(choices.byte() % 3)]
+            add = {path: choices.text() if choices.byte() % 8 == 7 else "-0.5" for path in paths}
+            return encode_patch(key, encode_requested(text(choices), add, upsert=choices.byte() % 2 == 0), condition)
+
+
+def check(data: bytes) -> None:
+    """A command is refused, or its rehearsal predicts the rows of the replicas. A damaged one stops no replica."""
+    choices = Choices(data)
+    machine, staged = RecordStateMachine(group=GROUP, state=GroupState()), StagedBatch(MemoryEngine(), WriteBatch())
+
+    def row(key: bytes) -> bytes:
+        stored = staged.get(row_key(GROUP, key))
+        return b"" if stored is None else verify_checksum(stored)
+
+    while choices.has_more:
+        index = machine.state.applied_index + 1
+        parts = [[operation(choices) for _ in range(choices.byte() % 3)] for _ in range(2)]
+        when = [encode_operation(CHECK, choices.pick(KEYS), condition=Condition(ConditionKind.PRESENT))]
+        operations = encode_transaction(b"k", when, *parts) if choices.byte() % 2 else b"".join(map(b"".join, parts))
+        encoded = Command(b"%d" % index, 1, operations, owner=b"", has_patches=True).encode()
+        try:
+            command = parse_proposed(GROUP, encoded, LIMITS)
+        except RingholdError:
+            continue
+        rehearsal = PatchingRehearsal(
+            read=row, revision=machine.state.revision, deriver=None, value_bytes_max=40, logged_bytes=len(encoded)
+        )
+        logged = wrap_command(encoded, 0, rehearsal.compute(command.operations))
+        if is_damaged := choices.byte() % 8 == 7:
+            at = len(logged) - choices.byte() % 32
+            logged = logged[:at] + choices.octets() + logged[at + 1 :]
+        expected = [rehearsal.changes.get(key, row(key)) for key in KEYS]
+        entry = LogEntry(term=1, log_time_ms=1, commands=[logged])
+        try:
+            machine.parse(index, entry)
+        except UnknownCommand:
+            assert is_damaged
+            continue
+        (outcome,) = machine.apply(index, entry, staged)
+        if is_damaged:
+            decode_outcome(outcome)
+            return
+        assert decode_outcome(outcome).verdict is Verdict.APPLIED
+        assert [summary(row(key)) for key in KEYS] == list(map(summary, expected))
+
+
+def summary(row: bytes) -> object:
+    return row and decode_row(row)._replace(create_version=0)
