@@ -53,3 +53,12 @@ def test_only_the_refusal_of_a_transaction_ends_a_doubt_by_its_size() -> None:
         final = retries.record_error(error_for("ANSWER_TOO_LARGE", "too large", details))
         assert final is not None
         assert final.reason == reason
+
+
+@pytest.mark.parametrize("reason", ["RECORD_NOT_INDEXABLE", "RECORD_NOT_PATCHABLE", "PATCHES_TOO_LARGE"])
+def test_a_refusal_from_the_log_ends_the_doubt(reason: str) -> None:
+    """It is the stored outcome, so the attempt without an answer has changed nothing either."""
+    state, refusal = MutationRetryState(b"id", b"k", 1), error_for(reason, "")
+    assert state.record_error(error_for("NO_ANSWER", "")) is None
+    assert state.may_be_applied
+    assert state.record_error(refusal) is refusal
