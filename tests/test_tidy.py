@@ -256,7 +256,12 @@ def test_the_product_uses_what_we_agreed_on() -> None:
 
 def test_reasons_are_members_of_the_enum() -> None:
     """The product writes `Reason.NO_QUORUM`, in which mypy finds a typo. Other things may have the same names."""
-    homonyms = {"api/errors.py", "api/cli/views/moves.py", "node/admin/cluster_health.py"}
+    homonyms = {
+        "api/errors.py",
+        "api/cli/views/moves.py",
+        "api/client/_core/declared_indexes.py",
+        "node/admin/cluster_health.py",
+    }
     written = [
         f"{name_of(path)}:{node.lineno}: {node.value}"
         for path, tree in trees([path for path in PRODUCT if name_of(path) not in homonyms])
