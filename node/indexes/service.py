@@ -56,7 +56,7 @@ class IndexService:
                     may_retry = False
                 continue
             if entry.is_dropped:
-                raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} is still being dropped")
+                raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} is still being dropped: try again later")
             if definition_of(entry) != wanted:
                 raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} has another definition: drop it first")
             index = describe(entry, copies, self._permissions(author))

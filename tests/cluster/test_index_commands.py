@@ -64,6 +64,21 @@ def test_a_wrong_definition_is_a_usage_error(run, fields, text):
     assert (refused.code, text in refused.err) == (2, True)
 
 
+def test_mistyped_names_get_a_note(run):
+    """The commands succeed, because the records may come later."""
+    run("set", "typo/1", '{"home": {"city": "Oslo"}}')
+    for arguments, note in {
+        "index create by_town --prefix typo/ --field home.city --wait": "",
+        "index create second --prefix typo/ --field home.cty": "did you mean 'home.city'?",
+        "index create third --prefix typos/ --field home.city": "no key starts with 'typos/'",
+        "find by_twon Oslo": "did you mean 'by_town'?",
+        "count --index by_twon --group": "did you mean 'by_town'?",
+        "find by_town Rome": "",
+    }.items():
+        done = run(*arguments.split())
+        assert (done.code, note in done.err, bool(done.err)) == (0, True, bool(note)), arguments
+
+
 def test_ctrl_c_stops_only_the_waiting(monkeypatch):
     """The message says that the build continues."""
 

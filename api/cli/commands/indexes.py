@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Annotated
 from ...errors import RingholdError
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, error_message, exit_code_of
+from ..index_hints import note_unknown_fields
 from ..options import ClientOptions, as_bytes
 from ..output import count_text
 from ..views.indexes import created_view, definitions_view, dropped_view
@@ -52,7 +53,8 @@ def create_index(
     """
     with options.connect() as client:
         created = client.create_index(name, prefix=as_bytes(prefix), fields=fields, wait=False)
-        ended = wait_for_end(client, created) if wait and created.state == "BUILDING" else created
+        note_unknown_fields(client, created.prefix, created.fields)
+        ended = wait_for_end(client, created) if wait and created.state in ("BUILDING", "UNKNOWN") else created
     if ended is None or ended.state == "DROPPING":
         raise CommandFailed(f"index {name} was dropped during its build")
     options.show(created_view(ended))
@@ -107,12 +109,13 @@ def wait_for_end(client: "Client", first: "DeclaredIndex") -> "DeclaredIndex | N
     """Show the progress of a build or a drop. Returns the index in its next state, None if it is gone."""
     from ..progress import index_progress
 
-    work = "build" if first.state == "BUILDING" else "drop"
+    # An index is UNKNOWN while a partition does not answer.
+    work, states = ("drop", ["DROPPING"]) if first.state == "DROPPING" else ("build", ["BUILDING", "UNKNOWN"])
     continues = f"the {work} of index {first.name} continues (see `ringhold index list`)"
     latest: DeclaredIndex | None = first
     try:
         with index_progress(first) as report:
-            while latest is not None and latest.state == first.state:
+            while latest is not None and latest.state in states:
                 report(latest)
                 time.sleep(POLL_S)
                 latest = definition_of(client, first.name)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, TypeVar
 from ...json_forms import TypeName
 from ..declarations import Commands, argument, option
 from ..errors import UsageError, print_note
+from ..index_hints import note_similar_index
 from ..index_values import conditions_of, leading_values, query_value
 from ..options import ClientOptions
 from ..output import OutputFormat, count_text, json_line, number_view, show_table, write_stdout
@@ -180,10 +181,14 @@ def count_records(
     query = keys.arguments() if index is None else conditions.arguments(value, *keys)
     with options.connect() as client:
         if group and index is not None:
-            options.show(value_counts_view(client.count_by_value(index, **query)))
-            return
-        count = client.count(**query) if index is None else client.count_matches(index, **query)
-    options.show(number_view(count, count_text(count, "record" if index is None else "match"), {"count": count}))
+            counts = client.count_by_value(index, **query)
+            count, view = len(counts), value_counts_view(counts)
+        else:
+            count = client.count(**query) if index is None else client.count_matches(index, **query)
+            view = number_view(count, count_text(count, "record" if index is None else "match"), {"count": count})
+        options.show(view)
+        if index is not None and not count and options.output is OutputFormat.TABLE:
+            note_similar_index(client, index)
 
 
 @app.subcommand(
@@ -226,6 +231,8 @@ def find_records(
         )
         view = ListView(match_json, lambda match: record_plain(match.record or match.key), match_table)
         show_results(options.output, matches, view, "matches", paging)
+        if not matches.examined and options.output is OutputFormat.TABLE:
+            note_similar_index(client, name)
 
 
 @app.subcommand(

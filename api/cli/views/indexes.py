@@ -46,6 +46,7 @@ def created_view(index: "DeclaredIndex") -> OutputView:
     sentences = {
         "READY": f"index {index.name} is ready",
         "BUILDING": f"index {index.name} is being built; `ringhold index list` shows the progress",
+        "UNKNOWN": f"index {index.name} is declared; its state is unknown while a partition does not answer",
         "FAILED": f"the build of index {index.name} has failed",
     }
     return OutputView(

@@ -172,5 +172,5 @@ def not_ready(index: LocalIndex, user: Permissions | None) -> RingholdError:
     details = {"index": index.entry.name, "state": state}
     if user is None or user.allows(Right.READ):
         details["percent"] = str(min(100, 100 * index.records_done // max(1, index.records_total)))
-        message += f" (about {details['percent']}% done)"
+        message += "" if state == "FAILED" else f" (about {details['percent']}% done)"
     return error_for(Reason.INDEX_NOT_READY, f"{message}; see `ringhold index list`", details)

@@ -1,0 +1,61 @@
+"""Notes about names that are probably mistyped. The cluster accepts them: records may come later, or lack a field."""
+
+import json
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from difflib import get_close_matches
+from typing import TYPE_CHECKING
+
+from ..errors import RingholdError
+from .errors import print_note
+from .output import count_text, printable
+
+if TYPE_CHECKING:
+    from ..client import Client
+
+SAMPLE_RECORDS = 50
+HINT_TIMEOUT_S = 2.0
+
+
+def note_unknown_fields(client: "Client", prefix: bytes, fields: Sequence[str]) -> None:
+    """Compares a definition with the first records under its prefix."""
+    with suppress(RingholdError):  # the index is declared, and a hint must not make the command fail
+        records = list(client.scan(prefix=prefix, limit=SAMPLE_RECORDS, timeout=HINT_TIMEOUT_S))
+        if not records:
+            print_note(f"note: no key starts with '{printable(prefix)}' yet")
+            return
+        known: set[str] = set()
+        for record in records:
+            with suppress(ValueError, RecursionError):  # a value that is no JSON has no fields
+                known.update(paths_in(json.loads(record.value)))
+        for path in (each.partition(":")[0] for each in fields):
+            if path not in known:
+                hint = "; repeat --field for each field" if "," in path else did_you_mean(path, sorted(known))
+                print_note(f"note: the field {path!r} is not in the first {count_text(len(records), 'record')}{hint}")
+
+
+def paths_in(value: object, above: str = "") -> Iterator[str]:
+    """The dotted paths of all fields of a JSON value.
+
+    >>> list(paths_in({"a": [{"b": 1}], "c": None}))
+    ['a', 'a.b', 'c']
+    """
+    if isinstance(value, list):
+        for element in value:
+            yield from paths_in(element, above)
+    elif isinstance(value, dict):
+        for name, inner in value.items():
+            yield above + name
+            yield from paths_in(inner, f"{above}{name}.")
+
+
+def note_similar_index(client: "Client", name: str) -> None:
+    """After a query without matches: to the cluster, an unknown name is an index without entries."""
+    with suppress(RingholdError):  # the query has succeeded, and an earlier release has no definitions
+        declared = [each.name for each in client.index_definitions(timeout=HINT_TIMEOUT_S)]
+        if name not in declared and (hint := did_you_mean(name, declared)):
+            print_note(f"note: no index {name!r} is declared{hint}")
+
+
+def did_you_mean(wrong: str, known: Sequence[str]) -> str:
+    return "".join(f"; did you mean {each!r}?" for each in get_close_matches(wrong, known, n=1))
