@@ -37,6 +37,7 @@ CLASSES = (
     "Admin",
     "BaseClient",
     "Client",
+    "Collection",
     "Counter",
     "Election",
     "IndexMethods",

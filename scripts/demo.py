@@ -1,4 +1,4 @@
-"""`make demo`: starts three nodes on this machine, imports a data set, and reads it through different nodes.
+"""`make demo`: starts three local nodes, imports and indexes a data set, and reads it through different nodes.
 
 The data set is the list of time zones in the package `tzdata`: `zone1970.tab` (zones and their countries) and
 `iso3166.tab` (names of the countries). The cluster then runs until Ctrl-C. With stdin closed, or with CI=true, it stops
@@ -36,6 +36,7 @@ NODES = 3
 WIDTH = 100
 BATCH = 100
 ZONE, COUNTRY, REGION = "Europe/Zurich", "BR", "Antarctica"
+INDEXES = {"country": "country_codes", "region": "region"}
 
 
 def zones() -> Iterator[dict[str, Any]]:
@@ -46,6 +47,7 @@ def zones() -> Iterator[dict[str, Any]]:
         codes_of_zone = codes.split(",")
         yield {
             "zone": zone,
+            "region": zone.partition("/")[0],
             "coordinates": coordinates,
             "country_codes": codes_of_zone,
             "countries": [countries[code] for code in codes_of_zone],
@@ -58,9 +60,8 @@ def tab_rows(text: str) -> Iterator[list[str]]:
 
 
 def operation(zone: dict[str, Any]) -> Set:
-    """Sets the zone's name to its row as JSON, with index entries for its countries and its region."""
-    indexes = {"country": zone["country_codes"], "region": [zone["zone"].partition("/")[0]]}
-    return Set(zone["zone"], json.dumps(zone, ensure_ascii=False), indexes=indexes)
+    """Sets the zone's name to its row as JSON."""
+    return Set(zone["zone"], json.dumps(zone, ensure_ascii=False))
 
 
 class PipeSafeConsole(Console):
@@ -108,6 +109,7 @@ class Demo:
         rows = list(zones())
         with Client([node.grpc for node in self._nodes]) as client:
             self._import(client, rows)
+            self._declare_indexes(client)
             self._read()
             self._query("country", COUNTRY, self._nodes[2])
             self._query("region", REGION, self._nodes[0])
@@ -130,6 +132,11 @@ class Demo:
                     raise result
         spent_ms = (time.perf_counter() - began) * 1000
         self._step(f"{len(rows)} time zones imported in {spent_ms:.0f} ms, synced to disk")
+
+    def _declare_indexes(self, client: Client) -> None:
+        for name, field in INDEXES.items():
+            client.create_index(name, fields=[field])
+        self._step(f"Indexes declared on the JSON fields {' and '.join(INDEXES.values())}, and built")
 
     def _read(self) -> None:
         self._step(f"{ZONE} read through each of the nodes")
@@ -166,8 +173,8 @@ class Demo:
             f"export RINGHOLD_ENDPOINTS={endpoints}",
             f"{command} get {ZONE}",
             f"{command} find country {COUNTRY} --values",
-            f"{command} set Mars/Olympus '{{}}' --index region=Mars",
-            f"{command} explain Mars/Olympus",
+            f"""{command} set Mars/Olympus '{{"region": "Mars"}}'""",
+            f"{command} count --index region --group",
             f"{command} status",
         ):
             self._console.print(Text(f"   {line}", style="cyan"), soft_wrap=True)

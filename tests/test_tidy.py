@@ -24,7 +24,7 @@ from ringhold import Reason
 
 ROOT = Path(__file__).resolve().parent.parent
 PRODUCT_FOLDERS = ("api", "ring", "gossip", "node")
-CODE_FOLDERS = (*PRODUCT_FOLDERS, "tests", "benchmarks", "scripts")
+CODE_FOLDERS = (*PRODUCT_FOLDERS, "tests", "benchmarks", "scripts", "examples")
 GENERATED = ROOT / "api" / "proto"
 FUNCTION_LINES_MAX = 70
 PARAMETERS_MAX = 7
@@ -71,7 +71,7 @@ def python_files(*folders: str) -> list[Path]:
 PRODUCT = [*sorted(ROOT.glob("*.py")), *python_files(*PRODUCT_FOLDERS)]
 CODE = [*sorted(ROOT.glob("*.py")), *python_files(*CODE_FOLDERS)]
 TESTS = [path for path in python_files("tests") if path.name.startswith("test_")]
-PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
+PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md")), *ROOT.glob("examples/*/*.md")]
 
 
 def name_of(path: Path) -> str:

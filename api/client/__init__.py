@@ -104,7 +104,26 @@ from .results import (
 )
 
 if TYPE_CHECKING:
+    from ._async.collection import AsyncCollection
+    from ._blocking.collection import Collection
+    from ._core.model_indexes import Index, RecordPage
+    from ._core.models import ModelMismatch
     from .deprecated import *  # noqa: F403
+else:
+
+    def __getattr__(name: str) -> type:
+        """Loads the code for models on first use: a program without them starts faster."""
+        if name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        from ._async.collection import AsyncCollection
+        from ._blocking.collection import Collection
+        from ._core.model_indexes import Index, RecordPage
+        from ._core.models import ModelMismatch
+
+        loaded = {kind.__name__: kind for kind in (AsyncCollection, Collection, Index, ModelMismatch, RecordPage)}
+        globals().update(loaded)
+        return loaded[name]
+
 
 __all__ = [
     "AccessChange",
@@ -115,6 +134,7 @@ __all__ = [
     "AnyOf",
     "AsyncAdmin",
     "AsyncClient",
+    "AsyncCollection",
     "AsyncCounter",
     "AsyncElection",
     "AsyncLock",
@@ -138,6 +158,7 @@ __all__ = [
     "ClusterStatus",
     "ClusterTopology",
     "Codec",
+    "Collection",
     "Compacted",
     "Compare",
     "ConditionNotMet",
@@ -162,12 +183,14 @@ __all__ = [
     "InDoubt",
     "Incomplete",
     "Increment",
+    "Index",
     "IndexSize",
     "InvalidRequest",
     "KeyNotFound",
     "Lock",
     "Match",
     "Matches",
+    "ModelMismatch",
     "Move",
     "MutationResult",
     "Node",
@@ -189,6 +212,7 @@ __all__ = [
     "RecommissionNode",
     "Record",
     "RecordMapping",
+    "RecordPage",
     "RemoveNode",
     "RequestOutcome",
     "Resolution",

@@ -29,7 +29,17 @@ from ringhold import (
 )
 
 ROOT = Path(__file__).parents[2]
-GUIDES = ("start", "records", "declared-indexes", "queries", "watches", "recipes", "retries", "import-and-export")
+GUIDES = (
+    "start",
+    "records",
+    "declared-indexes",
+    "queries",
+    "models",
+    "watches",
+    "recipes",
+    "retries",
+    "import-and-export",
+)
 PAGES = (ROOT / "README.md", *(ROOT / "docs" / "guide" / f"{name}.md" for name in GUIDES))
 
 

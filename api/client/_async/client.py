@@ -1,14 +1,17 @@
 """The client that programs create: the methods for records, with views, recipes and administration."""
 
-from typing import Any, overload
+from typing import TYPE_CHECKING, Any, overload
 
 from ...arguments import Duration, Text, to_bytes
-from .._core.value_codecs import CODECS, Codec, CodecName, Decoded
+from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model
 from .admin import AsyncAdmin
 from .deprecated import AsyncOldAdminMethods
 from .indexes import AsyncIndexMethods
 from .recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
 from .view import AsyncView
+
+if TYPE_CHECKING:
+    from .collection import AsyncCollection
 
 
 class AsyncClient(AsyncIndexMethods, AsyncOldAdminMethods):
@@ -56,6 +59,16 @@ class AsyncClient(AsyncIndexMethods, AsyncOldAdminMethods):
     def with_codec(self, codec: Codec[Any] | CodecName) -> AsyncView[Any]:
         """Returns a view that converts values: "bytes", "text", "json", "msgpack", or by a `Codec`."""
         return self.namespace(b"").with_codec(codec)
+
+    def collection(self, model: type[Model], *, prefix: Text, index_prefix: str = "") -> "AsyncCollection[Model]":
+        """Returns the records under `prefix` as objects of a pydantic model, a dataclass or a msgspec struct.
+
+        In the cluster, the names of the model's `__indexes__` begin with `index_prefix`.
+        """
+        from .collection import AsyncCollection
+
+        self._connections.check_usable()
+        return AsyncCollection(client=self, model=model, prefix=to_bytes("prefix", prefix), index_prefix=index_prefix)
 
     # `make client` adds `mapping` here. The methods of a dictionary can only block.
 

@@ -3,14 +3,14 @@
 from collections.abc import Callable, Iterable
 from copy import deepcopy
 from dataclasses import replace
-from typing import Any, Generic, Literal, Self, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, cast, overload
 
 from ...arguments import Duration, NoDefault, Text, check_bool, check_keys, check_updated, selector, to_bytes
 from ...errors import InvalidRequest, Reason, RingholdError, format_key
 from ...index_values import encode_index_value
 from ...keys import prefix_end
 from .._core.declared_indexes import DeclaredIndex
-from .._core.value_codecs import Codec, CodecName, Decoded, codec_of
+from .._core.value_codecs import Codec, CodecName, Decoded, Model, codec_of
 from .._core.wire import delete_range_request
 from ..operations import (
     AnyOf,
@@ -45,6 +45,9 @@ from .base_client import AsyncMatches, AsyncResults
 from .indexes import AsyncIndexMethods
 from .watch import AsyncWatch
 
+if TYPE_CHECKING:
+    from .collection import AsyncCollection
+
 Other = TypeVar("Other")
 
 
@@ -75,6 +78,12 @@ class AsyncView(Generic[Decoded]):
     def with_codec(self, codec: Codec[Any] | CodecName) -> "AsyncView[Any]":
         """Returns a view of the same records with another codec: "bytes", "text", "json", "msgpack", or a `Codec`."""
         return AsyncView(client=self.client, prefix=self.prefix, codec=codec_of(codec))
+
+    def collection(self, model: type[Model], *, prefix: Text = b"", index_prefix: str = "") -> "AsyncCollection[Model]":
+        """Like `AsyncClient.collection`, within the view. Views that share a model each need an `index_prefix`."""
+        from .collection import AsyncCollection
+
+        return AsyncCollection(client=self.client, model=model, prefix=self.key(prefix), index_prefix=index_prefix)
 
     def key(self, key: Text) -> bytes:
         """Returns `key` with the prefix of the view, for methods that only the client has."""

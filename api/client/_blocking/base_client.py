@@ -127,6 +127,11 @@ class BaseClient:
     def __repr__(self) -> str:
         return f"<Client of {', '.join(self._core.endpoints)}: {self._connections}>"
 
+    @property
+    def default_timeout_s(self) -> float:
+        """The deadline of a call without a `timeout` of its own."""
+        return self._core.call_timeout_s(None)
+
     def __enter__(self) -> Self:
         return self
 
@@ -882,6 +887,17 @@ class Results(Iterator[Item]):
         """From now on returns what `convert` makes of each result. Views use it."""
         self._convert = convert
         return self
+
+    def after_empty_page(self, check: Callable[[], None]) -> None:
+        """From now on calls `check` after each page without results. Collections use it."""
+        fetch = self._next_page
+
+        def checked_page() -> list[Any] | None:
+            if (page := fetch()) == []:
+                check()
+            return page
+
+        self._next_page = checked_page
 
     def next_page(self) -> list[Item] | None:
         """Returns the next results, with one call at most. The list may be empty. Returns None after the last one."""

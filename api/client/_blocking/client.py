@@ -1,16 +1,19 @@
 # Written by `make client` from _async/client.py: change that module instead.
 """The client that programs create: the methods for records, with views, recipes and administration."""
 
-from typing import Any, overload
+from typing import TYPE_CHECKING, Any, overload
 
 from ...arguments import Duration, Text, to_bytes
-from .._core.value_codecs import CODECS, Codec, CodecName, Decoded
+from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model
 from .admin import Admin
 from .deprecated import OldAdminMethods
 from .indexes import IndexMethods
 from .mapping import RecordMapping
 from .recipes import Counter, Election, Lock, RateLimiter
 from .view import View
+
+if TYPE_CHECKING:
+    from .collection import Collection
 
 
 class Client(IndexMethods, OldAdminMethods):
@@ -58,6 +61,16 @@ class Client(IndexMethods, OldAdminMethods):
     def with_codec(self, codec: Codec[Any] | CodecName) -> View[Any]:
         """Returns a view that converts values: "bytes", "text", "json", "msgpack", or by a `Codec`."""
         return self.namespace(b"").with_codec(codec)
+
+    def collection(self, model: type[Model], *, prefix: Text, index_prefix: str = "") -> "Collection[Model]":
+        """Returns the records under `prefix` as objects of a pydantic model, a dataclass or a msgspec struct.
+
+        In the cluster, the names of the model's `__indexes__` begin with `index_prefix`.
+        """
+        from .collection import Collection
+
+        self._connections.check_usable()
+        return Collection(client=self, model=model, prefix=to_bytes("prefix", prefix), index_prefix=index_prefix)
 
     def mapping(self, prefix: Text = b"", codec: Codec[Any] | CodecName = "bytes") -> RecordMapping[Any]:
         """Returns the values under a prefix as a dictionary. See `namespace` and `with_codec`."""

@@ -17,7 +17,7 @@ from .parameters import Parameters
 from .queries import IndexName
 from .values import decode_json, index_name
 
-StateName = Literal["BUILDING", "READY", "FAILED", "DROPPING"]
+StateName = Literal["BUILDING", "READY", "FAILED", "DROPPING", "UNKNOWN"]
 
 
 class DefinitionParameters(Parameters, kw_only=True):

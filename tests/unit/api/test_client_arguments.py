@@ -57,6 +57,7 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
     "watch": {},
     "namespace": {"prefix": "p"},
     "with_codec": {"codec": "json"},
+    "collection": {"model": Get, "prefix": "p"},
     "lock": {"name": "n"},
     "election": {"name": "n"},
     "counter": {"name": "n"},

@@ -33,6 +33,13 @@ def test_importing_the_client_loads_little() -> None:
     assert len(modules) <= MODULES_MAX
 
 
+def test_a_dataclass_needs_no_pydantic() -> None:
+    """Only a program that has a pydantic model loads it."""
+    model = "dataclasses.make_dataclass('A', [('a', int)])"
+    program = f"import dataclasses, ringhold; a = ringhold.Client('localhost:1').collection({model}, prefix='a')"
+    assert "pydantic" not in loaded_by(f"{program}; a.codec.encode(a.model(1))")
+
+
 def test_importing_the_package_does_not_load_grpc() -> None:
     """`python -m ringhold --help` must start fast."""
     for program in ["import ringhold", "import ringhold; ringhold.KeyNotFound"]:

@@ -9,7 +9,17 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-GUIDES = ("start", "records", "declared-indexes", "queries", "watches", "recipes", "retries", "import-and-export")
+GUIDES = (
+    "start",
+    "records",
+    "declared-indexes",
+    "queries",
+    "models",
+    "watches",
+    "recipes",
+    "retries",
+    "import-and-export",
+)
 PAGES = (ROOT / "README.md", *(ROOT / "docs" / "guide" / f"{name}.md" for name in GUIDES))
 
 WITHOUT_RECORDS = """
@@ -46,10 +56,31 @@ async def values(client: AsyncClient) -> list[bytes]:
     return [match.record.value async for match in matches]
 """
 
+WITH_MODELS = """
+from dataclasses import dataclass
+
+from typing_extensions import assert_type
+
+from ringhold import AsyncClient, Client, Record, RecordPage
+
+
+@dataclass
+class User:
+    name: str
+
+
+async def users(blocking: Client, client: AsyncClient) -> None:
+    assert_type(blocking.collection(User, prefix="u/").get("k").value, User)
+    assert_type(next(blocking.namespace("u/").collection(User).find("i")), Record[User])
+    assert_type(await client.collection(User, prefix="u/").get("k", default=None), Record[User] | None)
+    assert_type(await client.collection(User, prefix="u/").page("i"), RecordPage[User])
+"""
+
 
 def programs() -> dict[str, str]:
     """Each Python block that imports from `ringhold`, by a file name for it."""
     found = {"records.py": f"from typing_extensions import assert_type\n{WITHOUT_RECORDS}"}
+    found |= {"typed_models.py": WITH_MODELS, "shop.py": (ROOT / "examples" / "shop" / "app.py").read_text()}
     for page in PAGES:
         blocks = re.findall(r"^```python\n(.*?)^```", page.read_text(), re.DOTALL | re.MULTILINE)
         whole = [block for block in blocks if "from ringhold import" in block]

@@ -1,0 +1,220 @@
+"""Records as objects of a model. See docs/guide/models.md."""
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from functools import partial
+from typing import Any, Generic, TypeVar, Unpack, overload
+
+from ...arguments import (
+    Duration,
+    NoDefault,
+    Text,
+    check_int,
+    check_keys,
+    check_seconds,
+    check_str,
+    to_bytes,
+    wrong_type,
+)
+from ...errors import ChangeRefused, ConditionNotMet, Conflict, Reason, format_key
+from .._core.conflicts import conflict_pauses
+from .._core.declared_indexes import DeclaredIndex
+from .._core.model_indexes import ModelIndex, ModelQueryOptions, ModelSelection, RecordPage, indexes_of_model
+from .._core.model_patches import Amount, ModelPatch
+from .._core.models import ModelMismatch, check_storable, dump_model, is_model, load_model, suggestion
+from .._core.value_codecs import Codec, Model
+from .._transport.channels import now_s
+from ..operations import DeleteOptions, ReadOptions, SetOptions
+from ..results import Record
+from .base_client import AsyncResults
+from .indexes import AsyncIndexMethods
+
+Fallback = TypeVar("Fallback")
+
+
+class AsyncCollection(Generic[Model]):
+    """The records under a `prefix` as objects of a `model`. Keys in arguments and results are without the prefix.
+
+    A name or a value that does not fit the model raises ModelMismatch. With `codec`, a view has the same objects.
+    """
+
+    def __init__(self, *, client: AsyncIndexMethods, model: type[Model], prefix: bytes, index_prefix: str) -> None:
+        if not is_model(model):
+            raise wrong_type("model", "a pydantic model, a dataclass or a msgspec struct", model)
+        check_storable(model)
+        self.client = client
+        self.model = model
+        self.prefix = prefix
+        self.codec: Codec[Model] = Codec(partial(dump_model, model), partial(load_model, model))
+        self._indexes = indexes_of_model(model, prefix, check_str("index_prefix", index_prefix))
+        self._known_to_exist: set[ModelIndex] = set()
+
+    def __repr__(self) -> str:
+        return f"<AsyncCollection of {self.model.__name__} at {format_key(self.prefix)} in {self.client!r}>"
+
+    async def ensure_indexes(self, *, wait: bool = True, timeout: Duration | None = None) -> list[DeclaredIndex]:
+        """Creates the indexes of the model that do not exist yet. Several processes may call it at the same time.
+
+        Raises ChangeRefused if a name has another definition. With `wait` it returns when all are ready, and raises
+        Conflict if a record can't be indexed. It drops no index.
+        """
+        existing = {each.name: each for each in await self.client.index_definitions(timeout=timeout)}
+        for index in self._indexes.values():
+            if found := existing.get(index.definition.name):
+                self._check_definition(index, found)
+        for waits in (False, True) if wait else (False,):  # so the builds run side by side
+            for index in self._indexes.values():
+                name = index.definition.name
+                if name not in existing or existing[name].state != "READY":
+                    existing[name] = await self.client.create_index(
+                        name, prefix=self.prefix, fields=index.stored_fields, wait=waits, timeout=timeout
+                    )
+        self._known_to_exist.update(self._indexes.values())
+        return [existing[index.definition.name] for index in self._indexes.values()]
+
+    def _check_definition(self, index: ModelIndex, found: DeclaredIndex) -> None:
+        if (found.prefix, found.fields) != (self.prefix, index.stored_fields):
+            raise ChangeRefused(
+                Reason.CHANGE_REFUSED,
+                f"index {found.name!r} has another definition: {list(found.fields)} under {format_key(found.prefix)}, "
+                f"but {self.model.__name__} needs {list(index.stored_fields)} under {format_key(self.prefix)}. "
+                "Rename the index in the model, give the collection an index_prefix, or drop the existing index",
+            )
+
+    def key(self, key: Text) -> bytes:
+        """Returns `key` with the prefix of the collection, for methods that only the client has."""
+        return self.prefix + to_bytes("key", key)
+
+    @overload
+    async def get(self, key: Text, **options: Unpack[ReadOptions]) -> Record[Model]: ...
+
+    @overload
+    async def get(
+        self, key: Text, *, default: Fallback, **options: Unpack[ReadOptions]
+    ) -> Record[Model] | Fallback: ...
+
+    async def get(self, key: Text, *, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[ReadOptions]) -> Any:
+        """Returns the record of `key` with its object. Without one, returns `default` or raises KeyNotFound."""
+        found = await self.client.get(self.key(key), default=default, **options)
+        return default if found is default else self._record(found)
+
+    async def get_many(self, keys: Iterable[Text], **options: Unpack[ReadOptions]) -> list[Record[Model] | None]:
+        """Returns the record of each key, or None, in the order of the keys."""
+        records = await self.client.get_many(map(self.key, check_keys(keys)), **options)
+        return [None if each is None else self._record(each) for each in records]
+
+    async def put(self, key: Text, value: Model, **options: Unpack[SetOptions]) -> int:
+        """Stores an object under `key`, and returns the new version. See `AsyncClient.set` for conditions and TTLs."""
+        return await self.client.set(self.key(key), dump_model(self.model, value), **options)
+
+    async def patch(
+        self,
+        key: Text,
+        changes: Mapping[str, object] | None = None,
+        *,
+        add: Mapping[str, Amount] | None = None,
+        if_version: int | None = None,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Replaces the fields in `changes` and adds to those in `add`, atomically. Returns the new version.
+
+        Nested fields have dotted names. Raises KeyNotFound without a record, and ConditionNotMet if it does not have
+        `if_version`. If the result can only be checked with the record, for example by a validator, that is read and
+        written back like in `AsyncClient.update`.
+        """
+        whole_key = self.key(key)
+        patch = ModelPatch(
+            model=self.model, changes={} if changes is None else changes, amounts={} if add is None else add
+        )
+        if (parts := patch.for_cluster()) is not None:
+            merge, sums = parts
+            return await self.client.patch(whole_key, merge, add=sums, if_version=if_version, timeout=timeout)
+        timeout_s = self.client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
+        deadline, pauses = now_s() + timeout_s, conflict_pauses()
+        while True:
+            record = await self.client.get(whole_key, timeout=timeout)
+            if if_version is not None and check_int("if_version", if_version) != record.version:
+                message = f"{format_key(whole_key)} has version {record.version}, not {if_version}"
+                raise ConditionNotMet(Reason.CONDITION_NOT_MET, message, {"current_version": str(record.version)})
+            value, version = patch.applied_to(whole_key, record.value), record.version
+            try:
+                return await self.client.set(
+                    whole_key, value, record.indexes, keep_ttl=True, if_version=version, timeout=timeout
+                )
+            except ConditionNotMet:
+                if now_s() >= deadline:
+                    raise
+                await asyncio.sleep(next(pauses))
+
+    async def delete(self, key: Text, **options: Unpack[DeleteOptions]) -> int:
+        """Removes `key`. Returns the version of the removal, or 0 if the key did not exist."""
+        return await self.client.delete(self.key(key), **options)
+
+    def find(
+        self,
+        name: str,
+        value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        limit: int | None = None,
+        **options: Unpack[ModelQueryOptions],
+    ) -> AsyncResults[Record[Model]]:
+        """Returns the records that the model's index `name` has for `value`, or all, in the order of the index.
+
+        `value` is a value, `AnyOf`, `Between` or `StartsWith`; a tuple of these for leading fields; or a mapping from
+        the names of these fields. `where` has the same for further indexes. See `AsyncClient.find` for the rest.
+        """
+        if unknown := options.keys() - ModelQueryOptions.__optional_keys__:
+            hint = suggestion(min(unknown), sorted({"limit", *ModelQueryOptions.__optional_keys__}))
+            raise TypeError(f"a query has no option {min(unknown)!r}{hint}")
+        query: dict[str, Any] = dict(options)
+        index, token = self._index(name), query.pop("page_token", None)
+        if not isinstance(where := query.pop("where", None) or {}, Mapping):
+            raise wrong_type("where", "a mapping from the names of indexes", where)
+        conditions = {self._index(other): wanted for other, wanted in where.items()}
+        matches = self.client.find(
+            index.definition.name,
+            value if isinstance(value, NoDefault) else index.selection(value),
+            where={other.definition.name: other.selection(wanted) for other, wanted in conditions.items()},
+            limit=limit,
+            with_records=True,
+            **query,
+        )
+        matches.within(self.prefix, token, lambda match: match)
+        matches.after_empty_page(partial(self._check_existence, {index, *conditions}, options.get("timeout")))
+        return matches.converted(lambda match: self._record(match.record))
+
+    async def page(
+        self,
+        name: str,
+        value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        limit: int = 100,
+        **options: Unpack[ModelQueryOptions],
+    ) -> RecordPage[Model]:
+        """Returns the first `limit` records of `find`, or those after `page_token`, with the token of the next page."""
+        results = self.find(name, value, limit=check_int("limit", limit), **options)
+        records: list[Record[Model]] = []
+        while (fetched := await results.next_page()) is not None:
+            records += fetched
+        return RecordPage(records, results.next_page_token)
+
+    def _index(self, name: str) -> ModelIndex:
+        if check_str("name", name) not in self._indexes:
+            raise ModelMismatch(f"{self.model.__name__} has no index {name!r}{suggestion(name, self._indexes)}")
+        return self._indexes[name]
+
+    async def _check_existence(self, indexes: set[ModelIndex], timeout: Duration | None) -> None:
+        """To the cluster an undeclared name is an index without entries, so a query of it would find nothing."""
+        if indexes <= self._known_to_exist:
+            return
+        existing = {each.name: each for each in await self.client.index_definitions(timeout=timeout)}
+        for index in indexes:
+            if (name := index.definition.name) not in existing:
+                raise Conflict(Reason.INDEX_NOT_READY, f"index {name!r} does not exist: call ensure_indexes() first")
+            self._check_definition(index, existing[name])
+        self._known_to_exist |= indexes
+
+    def _record(self, record: Record[Any]) -> Record[Model]:
+        value = load_model(self.model, record.value, record.key)
+        return replace(record, key=record.key.removeprefix(self.prefix), value=value)

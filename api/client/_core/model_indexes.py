@@ -1,0 +1,189 @@
+"""The indexes that a model declares: their definitions, and the selections of queries in them."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import date, datetime
+from decimal import Decimal
+from enum import Enum
+from typing import Any, Generic, Literal, TypeAlias, TypedDict, get_args, get_origin
+from uuid import UUID
+
+import msgspec
+
+from ...arguments import Duration, Text, check_str
+from ...errors import InvalidRequest
+from ...index_definitions import Conversion, IndexDefinition, IndexField, convert_text
+from ..operations import AnyOf, Between, Consistency, FieldSelection, IndexSelection, StartsWith
+from ..results import Record, Value
+from .models import ModelField, ModelMismatch, element_types, is_mapping, is_model, resolve_path, suggestion
+
+ModelValue: TypeAlias = FieldSelection | Enum | None
+ModelSelection: TypeAlias = ModelValue | tuple[ModelValue, ...] | Mapping[str, ModelValue]
+"""A selection for the first field, for the leading ones, or for the leading ones by their names."""
+
+CONVERSIONS = {datetime: Conversion.DATETIME, date: Conversion.DATE, UUID: Conversion.UUID, Decimal: Conversion.NUMBER}
+"""A datetime is also a date, so it is first."""
+
+PYDANTIC_TIMES = {
+    **dict.fromkeys(("AwareDatetime", "PastDatetime", "FutureDatetime"), datetime),
+    **dict.fromkeys(("PastDate", "FutureDate"), date),
+}
+"""These classes of pydantic are no subclasses of what they stand for."""
+
+NUMBERS = (int, float, Decimal)
+
+
+class ModelQueryOptions(TypedDict, total=False):
+    """The options of `find` and `page` that they have in common."""
+
+    where: Mapping[str, ModelSelection] | None
+    descending: bool
+    page_token: str | None
+    hash_tag: Text | None
+    consistency: Consistency
+    timeout: Duration | None
+
+
+@dataclass(frozen=True, slots=True, init=False)
+class Index:
+    """An index in the `__indexes__` of a model: its name, and one to four fields, with dots for nested ones."""
+
+    name: str
+    fields: tuple[str, ...]
+
+    def __init__(self, name: str, *fields: str) -> None:
+        object.__setattr__(self, "name", check_str("name", name))
+        object.__setattr__(self, "fields", tuple(check_str("a field", each) for each in fields))
+
+
+@dataclass(frozen=True, slots=True)
+class RecordPage(Generic[Value]):
+    """Some results of a query. `next_page_token` continues after them, and is None if no result can follow."""
+
+    records: list[Record[Value]]
+    next_page_token: str | None
+
+
+class IndexedField:
+    """A field of an index, with the `stored` path and conversion that follow from the model. Raises ModelMismatch."""
+
+    def __init__(self, model: type, path: str) -> None:
+        self.path = path
+        self._label = f"{model.__name__}.{path}"
+        steps = resolve_path(model, path)
+        self._kinds = [
+            PYDANTIC_TIMES.get(getattr(each, "__name__", ""), each) for each in element_types(steps[-1].annotation)
+        ]
+        conversions = set(map(conversion_of, self._kinds))
+        if any(is_model(each) or is_mapping(each) for each in self._kinds):
+            raise self._error("is an object: name one of its fields")
+        if len(conversions) > 1:
+            raise self._error("has several types that an index would convert differently")
+        if any(map(may_omit_default, steps)):
+            raise self._error("is not stored if it has its default (omit_defaults), so an index would miss it")
+        if any("." in each.stored_name for each in steps):
+            raise self._error("is stored under a name with a dot, which an index takes for a nested field")
+        self.stored = IndexField(".".join(each.stored_name for each in steps), next(iter(conversions), None))
+
+    def selection(self, given: ModelValue) -> FieldSelection | None:
+        """Checks the types of a selection, and turns its values into index values. Raises ModelMismatch."""
+        match given:
+            case AnyOf(values):
+                return AnyOf(*map(self._index_value, values))
+            case Between(start, end):
+                return Between(self._index_value(start), self._index_value(end), include_end=given.include_end)
+            case StartsWith():
+                if self.stored.conversion or all(each in (*NUMBERS, bool) for each in self._kinds):
+                    raise self._error("is no text, so it has no prefix")
+                return given
+        value: FieldSelection | None = self._index_value(given)
+        return value
+
+    def _index_value(self, value: Any) -> Any:
+        if value is None:
+            return None
+        if isinstance(value, str) and self.stored.conversion:
+            try:
+                return convert_text(value, self.stored.conversion)
+            except InvalidRequest as error:
+                raise self._error(f"can't be {value!r}: {error}") from None
+        plain = value.value if isinstance(value, Enum) else value
+        if not any(fits(plain, kind) for kind in self._kinds):
+            expected = " or ".join(str(each) if get_origin(each) else each.__name__ for each in self._kinds)
+            raise self._error(f"has the type {expected}, so it can't be {value!r}")
+        return plain
+
+    def _error(self, problem: str) -> ModelMismatch:
+        return ModelMismatch(f"{self._label} {problem}", self.path)
+
+
+def conversion_of(kind: Any) -> Conversion | None:
+    return next((it for base, it in CONVERSIONS.items() if isinstance(kind, type) and issubclass(kind, base)), None)
+
+
+def may_omit_default(field: ModelField) -> bool:
+    omits = issubclass(field.owner, msgspec.Struct) and field.owner.__struct_config__.omit_defaults
+    return omits and not any(field.default is each for each in (None, msgspec.NODEFAULT, msgspec.UNSET))
+
+
+def fits(value: object, kind: Any) -> bool:
+    """Whether a query may compare a field with a value. Any value may be the JSON form of an unknown type."""
+    if get_origin(kind) is Literal:
+        return value in [each.value if isinstance(each, Enum) else each for each in get_args(kind)]
+    if not isinstance(kind, type):
+        return True
+    if issubclass(kind, Enum):
+        return value in [each.value for each in kind]
+    if kind in NUMBERS:
+        return isinstance(value, NUMBERS) and not isinstance(value, bool)
+    if conversion := conversion_of(kind):
+        return conversion_of(type(value)) is conversion
+    return isinstance(value, kind) or kind not in (str, bool)
+
+
+class ModelIndex:
+    """An index of a model, with its `definition` in the cluster. Raises ModelMismatch and InvalidRequest."""
+
+    def __init__(self, *, model: type, declared: Index, name: str, prefix: bytes) -> None:
+        self._label = f"index {declared.name!r} of {model.__name__}"
+        try:
+            self._fields = {path: IndexedField(model, path) for path in declared.fields}
+        except ModelMismatch as error:
+            raise ModelMismatch(f"index {declared.name!r}: {error}", error.field) from None
+        self.definition = IndexDefinition(name, prefix, tuple(self._fields[path].stored for path in declared.fields))
+        self.stored_fields = tuple(map(str, self.definition.fields))
+
+    def selection(self, given: ModelSelection) -> IndexSelection:
+        """What the client takes for a selection. Raises ModelMismatch."""
+        if isinstance(given, Mapping):
+            given = self._in_order(given)
+        values = given if isinstance(given, tuple) else (given,)
+        if len(values) > len(self._fields):
+            raise ModelMismatch(f"{self._label} has no more fields than {', '.join(self._fields)}")
+        if not values or values[0] is None:  # so that a missing value does not find all
+            first = next(iter(self._fields))
+            raise ModelMismatch(f"{self._label} needs a value for {first!r}: it has no entries for None", first)
+        return tuple(field.selection(value) for field, value in zip(self._fields.values(), values, strict=False))
+
+    def _in_order(self, by_name: Mapping[str, ModelValue]) -> tuple[ModelValue, ...]:
+        for name in by_name:
+            if name not in self._fields:
+                raise ModelMismatch(f"{self._label} has no field {name!r}{suggestion(str(name), self._fields)}", name)
+        leading = list(self._fields)[: len(by_name)]
+        for name in leading:
+            if name not in by_name:
+                raise ModelMismatch(f"{self._label} needs a value for {name!r} to select by a later field", name)
+        return tuple(by_name[name] for name in leading)
+
+
+def indexes_of_model(model: type, prefix: bytes, index_prefix: str) -> dict[str, ModelIndex]:
+    """By the names in `__indexes__`. Raises TypeError, ModelMismatch and InvalidRequest."""
+    declared = getattr(model, "__indexes__", ())
+    if not isinstance(declared, tuple | list) or not all(isinstance(each, Index) for each in declared):
+        raise TypeError(f'{model.__name__}.__indexes__ must be a tuple like (Index("by_city", "city"),)')
+    indexes = {}
+    for each in declared:
+        if each.name in indexes:
+            raise ModelMismatch(f"{model.__name__} declares the index {each.name!r} twice")
+        indexes[each.name] = ModelIndex(model=model, declared=each, name=index_prefix + each.name, prefix=prefix)
+    return indexes
