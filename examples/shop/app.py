@@ -1,6 +1,6 @@
 """A shop with users and their orders. README.md says how to run it."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -52,7 +52,7 @@ class Store:
 
 
 @asynccontextmanager
-async def lifespan(app: FastAPI) -> AsyncIterator[None]:
+async def lifespan(app: FastAPI) -> AsyncGenerator[None]:
     """Each worker process has one client, and makes sure that the index exists before it serves."""
     async with AsyncClient() as client:
         store = Store(client.collection(User, prefix="shop/user/"), client.collection(Order, prefix="shop/order/"))

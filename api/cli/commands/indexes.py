@@ -54,7 +54,7 @@ def create_index(
     with options.connect() as client:
         created = client.create_index(name, prefix=as_bytes(prefix), fields=fields, wait=False)
         note_unknown_fields(client, created.prefix, created.fields)
-        ended = wait_for_end(client, created) if wait and created.state in ("BUILDING", "UNKNOWN") else created
+        ended = wait_for_end(client, created) if wait and created.state not in ("READY", "FAILED") else created
     if ended is None or ended.state == "DROPPING":
         raise CommandFailed(f"index {name} was dropped during its build")
     options.show(created_view(ended))
@@ -107,10 +107,10 @@ def definition_of(client: "Client", name: str) -> "DeclaredIndex | None":
 
 def wait_for_end(client: "Client", first: "DeclaredIndex") -> "DeclaredIndex | None":
     """Show the progress of a build or a drop. Returns the index in its next state, None if it is gone."""
+    from ...client._core.declared_indexes import MAY_BE_BUILDING
     from ..progress import index_progress
 
-    # An index is UNKNOWN while a partition does not answer.
-    work, states = ("drop", ["DROPPING"]) if first.state == "DROPPING" else ("build", ["BUILDING", "UNKNOWN"])
+    work, states = ("drop", (first.state,)) if first.state == "DROPPING" else ("build", MAY_BE_BUILDING)
     continues = f"the {work} of index {first.name} continues (see `ringhold index list`)"
     latest: DeclaredIndex | None = first
     try:

@@ -46,11 +46,11 @@ def created_view(index: "DeclaredIndex") -> OutputView:
     sentences = {
         "READY": f"index {index.name} is ready",
         "BUILDING": f"index {index.name} is being built; `ringhold index list` shows the progress",
-        "UNKNOWN": f"index {index.name} is declared; its state is unknown while a partition does not answer",
         "FAILED": f"the build of index {index.name} has failed",
     }
+    unknown = f"index {index.name} is declared; its state is unknown while a partition does not answer"
     return OutputView(
-        table=lambda: stacked(styled(sentences[index.state]), *failure_lines(index)),
+        table=lambda: stacked(styled(sentences.get(index.state, unknown)), *failure_lines(index)),
         json=lambda: definition_json(index),
         plain=lambda: tab_separated([definition_row(index), *index.failures.items()]),
     )

@@ -64,7 +64,7 @@ class RecordPage(Generic[Value]):
     next_page_token: str | None
 
 
-class IndexedField:
+class ModelIndexField:
     """A field of an index, with the `stored` path and conversion that follow from the model. Raises ModelMismatch."""
 
     def __init__(self, model: type, path: str) -> None:
@@ -147,7 +147,7 @@ class ModelIndex:
     def __init__(self, *, model: type, declared: Index, name: str, prefix: bytes) -> None:
         self._label = f"index {declared.name!r} of {model.__name__}"
         try:
-            self._fields = {path: IndexedField(model, path) for path in declared.fields}
+            self._fields = {path: ModelIndexField(model, path) for path in declared.fields}
         except ModelMismatch as error:
             raise ModelMismatch(f"index {declared.name!r}: {error}", error.field) from None
         self.definition = IndexDefinition(name, prefix, tuple(self._fields[path].stored for path in declared.fields))

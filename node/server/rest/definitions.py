@@ -3,7 +3,7 @@
 They share no path with `/v1/index/{name}`, where DELETE removes records.
 """
 
-from typing import Annotated, Final, Literal, cast
+from typing import Annotated, Final
 
 from msgspec import Meta
 
@@ -17,7 +17,9 @@ from .parameters import Parameters
 from .queries import IndexName
 from .values import decode_json, index_name
 
-StateName = Literal["BUILDING", "READY", "FAILED", "DROPPING", "UNKNOWN"]
+STATE_NAMES: Final = {
+    number: name.removeprefix("INDEX_STATE_") for name, number in indexes_pb2.IndexState.items() if number
+}
 
 
 class DefinitionParameters(Parameters, kw_only=True):
@@ -47,7 +49,7 @@ class DeclaredIndexJson(models.AnswerModel, kw_only=True):
     name: str
     prefix: models.Written
     fields: list[str]
-    state: StateName
+    state: Annotated[str, Meta(extra_json_schema={"enum": list(STATE_NAMES.values())})]
     records_done: int
     records_total: int
     records_failed: int
@@ -72,7 +74,7 @@ def declared_index_json(index: indexes_pb2.DeclaredIndex) -> DeclaredIndexJson:
         name=index.definition.name,
         prefix=json_bytes(index.definition.prefix),
         fields=list(index.definition.fields),
-        state=cast("StateName", indexes_pb2.IndexState.Name(index.state).removeprefix("INDEX_STATE_")),
+        state=STATE_NAMES[index.state],
         records_done=index.records_done,
         records_total=index.records_total,
         records_failed=index.records_failed,
