@@ -424,7 +424,7 @@ async def patch(call: RestCall, given: PatchParameters) -> ResultJson:
     items = [item.rpartition("=") for item in given.add.split(",")] if given.add else []
     if len(add := {path: number for path, _, number in items}) < len(items):
         raise malformed("the query parameter add names a path twice")
-    own = {"upsert": given.upsert, "ttl_ms": ttl_ms(given.ttl), "return_record": given.return_record}
+    own: Fields = {"upsert": given.upsert, "ttl_ms": ttl_ms(given.ttl), "return_record": given.return_record}
     try:
         request = kv_pb2.PatchRequest(merge=call.body, add=add, **own, **given.fields())
     except UnicodeError as error:
