@@ -27,8 +27,8 @@ from ..arguments import (
 )
 from ..errors import InvalidRequest, Reason
 from ..index_values import INDEX_VALUE, INDEX_VALUE_TYPES, CompoundValue, IndexValue, encode_index_value
+from ..json_values import encode_json
 from ..proto.ringhold.v1 import kv_pb2
-from ._core.value_codecs import encode_json
 
 Indexes: TypeAlias = Mapping[str, IndexValue | Iterable[IndexValue]]
 

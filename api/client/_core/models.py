@@ -18,7 +18,8 @@ import msgspec
 from typing_extensions import is_typeddict
 
 from ...errors import format_key
-from .value_codecs import dumped_model, validated_model
+from ...json_values import dumped_model
+from .value_codecs import validated_model
 
 MODELS_CACHED_MAX = 1_024
 NO_DEFAULT = object()

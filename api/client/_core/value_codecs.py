@@ -6,14 +6,14 @@ There is none for pickle: reading a pickle runs code, so every writer of a key c
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from datetime import date, time
 from types import ModuleType
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
 import msgspec
 
-from ...arguments import check_str, to_bytes, wrong_type
+from ...arguments import check_str, to_bytes
 from ...errors import InvalidRequest, Reason
+from ...json_values import encode_json
 
 Decoded = TypeVar("Decoded")
 Model = TypeVar("Model")
@@ -32,32 +32,11 @@ class Codec(Generic[Decoded]):
 
         Decoding raises ValueError if a value does not fit the type.
 
+        >>> from datetime import date
         >>> Codec.json(list[date]).decode(b'["2026-01-31"]')
         [datetime.date(2026, 1, 31)]
         """
         return Codec(encode_json, msgspec.json.Decoder(kind, dec_hook=validated_model).decode)
-
-
-def encode_json(value: object) -> bytes:
-    """Raises TypeError for an object that has no JSON form, and ValueError for a float that has none."""
-    text = json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=to_json_types)
-    return to_bytes("value", text)
-
-
-def to_json_types(value: object) -> Any:
-    """The form of a value that `json` does not know. Numbers of type Decimal are strings, which keeps their digits."""
-    if isinstance(value, bytes | bytearray | memoryview):  # probably JSON already, which must not become base64
-        raise wrong_type("a value in JSON", "a str", value)
-    return msgspec.to_builtins(value, str_keys=True, enc_hook=dumped_model)
-
-
-def dumped_model(value: Any) -> Any:
-    """The form of a value that msgspec does not know. pydantic is not imported: it is no dependency of the client."""
-    if isinstance(value, date | time):  # a subclass, as pandas and pendulum have them
-        return value.isoformat()
-    if isinstance(value, type) or not hasattr(value, "model_dump"):
-        raise TypeError(f"an object of type {type(value).__name__} can't be encoded: convert it, or use a Codec")
-    return value.model_dump(mode="json", by_alias=True)
 
 
 def validated_model(kind: Any, value: object) -> Any:
