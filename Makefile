@@ -183,6 +183,10 @@ sim-bugs: installed ## Plant each known bug; print the first seed of the simulat
 sim-crashes: installed ## Crash each machine at every step of a join and a decommission, in the simulator.
 	cd tests && ../$(CHECKS)/python -m simulation crashes
 
+.PHONY: sim-indexes
+sim-indexes: installed ## Create, build and drop declared indexes under all faults, for SEEDS seeds of the simulator.
+	cd tests && ../$(CHECKS)/python -m simulation indexes --seeds $(SEEDS)
+
 .PHONY: sim-links
 sim-links: installed ## Break each carrier of one node in the simulator; print the slowest calls.
 	cd tests && ../$(CHECKS)/python -m simulation links

@@ -2,12 +2,14 @@
 
 `python -m simulation bugs [NAME...]` plants known bugs and prints the first seed that detects each. `python -m
 simulation crashes` crashes a machine at every step of a join and a decommission. `python -m simulation links` prints
-the slowest calls under each fault of one node's links.
+the slowest calls under each fault of one node's links. `python -m simulation indexes` runs the seeds of declared
+indexes.
 """
 
 import argparse
 import sys
 import time
+from functools import partial
 
 from .bug_search import BUG_SEEDS_MAX, search_bugs
 from .link_faults import HEADER, LINK_FAULTS, run_link_fault, table_row
@@ -16,17 +18,19 @@ from .planted_bugs import ALL_BUGS
 from .planted_bugs import BUGS as PLANTED
 from .probes import FAULTS, RARE_PATHS
 from .report import SEEDS_TO_MEET_ALL, Report
-from .workers import WorkerPool, processes_for
+from .simulator import FAULTS_S
+from .workers import WorkerPool, processes_for, run_index_seed, run_with_bug
 
 LINK_SEEDS = 10
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="simulation", description=__doc__)
-    parser.add_argument("what", nargs="?", choices=["seeds", "bugs", "crashes", "links"], default="seeds")
+    parser.add_argument("what", nargs="?", choices=list(RUNS), default="seeds")
     parser.add_argument("names", nargs="*", metavar="bug", help="planted bugs (default: all that are usually detected)")
     parser.add_argument("--seeds", type=int, help=f"how many (default: {SEEDS_TO_MEET_ALL}; bugs: {BUG_SEEDS_MAX})")
     parser.add_argument("--first", type=int, default=0, help="the first seed (default: %(default)s)")
+    parser.add_argument("--faults-s", type=float, default=FAULTS_S, help="indexes: how long (default: %(default)s)")
     parser.add_argument("--trace", action="store_true", help="print every event of every run")
     parser.add_argument("--processes", type=int, help="parallel processes (default: one per processor)")
     arguments = parser.parse_args()
@@ -54,14 +58,15 @@ def run_seeds(arguments: argparse.Namespace) -> int:
     report = Report()
     count = arguments.seeds or SEEDS_TO_MEET_ALL
     seeds = range(arguments.first, arguments.first + count)
+    run = partial(run_index_seed, faults_s=arguments.faults_s) if arguments.what == "indexes" else run_with_bug
     with WorkerPool(arguments.processes or processes_for(count)) as pool:
-        for result in pool.run_seeds(seeds, keep_traces=arguments.trace):
+        for result in pool.map(partial(run, keep_trace=arguments.trace), seeds):
             report.add(result)
             if arguments.trace:
                 print(*result.trace, sep="\n")
             print(f"seed {result.seed}: trace {result.digest}, {len(result.violations)} violations", flush=True)
     print(*report.lines(), sep="\n")
-    missed = report.never_met() if count >= SEEDS_TO_MEET_ALL else []
+    missed = report.never_met() if count >= SEEDS_TO_MEET_ALL and arguments.what == "seeds" else []
     if missed:
         print(f"never met: {', '.join(missed)} (of {len(RARE_PATHS)} rare paths and {len(FAULTS)} faults)")
     return 1 if missed or report.failed else 0
@@ -98,7 +103,7 @@ def run_links(arguments: argparse.Namespace) -> int:
     return 1 if failed else 0
 
 
-RUNS = {"seeds": run_seeds, "bugs": run_bugs, "crashes": run_crashes, "links": run_links}
+RUNS = {"seeds": run_seeds, "indexes": run_seeds, "bugs": run_bugs, "crashes": run_crashes, "links": run_links}
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
 """Which test detects which planted bug. Those that a script exposes are in script_tables.py."""
 
 from .bug_search import first_detection, is_broken_patch
+from .index_bugs import INDEX_BUGS
 from .workers import WorkerPool
 
 TEST_SEEDS_MAX = 24
@@ -42,6 +43,7 @@ FOUND_BY_FEW_SEEDS = frozenset(
 
 LONG_TESTS_ONLY = frozenset(
     [
+        *(bug.__name__ for bug in INDEX_BUGS),
         "conflicting_entries_kept",
         "staleness_bound_before_first_commit",
         "node_removed_while_holding_replicas",

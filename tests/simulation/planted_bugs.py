@@ -20,6 +20,7 @@ from ringhold.node.storage.keyspace import Bounds, Kind
 from ringhold.node.storage.memory import MemoryEngine
 
 from . import seams
+from .index_bugs import INDEX_BUGS
 from .patches import patched
 from .raft_bugs import RAFT_BUGS, RARE_RAFT_BUGS
 from .rebalance_bugs import RARE_REBALANCE_BUGS, REBALANCE_BUGS
@@ -224,6 +225,7 @@ BUGS: dict[str, PlantedBug] = {
         *STORAGE_BUGS,
         *REBALANCE_BUGS,
         *RESOLVE_BUGS,
+        *INDEX_BUGS,
     )
 }
 

@@ -19,7 +19,7 @@ from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._core.watch_stream import WatchMultiplexer
 from ringhold.api.client._transport.channels import METHODS
 from ringhold.api.errors import RingholdError, error_for
-from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
+from ringhold.api.proto.ringhold.v1 import cluster_pb2, indexes_pb2, kv_pb2
 from ringhold.api.status import from_status, to_status
 from ringhold.gossip.config import BODY_BYTES_MAX
 from ringhold.gossip.core.wire import WireError
@@ -188,10 +188,15 @@ class ClientService:
             "Delete": (kv_pb2.DeleteRequest, gateway.mutate),
             "GetByIndex": (kv_pb2.GetByIndexRequest, gateway.get_by_index),
             "Increment": (kv_pb2.IncrementRequest, gateway.mutate),
+            "Patch": (kv_pb2.PatchRequest, gateway.mutate),
             "Touch": (kv_pb2.TouchRequest, gateway.mutate),
             "Transact": (kv_pb2.TransactRequest, gateway.transact),
             "Scan": (kv_pb2.ScanRequest, gateway.scan),
             "DeleteRange": (kv_pb2.DeleteRangeRequest, gateway.delete_range),
+            "DeleteMatches": (kv_pb2.DeleteMatchesRequest, gateway.delete_matches),
+            "Create": (indexes_pb2.CreateIndexRequest, node.indexes.create),
+            "List": (indexes_pb2.ListDefinitionsRequest, node.indexes.list_definitions),
+            "Drop": (indexes_pb2.DropIndexRequest, node.indexes.drop),
             "Batch": (kv_pb2.BatchRequest, gateway.batch),
             "Resolve": (kv_pb2.ResolveRequest, gateway.resolve),
             "Topology": (cluster_pb2.TopologyRequest, lambda _, deadline: overview.topology(deadline)),

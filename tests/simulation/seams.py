@@ -15,7 +15,9 @@ from ringhold.api import merge, page_token
 from ringhold.api.client._core import page_calls, watch_stream
 from ringhold.api.merge import merge_page
 from ringhold.node.datadir import verification
+from ringhold.node.gateway import delete_matches
 from ringhold.node.gateway.delete_range import RangeDeletes
+from ringhold.node.gateway.leader import local_query
 from ringhold.node.gateway.leader.local_query import LocalQueries
 from ringhold.node.gateway.queries import coverage
 from ringhold.node.gateway.queries.coverage import PageQuestion
@@ -25,6 +27,7 @@ from ringhold.node.gateway.routing.router import Router
 from ringhold.node.gateway.watch.core import positions
 from ringhold.node.gateway.watch.core.positions import Positions
 from ringhold.node.gateway.watch.core.turns import Turns
+from ringhold.node.indexes import builder
 from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.peers import links
 from ringhold.node.peers.incarnations import Incarnations
@@ -50,12 +53,14 @@ from ringhold.node.replication.raft_storage import load_replica, put_writes
 from ringhold.node.replication.replicas import ReplicaSet
 from ringhold.node.replication.replication import Replication
 from ringhold.node.replication.write_loop import WriteLoop
-from ringhold.node.scrub import scrubber
+from ringhold.node.scrub import checks, scrubber
 from ringhold.node.snapshots import chunks
 from ringhold.node.snapshots.chunks import SnapshotRows
 from ringhold.node.snapshots.installer import SnapshotInstaller
 from ringhold.node.snapshots.source import SnapshotSource
-from ringhold.node.statemachine import history, queries, records
+from ringhold.node.statemachine import history, operations, patches, queries, records
+from ringhold.node.statemachine.assumed_indexes import check_assumed
+from ringhold.node.statemachine.declared_indexes import DeclaredIndexes
 from ringhold.node.statemachine.dedupe import DedupeTable
 from ringhold.node.statemachine.evaluation import to_plain_operation
 from ringhold.node.statemachine.expiry import ExpiryIndex
@@ -103,6 +108,9 @@ def constant(module: ModuleType, name: str) -> Seam:
 
 
 ATTEMPTS_HANDLE_FAILURE = method(Attempts.handle_failure)
+BUILDER_NEXT_STEP = used_by(builder, builder.next_step)
+BUILDER_STEP_RECORDS_MAX = constant(builder, "STEP_RECORDS_MAX")
+CHECKS_DERIVATION_PROBLEM = used_by(checks, checks.derivation_problem)
 CHUNKS_CHUNK_BYTES_MAX = constant(chunks, "CHUNK_BYTES_MAX")
 CHUNKS_CHUNK_ROWS_MAX = constant(chunks, "CHUNK_ROWS_MAX")
 CHUNKS_SNAPSHOT_KINDS = constant(chunks, "SNAPSHOT_KINDS")
@@ -112,11 +120,13 @@ CONDITION_IS_MET = method(Condition.is_met)
 CONFIGURATION_QUORUM = method(Configuration.quorum)
 CONFIGURATION_WITH_LEARNER = method(Configuration.with_learner)
 COVERAGE_MERGE_PAGE = used_by(coverage, merge_page)
+DECLARED_INDEXES_INDEX_RECORD = method(DeclaredIndexes._index_record)
 DEDUPE_TABLE_EVICT = method(DedupeTable.evict)
 DEDUPE_TABLE_FIND_OUTCOME = method(DedupeTable.find_outcome)
 DEDUPE_TABLE_RECORD = method(DedupeTable.record)
 DEDUPE_TABLE_REFUSAL = method(DedupeTable._refusal)
 DEDUPE_TABLE_REPEATED = method(DedupeTable._repeated)
+DELETE_MATCHES_ENCODE_OPERATION = used_by(delete_matches, operations.encode_operation)
 EXPIRY_INDEX_ATTACH = method(ExpiryIndex.attach)
 GROUPS_READ = method(Groups.read)
 GROUPS_READ_STALE = method(Groups.read_stale)
@@ -131,6 +141,7 @@ LEADER_CACHE_UPDATE_TOPOLOGY = method(LeaderCache.update_topology)
 LEADER_TRANSFERS_START_DUE_TRANSFERS = method(LeaderTransfers.start_due_transfers)
 LINKS_HOLD_DOWN_S_MAX = constant(links, "HOLD_DOWN_S_MAX")
 LOCAL_QUERIES_QUERY = method(LocalQueries.query)
+LOCAL_QUERY_CHECK_ASSUMED = used_by(local_query, check_assumed)
 LOG_BETWEEN = method(Log._between)
 LOG_COMPACT = method(Log.compact)
 LOG_ENTRIES_IN_MEMORY_MAX = constant(log, "ENTRIES_IN_MEMORY_MAX")
@@ -144,6 +155,7 @@ NODE_ADMISSION_COMMIT_DIFFERENCES = method(NodeAdmission._commit_differences)
 PAGE_TOKEN_QUERY_CHECKSUM = used_by(page_token, page_token.query_checksum)
 PAGE_CALLS_HAS_EACH_PARTITION_ONCE = used_by(page_calls, page_calls.has_each_partition_once)
 PAGE_QUESTION_ASSIGN = method(PageQuestion.assign)
+PATCHES_GUARD_OF = used_by(patches, patches.guard_of)
 PLACEMENT_SERVICE_CHANGE_REPLICAS = method(PlacementService.change_replicas)
 POSITIONS_ACCEPT = method(Positions.accept)
 POSITIONS_CACHED_BYTES_MAX = constant(positions, "CACHED_BYTES_MAX")
@@ -157,10 +169,13 @@ READ_INDEX_ROUNDS_ADD = method(ReadIndexRounds.add)
 READ_INDEX_ROUNDS_TAKE_CONFIRMED = method(ReadIndexRounds.take_confirmed)
 REBALANCER_COMPLETE_MOVES = used_by(rebalancer, complete_moves)
 REBALANCER_RUN_ROUND = method(Rebalancer._run_round)
+RECORDS_DEPENDS_ON_CATALOG = used_by(records, records.depends_on_catalog)
+RECORDS_PARSE_COMMAND = used_by(records, operations.parse_command)
 RECORDS_RANGE_KEYS_MAX = constant(records, "RANGE_KEYS_MAX")
 RECORDS_REFUSED = constant(records, "REFUSED")
 RECORDS_TO_PLAIN_OPERATION = used_by(records, to_plain_operation)
 RECORD_EXPIRY_TICK = method(RecordExpiry.tick)
+RECORD_STATE_MACHINE_CHANGE_RECORDS = method(RecordStateMachine._change_records)
 RECORD_STATE_MACHINE_REMOVE_EXPIRED = method(RecordStateMachine._remove_expired)
 RECORD_STATE_MACHINE_APPLY = method(RecordStateMachine.apply)
 RECORD_STATE_MACHINE_DELETE_RANGE = method(RecordStateMachine._delete_range)

@@ -80,13 +80,14 @@ class RunResult:
     violations: list[str]
     trace: list[str]
     tail: str
+    command: str = "python -m simulation"
 
     def describe(self) -> str:
         """The last events, the violations, and the command that repeats the run."""
         shown = "\n".join(self.violations[:VIOLATIONS_SHOWN_MAX])
         return (
             f"{self.tail}\n\nseed {self.seed}, trace {self.digest}: {len(self.violations)} violations\n{shown}\n"
-            f"repeat it from tests/ with: python -m simulation --first {self.seed} --seeds 1"
+            f"repeat it from tests/ with: {self.command} --first {self.seed} --seeds 1"
         )
 
 
@@ -166,7 +167,7 @@ class Simulator:
         await self._scrub()
         self._count_milestones()
         await self.end_pending_operations()
-        await self._run_without_faults()
+        await self._run_without_faults(max(FAULT_FREE_S, RUN_S_MIN - self._loop.time()))
         await self.read_all()
 
     async def end_pending_operations(self) -> None:
@@ -180,10 +181,9 @@ class Simulator:
             await program.read_all()
         await self._wait_until_applied()
 
-    async def _run_without_faults(self) -> None:
+    async def _run_without_faults(self, seconds: float) -> None:
         """Run the workload without faults: no operation may fail, even while one node joins or leaves (P6)."""
         self.trace.record("simulator", "peace")
-        seconds = max(FAULT_FREE_S, RUN_S_MIN - self._loop.time())
         changing = None
         if self._changes_membership:
             leaving = self.membership.pick_removable()
@@ -217,16 +217,16 @@ class Simulator:
         if len(self.machines) > NODES:
             self.trace.count("node joined")
 
-    async def _run_with_faults(self) -> None:
+    async def _run_with_faults(self, seconds: float = FAULTS_S) -> None:
         suspends = self._rng.random() < 0.25
         settings = WorkloadSettings(0.12, self._rng.choice([1.5, 4.0, 10.0]), may_fail=True)
         hurts_disks = self._rng.random() < DISK_FAULTS_CHANCE
         raging = self._loop.create_task(
             self._nemesis.inject_faults(
-                FAULTS_S, suspends=suspends, hurts_disks=hurts_disks, changes_ring=self._changes_membership
+                seconds, suspends=suspends, hurts_disks=hurts_disks, changes_ring=self._changes_membership
             )
         )
-        await self.run_workload(settings, FAULTS_S)
+        await self.run_workload(settings, seconds)
         await raging
 
     async def run_workload(self, settings: WorkloadSettings, seconds: float) -> None:

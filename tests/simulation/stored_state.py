@@ -6,7 +6,15 @@ from collections.abc import Iterable, Mapping
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.dedupe import SHARES_MINUTE, decode_share
-from ringhold.node.statemachine.encoding import StoredRecord, decode_row, encode_content
+from ringhold.node.statemachine.encoding import (
+    DERIVED,
+    ROW_HEAD_BYTES,
+    IndexEntry,
+    StoredRecord,
+    decode_indexes,
+    decode_row,
+    encode_content,
+)
 from ringhold.node.statemachine.operations import split_owner
 from ringhold.node.statemachine.records import record_bytes
 from ringhold.node.storage.checksums import HEADER_BYTES, verify_checksum
@@ -24,7 +32,7 @@ from ringhold.node.storage.replica_records import GONE, load_replica_record
 
 SCAN_MAX = 1_000_000
 
-REPLICATED_KINDS = (Kind.STATE, Kind.ROW, Kind.INDEX, Kind.DEDUPE, Kind.EXPIRY, Kind.HISTORY)
+REPLICATED_KINDS = (Kind.STATE, Kind.ROW, Kind.INDEX, Kind.DEDUPE, Kind.EXPIRY, Kind.HISTORY, Kind.CATALOG)
 """Rows that replicas with the same applied index hold byte for byte. Votes and logs differ."""
 
 
@@ -77,9 +85,20 @@ def stored_records(engine: Engine, group: int) -> dict[bytes, StoredRecord]:
     }
 
 
+def derived_entries(engine: Engine, group: int) -> dict[bytes, list[IndexEntry]]:
+    """The entries of declared indexes in the rows of a group, by key."""
+    return {
+        split_row_key(key)[1]: decode_indexes(verify_checksum(row)[ROW_HEAD_BYTES:], DERIVED)
+        for key, row in rows_of_kind(engine, Kind.ROW, group)
+    }
+
+
 def check_group(engine: Engine, group: int) -> list[str]:
     """The contradictions within one replica."""
-    rows = list(stored_records(engine, group).items())
+    derived = derived_entries(engine, group)
+    rows = [
+        (key, row._replace(indexes=[*row.indexes, *derived[key]])) for key, row in stored_records(engine, group).items()
+    ]
     state = load_state(engine, group)
     expected = {index_key(group, name, value, key) for key, row in rows for name, value in row.indexes}
     expiries = {expiry_key(group, row.expiry_ms, key) for key, row in rows if row.expiry_ms}

@@ -15,6 +15,8 @@ from typing import Self, TypeVar
 from ringhold.node.runtime.garbage_collector import collect_rarely, freeze_existing_objects
 
 from .applications import APPLICATION_SEEDS, run_applications
+from .index_bugs import INDEX_BUGS
+from .index_scenario import run_indexes
 from .mixed_workload import MIXED_SEEDS, run_mixed
 from .planted_bugs import ALL_BUGS
 from .simulator import RunResult, run_seed
@@ -35,12 +37,18 @@ def run_with_bug(seed: int, bug: str | None = None, keep_trace: bool = False) ->
     """Run a seed. If a bug is planted, the run ends at the first violation. The trace is dropped unless it is kept."""
     if bug is not None:
         with ALL_BUGS[bug]():
-            result = run_seed(seed, stops_at_violation=True)
+            result = (run_indexes if ALL_BUGS[bug] in INDEX_BUGS else run_seed)(seed, stops_at_violation=True)
     elif seed in APPLICATION_SEEDS:
         result = run_applications(seed)
     else:
         run = run_mixed if seed in MIXED_SEEDS else run_upgrade if seed in UPGRADE_SEEDS else run_seed
         result = run(seed)
+    return result if keep_trace else replace(result, trace=[])
+
+
+def run_index_seed(seed: int, faults_s: float, keep_trace: bool = False) -> RunResult:
+    """Run a seed of the scenario of declared indexes."""
+    result = run_indexes(seed, faults_s=faults_s)
     return result if keep_trace else replace(result, trace=[])
 
 
@@ -75,11 +83,9 @@ class WorkerPool:
         if self._pool is not None:
             self._pool.shutdown(cancel_futures=True)
 
-    def run_seeds(
-        self, seeds: Iterable[int], *, bug: str | None = None, keep_traces: bool = False
-    ) -> Generator[RunResult, None, None]:
+    def run_seeds(self, seeds: Iterable[int], *, bug: str | None = None) -> Generator[RunResult, None, None]:
         """The results in the order of the seeds, as soon as they are available."""
-        return self.map(partial(run_with_bug, bug=bug, keep_trace=keep_traces), seeds)
+        return self.map(partial(run_with_bug, bug=bug), seeds)
 
     def map(self, run: Callable[[Item], Outcome], items: Iterable[Item]) -> Generator[Outcome, None, None]:
         """`run(item)` for each item, in order. `run` must be importable by other processes."""

@@ -1,0 +1,155 @@
+"""Checks replicas (P15) and the answers to queries of declared indexes (P4, P5) against the ledger and the model."""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import pairwise, product
+from typing import NamedTuple
+
+from ringhold import Match
+from ringhold.node.statemachine.catalog import DROPPED, NAME_TAKEN, READY, load_catalog
+from ringhold.node.statemachine.contract import load_state
+from ringhold.node.storage.engine import Engine
+
+from .history import Pair
+from .index_ledger import (
+    EXPLICIT,
+    GROUPS,
+    Ledger,
+    Meaning,
+    Meanings,
+    RecordState,
+    entries_in,
+    group_of,
+    meanings_in,
+    must_be_refused,
+)
+from .index_model import Fields
+from .stored_state import check_group, derived_entries, stored_records
+
+KEYS = tuple(b"%b/{%d}%d" % parts for parts in product((b"order", b"user"), range(8), range(3)))
+KEYS_OF_GROUP = {group: [key for key in KEYS if group_of(key) == group] for group in GROUPS}
+
+
+def check_replica(ledger: Ledger, engine: Engine, group: int) -> Iterator[str]:
+    """It has the ledger's records and catalog, each ready index is what the model derives, and no other has more."""
+    index = load_state(engine, group).applied_index
+    catalog, records, derived = (
+        ledger.catalog_at(group, index),
+        stored_records(engine, group),
+        derived_entries(engine, group),
+    )
+    yield from check_group(engine, group)
+    if (stored := meanings_in(load_catalog(engine, group))) != catalog:
+        yield f"group {group} has the catalog {stored}, not {catalog}"
+    for key in KEYS_OF_GROUP[group]:
+        state, record = ledger.record_at(key, index), records.get(key)
+        if record is None:
+            if state.value is not None:
+                yield f"{key!r} is missing"
+            continue
+        if (record.value, record.version, frozenset(record.indexes)) != (state.value, state.version, state.explicit):
+            yield f"{key!r} is {record}, not {state}"
+        if must_be_refused({name: each for name, each in catalog.items() if each.state == READY}, key, state):
+            yield f"an index is ready although it can't take {key!r}: {state}, {catalog}"
+        for name in sorted({*catalog, *(name for name, _ in derived[key])}):
+            meaning, found = catalog.get(name, EXPLICIT), {value for each, value in derived[key] if each == name}
+            has_entries = meaning.definition is not None and meaning.state not in (NAME_TAKEN, DROPPED)
+            expected = set(entries_in(name, meaning, key, state)) if has_entries else set()
+            if found != expected and (found or meaning.state == READY):
+                yield f"{key!r} has the entries {sorted(found)} in {name}, not {sorted(expected)}: {meaning}"
+
+
+class Selection(NamedTuple):
+    """Entries of an index by their first field: `texts`, or those from `start` to before `end`, or all."""
+
+    name: str
+    texts: tuple[str, ...] = ()
+    start: str | None = None
+    end: str | None = None
+
+    def entries(self, meaning: Meaning, key: bytes, state: RecordState) -> dict[bytes, Fields]:
+        entries = entries_in(self.name, meaning, key, state)
+        return {value: fields for value, fields in entries.items() if self._selects(fields[0])}
+
+    def _selects(self, first: object) -> bool:
+        if self.start is not None:
+            return isinstance(first, str) and self.start <= first < self.end
+        return not self.texts or first in self.texts
+
+
+@dataclass(frozen=True, slots=True)
+class IndexQuery:
+    """The matches of the first selection, among the records that have an entry in each of the others."""
+
+    selections: tuple[Selection, ...]
+    descending: bool = False
+
+    def entries(self, meanings: Meanings, key: bytes, state: RecordState) -> dict[bytes, Fields]:
+        first, *others = (each.entries(meanings[each.name], key, state) for each in self.selections)
+        return first if all(others) else {}
+
+    def is_before(self, left: Pair, right: Pair) -> bool:
+        return left > right if self.descending else left < right
+
+
+def agreed_meanings(ledger: Ledger, query: IndexQuery, moment: float) -> list[Meanings]:
+    """The ways to read the names of a query that every partition has allowed at some time since a moment."""
+    names = [each.name for each in query.selections]
+    common = (set.intersection(*(ledger.meanings_since(group, name, moment) for group in GROUPS)) for name in names)
+    usable = (sorted(each for each in some if each == EXPLICIT or each.state == READY) for some in common)
+    return [dict(zip(names, meanings, strict=True)) for meanings in product(*usable)]
+
+
+def is_steady(ledger: Ledger, query: IndexQuery, moment: float) -> bool:
+    """Whether its indexes have been usable, and the same in all partitions, since a moment."""
+    return bool(agreed_meanings(ledger, query, moment)) and all(
+        len(ledger.meanings_since(group, each.name, moment)) == 1 for group in GROUPS for each in query.selections
+    )
+
+
+class Expected(NamedTuple):
+    """The matches that have existed during a whole call, and at some moment of it, with their first fields."""
+
+    certain: dict[Pair, object]
+    possible: dict[Pair, object]
+    records: set[tuple[Pair, bytes, int]]
+
+
+def expected_matches(ledger: Ledger, query: IndexQuery, meanings: Meanings, moment: float) -> Expected:
+    expected = Expected({}, {}, set())
+    for key in KEYS:
+        states = ledger.records_since(key, moment)
+        entries = [query.entries(meanings, key, state) for state in states]
+        for state, some in zip(states, entries, strict=True):
+            for value, fields in some.items():
+                expected.possible[value, key] = fields[0]
+                expected.records.add(((value, key), state.value, state.version))
+                if all(value in each for each in entries) and not any(each.may_expire for each in states):
+                    expected.certain[value, key] = fields[0]
+    return expected
+
+
+def check_matches(
+    query: IndexQuery, expected: Expected, matches: Sequence[Match], after: Pair | None, until: Pair | None
+) -> Iterator[str]:
+    """A page covers the positions after one and up to another. None stands for the start and the end."""
+    pairs = [(match.index_value, match.key) for match in matches]
+    for left, right in pairwise([after, *pairs] if after else pairs):
+        if not query.is_before(left, right):
+            yield f"{right} follows {left}"
+    for pair, match in zip(pairs, matches, strict=True):
+        if pair not in expected.possible:
+            yield f"{pair} is no match during the call"
+        elif match.record and (pair, match.record.value, match.record.version) not in expected.records:
+            yield f"{pair} has a wrong record: {match.record}"
+    for pair in sorted(expected.certain.keys() - set(pairs)):
+        if (not after or query.is_before(after, pair)) and not (until and query.is_before(until, pair)):
+            yield f"{pair} is missing"
+
+
+def check_counts(expected: Expected, counts: Mapping[object, int]) -> Iterator[str]:
+    least, most = Counter(expected.certain.values()), Counter(expected.possible.values())
+    for value in sorted({*most, *counts}, key=repr):
+        if not least[value] <= counts.get(value, 0) <= most[value]:
+            yield f"{value!r} is counted {counts.get(value, 0)} times, not {least[value]} to {most[value]}"

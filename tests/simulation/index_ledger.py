@@ -1,0 +1,259 @@
+"""Follows the records and the catalog of each partition through its log, and checks each change when it first applies.
+
+Every change must be what one request has asked for, and have the entries that the model derives (P15). The ledger then
+tells the checkers of answers and of replicas which states were possible during a call, or at an applied index.
+"""
+
+import asyncio
+import re
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from operator import itemgetter
+from typing import Any, NamedTuple, TypeAlias, TypeVar
+
+from ringhold import encode_index_value
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, LocalIndex
+from ringhold.node.statemachine.catalog import DROPPED, MAINTAINED, NAME_TAKEN, load_catalog
+from ringhold.node.statemachine.encoding import DERIVED, UNCHANGED, decode_indexes, value_of
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import group_of_partition
+
+from . import seams
+from .history import Entry
+from .index_model import Definition, Fields, entries_under, merged, object_in
+from .machines import PARTITIONS
+from .patches import patched
+from .simulator import Simulator
+
+State = TypeVar("State")
+
+GROUPS = tuple(map(group_of_partition, range(PARTITIONS)))
+WRITE_NUMBER = re.compile(rb"#(\d+)")
+"""Each value names the write that has made it."""
+
+
+class Meaning(NamedTuple):
+    """What the name of an index stands for in a partition. Without a definition, for explicit entries."""
+
+    id: int = 0
+    definition: Definition | None = None
+    state: int = 0
+
+
+EXPLICIT = Meaning()
+Meanings: TypeAlias = Mapping[str, Meaning]
+
+
+@dataclass
+class RecordState:
+    """A key after a change. `value` is None if it has no record. `may_expire`: it has or had a TTL."""
+
+    value: bytes | None = None
+    version: int = 0
+    explicit: frozenset[Entry] = frozenset()
+    may_expire: bool = False
+
+
+@dataclass(eq=False)
+class Write:
+    """A Set of `value`, or a patch that merges `changes` and adds 1 to "n". `version` is 0 until it is applied."""
+
+    key: bytes
+    invoked: float
+    value: bytes | None = None
+    explicit: frozenset[Entry] = frozenset()
+    changes: dict[str, Any] = field(default_factory=dict)
+    upsert: bool = False
+    version: int = 0
+    has_failed: bool = False
+
+    def patched(self, value: bytes | None) -> dict[str, Any] | None:
+        """None if there is nothing to patch."""
+        document = {} if value is None and self.upsert else object_in(value)
+        return None if document is None else merged(document, {**self.changes, "n": document.get("n", 0) + 1})
+
+
+Deletion: TypeAlias = Callable[[bytes, RecordState], bool]
+"""Whether a request may delete a record."""
+
+
+class Ledger:
+    """`writes` and `deletions` are filled by the clients. A deletion stays until its outcome is known."""
+
+    def __init__(self) -> None:
+        self.writes: list[Write] = []
+        self.deletions: list[Deletion] = []
+        self.values: dict[tuple[int, int], tuple[bytes, bytes | None]] = {}
+        """The key and the value of each change, by group and version."""
+        self._records: dict[bytes, list[tuple[int, RecordState]]] = defaultdict(lambda: [(0, RecordState())])
+        self._catalogs: dict[int, list[tuple[int, Meanings]]] = {group: [(0, {})] for group in GROUPS}
+        """Each state follows the index of the log entry that has made it."""
+        self._last_index_command = dict.fromkeys(GROUPS, (0, 0))
+        self._changes: list[tuple[int, bytes, bytes]] = []
+        self._expiring: list[bytes] = []
+
+    def attach(self, simulator: Simulator) -> None:
+        self.report = simulator._invariant_violated
+        self._count = simulator.trace.count
+        self._visible_history = simulator._invariants._visible_history
+
+    def record_at(self, key: bytes, index: float) -> RecordState:
+        return since_index(self._records[key], index)[0]
+
+    def catalog_at(self, group: int, index: float) -> Meanings:
+        return since_index(self._catalogs[group], index)[0]
+
+    def records_since(self, key: bytes, moment: float) -> list[RecordState]:
+        """The states that a key has had from a moment until now."""
+        return since_index(self._records[key], self._visible_index(group_of(key), moment))
+
+    def catalogs_since(self, group: int, moment: float) -> list[Meanings]:
+        return since_index(self._catalogs[group], self._visible_index(group, moment))
+
+    def meanings_since(self, group: int, name: str, moment: float) -> set[Meaning]:
+        """As queries see them: the entries under a name that was taken or is dropped are explicit ones."""
+        found = {catalog.get(name, EXPLICIT) for catalog in self.catalogs_since(group, moment)}
+        return {EXPLICIT if each.state in (NAME_TAKEN, DROPPED) else each for each in found}
+
+    def _visible_index(self, group: int, moment: float) -> int:
+        """The highest index that a leader had applied before a moment."""
+        history = self._visible_history.get(group, [])
+        known = bisect_left(history, (moment, 0))
+        return history[known - 1][1] if known else 0
+
+    @contextmanager
+    def following(self) -> Iterator[None]:
+        """Follow all replicas during the block."""
+
+        def follow_changes(original: Any) -> Any:
+            def change_records(machine: Any, operations: Any, *arguments: Any) -> bytes:
+                version, effects = machine.state.revision, original(machine, operations, *arguments)
+                for (_, key, content), effect in zip(operations, effects, strict=False):
+                    if effect != UNCHANGED:
+                        self._changes.append((version := version + 1, key, content))
+                return effects
+
+            return change_records
+
+        def follow_expiries(original: Any) -> Any:
+            def attach(index: Any, key: bytes, *arguments: Any) -> None:
+                original(index, key, *arguments)
+                self._expiring.append(key)
+
+            return attach
+
+        def follow_commands(original: Any) -> Any:
+            def run(machine: Any, command: Any, staged: Any) -> Any:
+                self._changes, self._expiring, revision = [], [], machine.state.revision
+                outcome = original(machine, command, staged)
+                self._command_applied(machine, command, staged, revision)
+                return outcome
+
+            return run
+
+        with (
+            patched(seams.RECORD_STATE_MACHINE_CHANGE_RECORDS, follow_changes),
+            patched(seams.EXPIRY_INDEX_ATTACH, follow_expiries),
+            patched(seams.RECORD_STATE_MACHINE_RUN, follow_commands),
+        ):
+            yield
+
+    def _command_applied(self, machine: Any, command: Any, staged: Any, revision: int) -> None:
+        """`revision` is that before the command."""
+        group, index = machine._group, machine.state.applied_index
+        if command.index_command is not None:
+            if machine.state.revision != revision:
+                self.report(f"group {group}: a command for indexes has changed the revision")
+            if (position := (index, len(machine._progress.outcomes))) > self._last_index_command[group]:
+                self._last_index_command[group] = position
+                self._catalog_changed(group, index, meanings_in(load_catalog(staged, group)))
+        for version, key, content in self._changes:
+            # A transaction that is refused takes its versions back.
+            if version <= machine.state.revision and (group, version) not in self.values:
+                self._record_changed(index, version, key, content)
+        for key in self._expiring:
+            self.record_at(key, index).may_expire = True
+
+    def _catalog_changed(self, group: int, index: int, after: Meanings) -> None:
+        before = self.catalog_at(group, index)
+        if after != before:
+            self._catalogs[group].append((index, after))
+        for name, meaning in after.items():
+            if meaning != before.get(name):
+                self._count(f"index in a partition: {state_name(meaning.state)}")
+
+    def _record_changed(self, index: int, version: int, key: bytes, content: bytes) -> None:
+        group, before, after = group_of(key), self.record_at(key, index), RecordState(version=version)
+        if content:
+            after.value, after.explicit = value_of(content), frozenset(decode_indexes(content))
+            derived = frozenset(decode_indexes(content, DERIVED))
+            problems = [*self._check_write(key, before, after), *self._check_entries(key, after, derived, index)]
+        elif before.may_expire or any(may_delete(key, before) for may_delete in self.deletions):
+            problems = []
+        else:
+            problems = [f"nobody has asked to delete {before}"]
+        for problem in problems:
+            self.report(f"version {version} of {key!r} at {asyncio.get_running_loop().time():.3f}: {problem}")
+        self._records[key].append((index, after))
+        self.values[group, version] = key, after.value
+
+    def _check_write(self, key: bytes, before: RecordState, after: RecordState) -> Iterator[str]:
+        write = self.writes[int(WRITE_NUMBER.search(after.value)[1])]
+        if write.version or write.has_failed:
+            yield f"{write} is applied {'twice' if write.version else 'although it has failed'}"
+        write.version = after.version
+        if write.value is None:
+            is_right = (object_in(after.value), after.explicit) == (write.patched(before.value), before.explicit)
+        else:
+            is_right = (after.value, after.explicit) == (write.value, write.explicit)
+        if not is_right or key != write.key:
+            yield f"{write} has made {after} of {before}"
+
+    def _check_entries(self, key: bytes, state: RecordState, derived: frozenset[Entry], index: int) -> Iterator[str]:
+        catalog = self.catalog_at(group_of(key), index)
+        if must_be_refused(catalog, key, state):
+            yield f"{state} is accepted under {catalog}"
+            return
+        maintained = {name: meaning for name, meaning in catalog.items() if meaning.state in MAINTAINED}
+        expected = {(name, value) for name, each in maintained.items() for value in entries_in(name, each, key, state)}
+        if derived != expected:
+            yield f"{state} is written with the entries {sorted(derived)}, not {sorted(expected)}"
+
+
+def since_index(states: Sequence[tuple[int, State]], index: float) -> list[State]:
+    """The state after the entry with this index, and all later ones."""
+    return [state for _, state in states[bisect_right(states, index, key=itemgetter(0)) - 1 :]]
+
+
+def group_of(key: bytes) -> int:
+    return group_of_partition(partition_of(key, PARTITIONS))
+
+
+def meanings_in(catalog: GroupCatalog) -> Meanings:
+    return {
+        each.entry.name: Meaning(each.entry.id, Definition(each.entry.prefix, tuple(each.entry.fields)), each.state)
+        for each in catalog.indexes
+    }
+
+
+def state_name(state: int) -> str:
+    return LocalIndex.State.Name(state).removeprefix("STATE_")
+
+
+def entries_in(name: str, meaning: Meaning, key: bytes, state: RecordState) -> dict[bytes, Fields]:
+    """The entries of a record in an index, by their index values."""
+    if meaning.definition is None:
+        return {value: (value.decode(),) for index, value in state.explicit if index == name}
+    entries = entries_under(meaning.definition, key, state.value) or ()
+    return {encode_index_value(fields if len(fields) > 1 else fields[0]): fields for fields in entries}
+
+
+def must_be_refused(catalog: Meanings, key: bytes, state: RecordState) -> bool:
+    """Whether a record has an explicit entry under a declared name, or does not fit a definition."""
+    return any(name in catalog and catalog[name].state != NAME_TAKEN for name, _ in state.explicit) or any(
+        each.state in MAINTAINED and entries_under(each.definition, key, state.value) is None
+        for each in catalog.values()
+    )
