@@ -13,7 +13,6 @@ from typing_extensions import TypeVar
 from ...ring.node import NodeDescriptor
 from ..errors import RingholdError
 from ..index_values import CompoundValue, IndexValue, decode_index_value
-from ..stored_rows import decode_entries
 
 Value = TypeVar("Value", default=bytes, covariant=True)  # noqa: PLC0105 (programs see the name)
 """The type of `Record.value`: bytes, unless a codec has decoded it."""
@@ -47,20 +46,6 @@ class Record(Generic[Value]):
         """`indexes` with the values that `decode_index_value` returns."""
         return {name: list(map(decode_index_value, values)) for name, values in self.indexes.items()}
 
-
-def _decoded_on_demand(slot: Any) -> property:
-    """The records of a page have their index entries as stored, until the program reads them."""
-    stored_in, store = slot.__get__, slot.__set__
-
-    def indexes(record: Record[Any]) -> Any:
-        if type(found := stored_in(record)) is bytes:
-            store(record, found := decode_entries(found))
-        return found
-
-    return property(indexes, store)
-
-
-Record.indexes = _decoded_on_demand(vars(Record)["indexes"])  # type: ignore[assignment, misc]
 
 Found = TypeVar("Found", bound=Record[Any] | None, default=Record, covariant=True)  # noqa: PLC0105 (programs see the name)
 """The type of `Match.record`: `Record`, or None if the query was made with with_records=False."""

@@ -46,6 +46,8 @@ SCANS_PER_SLICE = 64
 ROWS_PER_SLICE = 32
 PAIRS_PER_SLICE = 512
 COUNTED_PER_SLICE = 1024
+"""A count that must look into each pair pauses after a quarter of them."""
+
 PAIRS_PER_SEEK = 16
 """A count takes about as long for the start of a range as for this many pairs."""
 
@@ -307,6 +309,7 @@ def count_in_slices(
     skip = spec.pair_offset()
     counts: list[GroupCount] = []
     left, names_left, tested_bytes, in_slice = spec.limit, INDEX_NAMES_PER_PAGE_MAX, 0, 0
+    slice_max = COUNTED_PER_SLICE // (4 if spec.counted_fields or spec.all_indexes or spec.hash_tag else 1)
     stored_ranges = [part.stored_ranges(groups) for part in spec.parts()]
     for place, group in enumerate(groups):
         counted = 0
@@ -332,7 +335,7 @@ def count_in_slices(
                 if keys and (not left or has_names_max or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX):
                     count = GroupCount(group, counted, keys[-1][skip:], indexes or (), tuple(values.items()))
                     return NodeCounts([*counts, count], spec.limit - left)
-                if (in_slice := in_slice + len(keys) + PAIRS_PER_SEEK) >= COUNTED_PER_SLICE:
+                if (in_slice := in_slice + len(keys) + PAIRS_PER_SEEK) >= slice_max:
                     in_slice = 0
                     yield
                 if len(keys) < chunk:

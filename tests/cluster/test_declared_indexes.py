@@ -6,7 +6,8 @@ import grpc
 import pytest
 from support.nodes import run_ringhold
 
-from ringhold import AsyncClient, ChangeRefused, Client, Conflict, InvalidRequest, Set
+from ringhold import AsyncClient, ChangeRefused, Client, ClientConfig, Conflict, InvalidRequest, Set
+from ringhold.api.client._core import page_calls
 from ringhold.api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ringhold.api.proto.api.distributed_storage_engine_pb2_grpc import DistributedStorageEngineStub
 
@@ -80,3 +81,25 @@ async def test_a_view_of_the_asynchronous_client_has_only_its_own_indexes(shared
         (index,) = await view.index_definitions()
         assert (index.prefix, index.state, list(index.failures)) == (b"p/", "FAILED", [b"p/bad"])
         assert (await other.drop_index("async"), await view.drop_index("async")) == (False, True)
+
+
+@pytest.mark.parametrize("direct", [True, False])
+async def test_both_clients_merge_the_shares_of_the_leaders(shared_three, monkeypatch, direct):
+    """They get the results of a gateway, over both kinds of connection, and no derived entry."""
+    merged, merge = [], page_calls.merge_shares
+    monkeypatch.setattr(page_calls, "merge_shares", lambda *shares: merged.append(page := merge(*shares)) or page)
+    endpoints, config = [node.grpc for node in shared_three], ClientConfig(direct=direct)
+    with Client(endpoints, timeout=30, config=ClientConfig(ask_leaders=False)) as plain:
+        plain.create_index("shares", prefix="shares/", fields=["a", "n"])
+        plain.batch([Set(f"shares/{n}", b'{"a": "x", "n": %d}' % n, {"own": "o"}) for n in range(150)])
+        expected = list(plain.find("shares", "x", descending=True))
+    assert [each.record.indexes for each in expected] == [{"own": [b"o"]}] * 150
+    with Client(endpoints, timeout=30, config=config) as client:
+        while sum(map(bool, merged)) < 4:  # while leaders move, gateways answer
+            assert list(client.find("shares", "x", descending=True, page_size=40)) == expected
+            assert client.count_matches("shares", "x") == client.count(prefix="shares/") == 150
+    async with AsyncClient(endpoints, timeout=30, config=config) as other:
+        merged.clear()
+        while sum(map(bool, merged)) < 4:
+            assert [each async for each in other.find("shares", "x", descending=True, page_size=40)] == expected
+            assert await other.count_matches("shares", "x") == 150

@@ -10,6 +10,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
+from math import inf
 from typing import Any, Generic, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
@@ -127,6 +128,14 @@ Effect: TypeAlias = SendRequest | Sleep | RunAll | Finish[Result] | Fail
 Event: TypeAlias = ResponseReceived | AttemptFailed | SleepEnded | AllEnded
 
 
+@dataclass(slots=True)
+class ShareOffer:
+    """Whether the last gateway has offered shares to this client, and the time before which it asks for none."""
+
+    is_made: bool = False
+    paused_until: float = -inf
+
+
 @dataclass(frozen=True, slots=True)
 class CallContext:
     """What all calls of a client share."""
@@ -135,6 +144,7 @@ class CallContext:
     config: ClientConfig
     rng: random.Random
     retry_budget: RetryBudget = field(default_factory=RetryBudget)
+    share_offer: ShareOffer = field(default_factory=ShareOffer)
 
 
 class Call(ABC, Generic[Result]):

@@ -24,7 +24,6 @@ from ...arguments import (
 from ...commands import REQUEST_ID_BYTES
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
-from ...stored_rows import STORED_FORMAT
 from ...transactions import keys_of_transaction
 from ..operations import Consistency, Mutation, Operation, Patch, check_operations, consistency_of, fill_condition
 from ..results import ClusterChange, Record, Resolution, TransactionResult, WithPrevious
@@ -42,7 +41,6 @@ from .calls import (
 )
 from .cluster_operations import ClusterOperation
 from .config import ClientConfig
-from .page_calls import PageCall, ShareOffer
 from .pages import Pages
 from .retry_state import ChangeRetryState, ReadRetryState
 from .routing import Routing
@@ -71,7 +69,6 @@ class ClientCore:
             endpoints=self.endpoints, config=self.config, rng=rng, credentials=credentials(check_token(token))
         )
         self._context = CallContext(self.routing, self.config, rng)
-        self._offer = ShareOffer()
 
     def get(self, key: Text, timeout: Duration | None, consistency: Consistency = "linearizable") -> Call[Record]:
         key = key if type(key) is bytes else to_bytes("key", key)
@@ -153,11 +150,15 @@ class ClientCore:
         return self._page_call(request, timeout, lambda response, _matches=(): response)
 
     def _page_call(self, request: wire.PageRequest, timeout: Duration | None, accept: Callable[..., Any]) -> Call[Any]:
+        # A program that makes no query starts faster without these.
+        from ...stored_rows import STORED_FORMAT
+        from .page_calls import PageCall
+
         request.stored_format = STORED_FORMAT
         if isinstance(request, kv_pb2.ScanRequest) and request.HasField("segment"):
             return self.bulk_read(request, timeout, accept)
         timeout_s = self.call_timeout_s(timeout)
-        return PageCall(context=self._context, offer=self._offer, request=request, timeout_s=timeout_s, accept=accept)
+        return PageCall(context=self._context, request=request, timeout_s=timeout_s, accept=accept)
 
     def watch_stream(self, watches: WatchMultiplexer) -> Call[None]:
         return WatchStreamCall(self._context, watches)

@@ -6,8 +6,6 @@ unusual, it drops the shares and asks a gateway, which knows how to wait for a l
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from math import inf
 from typing import Any, TypeAlias
 
 from ....ring.topology import group_of_partition
@@ -42,14 +40,6 @@ MergedPage: TypeAlias = tuple[PageResponse, Sequence[Match]]
 """A response as a gateway would have sent it, and beside it the matches."""
 
 
-@dataclass(slots=True)
-class ShareOffer:
-    """Whether the last gateway has offered shares to this client, and the time before which it asks for none."""
-
-    is_made: bool = False
-    paused_until: float = -inf
-
-
 class ShareCall(ReadCall[PageResponse]):
     """One attempt to get the share of one node."""
 
@@ -68,22 +58,15 @@ class PageCall(ReadCall[Result]):
     """`accept` makes the result of a response, and of its matches if they are not in it."""
 
     def __init__(
-        self,
-        *,
-        context: CallContext,
-        offer: ShareOffer,
-        request: PageRequest,
-        timeout_s: float,
-        accept: Callable[..., Result],
+        self, *, context: CallContext, request: PageRequest, timeout_s: float, accept: Callable[..., Result]
     ) -> None:
         attempt_timeout_s = context.config.bulk_attempt_timeout_s
         super().__init__(context, None, timeout_s, request, accept, attempt_timeout_s=attempt_timeout_s)
         self._query = request
-        self._offer = offer
         self._accept = accept
 
     def start(self, now: float) -> Effect[Result]:
-        context, offer = self._context, self._offer
+        context, offer = self._context, self._context.share_offer
         is_wanted = offer.is_made and now >= offer.paused_until and not context.retry_budget.held_until
         leaders = context.routing.settled_leaders(now) if is_wanted and has_shares(self._query) else ()
         if not 1 < len(leaders) <= LEADERS_MAX:
@@ -101,7 +84,7 @@ class PageCall(ReadCall[Result]):
         routing, shares = self._context.routing, event.outcomes
         if errors := [each for each in shares if isinstance(each, RingholdError)]:
             if any(isinstance(each, (*TRANSIENT_ERRORS, InDoubt)) for each in errors):
-                self._offer.paused_until = now + PAUSE_S
+                self._context.share_offer.paused_until = now + PAUSE_S
         elif not has_each_partition_once(shares, routing.partition_count):
             routing.observe_moved_leader()
         elif (merged := merge_shares(self._query, shares)) is not None:
@@ -110,7 +93,7 @@ class PageCall(ReadCall[Result]):
         return self._next_step(now)
 
     def _handle_response(self, response: Any, now: float) -> Effect[Result]:
-        self._offer.is_made = response.offers_shares and self._context.config.ask_leaders
+        self._context.share_offer.is_made = response.offers_shares and self._context.config.ask_leaders
         return super()._handle_response(response, now)
 
 

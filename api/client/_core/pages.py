@@ -18,12 +18,10 @@ from xxhash import xxh32_digest
 from ...arguments import check_bool, check_int, check_str
 from ...errors import InvalidRequest, Reason
 from ...json_forms import parse_token, token_text
-from ...merge import Match as StoredMatch
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Consistency, consistency_of
 from ..results import Match, Record
 from . import wire
-from .stored_pages import matches_in, stored_items
 
 Position: TypeAlias = tuple[bytes, bytes]
 """(index value, key). Results are in this order. Those of a scan have an empty index value."""
@@ -105,8 +103,10 @@ class Pages:
             self._query.limit = min(self._page_size, self._left)
         return self._query
 
-    def accept(self, page: wire.PageResponse, merged: Sequence[StoredMatch] | None = None) -> list[Any]:
+    def accept(self, page: wire.PageResponse, merged: Sequence[tuple[bytes, bytes]] | None = None) -> list[Any]:
         """Records a page and returns its items. `merged` has its matches if the client has merged them itself."""
+        from .stored_pages import matches_in, stored_items  # a program that makes no query starts faster without it
+
         if merged is None and page.HasField("stored"):
             merged = matches_in(page.stored)
         items = self._wanted(

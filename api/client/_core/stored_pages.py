@@ -1,7 +1,8 @@
 """Makes the results of a page from matches that have travelled as stored (api/stored_rows.py).
 
 The constructor of a frozen dataclass makes a call for each field, which was the largest cost of a page. So each result
-is filled in as a draft that has the same slots, and then gets its class.
+is filled in as a draft that has the same slots, and then gets its class. Importing this module wraps the slot
+`Record.indexes`, so that it can hold entries that are not decoded yet.
 """
 
 from collections.abc import Iterable
@@ -12,7 +13,7 @@ from ...errors import Reason, error_for
 from ...merge import VALUE_END
 from ...merge import Match as StoredMatch
 from ...proto.ringhold.v1 import kv_pb2
-from ...stored_rows import ESCAPED_ZERO, EXPIRING_KIND, HEAD, HEAD_BYTES, PLAIN_KIND, TTL_BYTES
+from ...stored_rows import ESCAPED_ZERO, EXPIRING_KIND, HEAD, HEAD_BYTES, PLAIN_KIND, TTL_BYTES, decode_entries
 from ..results import Match, Record
 from . import wire
 
@@ -25,6 +26,22 @@ class RecordDraft(Generic[Content]):
 
 class MatchDraft(Generic[Content]):
     __slots__ = Match.__slots__
+
+
+def _decoded_on_demand(slot: Any) -> property:
+    """The records of a page have their index entries as stored, until the program reads them."""
+    stored_in, store = slot.__get__, slot.__set__
+
+    def indexes(record: Record[Any]) -> Any:
+        """The record's values in each index, in the order in which they were set."""
+        if type(found := stored_in(record)) is bytes:
+            store(record, found := decode_entries(found))
+        return found
+
+    return property(indexes, store)
+
+
+Record.indexes = _decoded_on_demand(vars(Record)["indexes"])  # type: ignore[assignment, misc]
 
 
 def matches_in(stored: kv_pb2.StoredMatches) -> list[StoredMatch]:
