@@ -13,7 +13,7 @@ from ringhold.node.server.rest.call import JSON_TYPE, Route
 from ringhold.node.server.rest.events import EVENTS_TYPE, ChangeJson
 from ringhold.node.server.rest.parsing import Parameter, ParameterParser
 from ringhold.node.server.rest.problems import PROBLEM_TYPE, STATUS_BY_CODE, STATUS_BY_REASON
-from ringhold.node.server.rest.queries import Filters
+from ringhold.node.server.rest.queries import Filters, Leading
 from ringhold.node.server.rest.records import MERGE_PATCH_TYPE, RAW_TYPE
 from ringhold.node.server.rest.routes import ROUTES
 
@@ -76,8 +76,8 @@ def parameter_object(parameter: Parameter, model: type, components: Components) 
     schema = schema.get("anyOf", [schema])[0]
     schema = {name: value for name, value in schema.items() if name not in ("description", "default")}
     described: Json = {"name": parameter.name, "in": parameter.place, "description": parameter.description}
-    if parameter.name == "where":
-        return {**described, "content": {JSON_TYPE: {"schema": components.schema(Filters)}}}
+    if json_model := {"where": Filters, "leading": Leading}.get(parameter.name):
+        return {**described, "content": {JSON_TYPE: {"schema": components.schema(json_model)}}}
     if "$ref" in schema:
         schema = {"type": "string", "enum": own.schemas[schema["$ref"].rpartition("/")[2]]["enum"]}
     return {**described, "required": parameter.is_required, "schema": schema}

@@ -1,6 +1,6 @@
 """The routes that create, list and drop declared indexes.
 
-They share no path with `/v1/index/{name}`, where DELETE removes records.
+They share no path with the queries of an index, or with the deletion of its matches.
 """
 
 from typing import Annotated, Final
