@@ -1,7 +1,7 @@
 """Disks that are full, hang or fail: no acknowledged write is lost, and the other nodes continue."""
 
 import asyncio
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 
 import pytest
 from prometheus_client import generate_latest
@@ -310,6 +310,11 @@ async def test_sets_are_refused_before_the_smaller_disks_are_full() -> None:
         stored = await fill(made, 200)
         assert 50 < stored < 80
         await pass_time(5)
+        for number in range(stored, stored + 10):  # the compaction of the logs may have made room for a few more
+            with suppress(Overloaded):
+                await put(made.node(0), b"fill:%d" % number, bytes(50_000))
+                stored = number + 1
+            await pass_time(2)
         assert await fill(made, 1) == 0
         assert min(machine.device.free_bytes for machine in made.machines) > DISK_RESERVE_BYTES // 2
         status = result_of(
