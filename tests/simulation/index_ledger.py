@@ -214,7 +214,8 @@ class Ledger:
 
     def _check_entries(self, key: bytes, state: RecordState, derived: frozenset[Entry], index: int) -> Iterator[str]:
         catalog = self.catalog_at(group_of(key), index)
-        if must_be_refused(catalog, key, state):
+        # A name that was taken still has explicit entries when its index is dropped, and a patch keeps them.
+        if must_be_refused({name: each for name, each in catalog.items() if each.state != DROPPED}, key, state):
             yield f"{state} is accepted under {catalog}"
             return
         maintained = {name: meaning for name, meaning in catalog.items() if meaning.state in MAINTAINED}
