@@ -10,7 +10,7 @@ import msgspec
 
 from ringhold.node.server.rest import models, parameters, routes
 from ringhold.node.server.rest.call import JSON_TYPE, Route
-from ringhold.node.server.rest.events import EVENTS_TYPE, ChangeJson
+from ringhold.node.server.rest.events import EVENTS_TYPE, ChangeJson, LeadingValues
 from ringhold.node.server.rest.parsing import Parameter, ParameterParser
 from ringhold.node.server.rest.problems import PROBLEM_TYPE, STATUS_BY_CODE, STATUS_BY_REASON
 from ringhold.node.server.rest.queries import Filters, Leading
@@ -76,7 +76,8 @@ def parameter_object(parameter: Parameter, model: type, components: Components) 
     schema = schema.get("anyOf", [schema])[0]
     schema = {name: value for name, value in schema.items() if name not in ("description", "default")}
     described: Json = {"name": parameter.name, "in": parameter.place, "description": parameter.description}
-    if json_model := {"where": Filters, "leading": Leading}.get(parameter.name):
+    leading = LeadingValues if model.__module__ == ChangeJson.__module__ else Leading  # a watch has no alternatives
+    if json_model := {"where": Filters, "leading": leading}.get(parameter.name):
         return {**described, "content": {JSON_TYPE: {"schema": components.schema(json_model)}}}
     if "$ref" in schema:
         schema = {"type": "string", "enum": own.schemas[schema["$ref"].rpartition("/")[2]]["enum"]}
