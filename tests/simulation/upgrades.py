@@ -98,7 +98,7 @@ class MixedReleases:
         """Ask for the new level and use its operation, again and again until `stop_trying`."""
         while self._is_wanted:
             await asyncio.sleep(self._rng.uniform(0.5, 3))
-            await self.use_new_operation()
+            await self.use_new_operation(may_patch=True)
             if self.level == OLD_LEVEL and self._is_wanted:
                 is_accepted = await self._simulator.membership._try_change(RAISE)
                 if is_accepted is False:
@@ -108,7 +108,7 @@ class MixedReleases:
         self._is_wanted = False
         await trying
 
-    async def use_new_operation(self) -> str | None:
+    async def use_new_operation(self, *, may_patch: bool = False) -> str | None:
         """Send an operation of level 2 whose condition is not met to a new release. Returns the reason of the error."""
         able = [each for each in self._machines if each.is_ready and not self._runs_old_release(each)]
         if not able:
@@ -119,7 +119,7 @@ class MixedReleases:
         fields = {"key": b"absent %d" % number, "ttl_ms": 1000, "condition": {"wrapped": {"present": True}}}
         if number % 2:
             mutation = node.gateway.mutate(SetRequest(keep_ttl=True, **fields), machine.clock.now() + 2)
-        elif number % 4:
+        elif number % 4 and may_patch:
             mutation = node.gateway.mutate(PatchRequest(merge=b"{}", upsert=True, **fields), machine.clock.now() + 2)
         else:
             mutation = node.gateway.mutate(IncrementRequest(**fields), machine.clock.now() + 2)
