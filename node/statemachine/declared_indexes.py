@@ -122,6 +122,7 @@ class DeclaredIndexes:
             return
         name, read_max = keyspace.escape(index.entry.name.encode()), staged.bytes_read + STEP_READ_BYTES_MAX
         index.position = step.next
+        staged.prefetch([self._row_prefix + record.key for record in step.records])
         for count, record in enumerate(step.records):
             if staged.bytes_read > read_max:
                 index.position = record.key
