@@ -159,12 +159,18 @@ class HttpConnection(web.RequestHandler):
 
 
 class UndecidedConnection(asyncio.Protocol):
-    """Becomes a direct connection if it begins with the preamble, and otherwise one for HTTP."""
+    """Becomes a direct connection if it begins with the preamble, and otherwise one for HTTP.
+
+    Until then its transport is in `undecided`, because neither aiohttp nor the direct front would close it.
+    """
 
     _transport: asyncio.Transport
     _timer: asyncio.TimerHandle
 
-    def __init__(self, *, server: web.Server, direct: DirectFront, unchecked: UncheckedBytes) -> None:
+    def __init__(
+        self, *, server: web.Server, direct: DirectFront, unchecked: UncheckedBytes, undecided: set[asyncio.Transport]
+    ) -> None:
+        self._undecided = undecided
         self._server = server
         self._direct = direct
         self._unchecked = unchecked
@@ -173,6 +179,7 @@ class UndecidedConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
         self._timer = asyncio.get_running_loop().call_later(FIRST_REQUEST_S_MAX, self._transport.abort)
+        self._undecided.add(self._transport)
 
     def data_received(self, data: bytes) -> None:
         received = self._received = self._received + data
@@ -185,12 +192,14 @@ class UndecidedConnection(asyncio.Protocol):
             protocol = HttpConnection(self._server, self._unchecked)
             protocol.opened_at = self._timer.when() - FIRST_REQUEST_S_MAX
         self._timer.cancel()
+        self._undecided.discard(self._transport)
         self._transport.set_protocol(protocol)
         protocol.connection_made(self._transport)
         protocol.data_received(received)
 
     def connection_lost(self, _error: Exception | None) -> None:
         self._timer.cancel()
+        self._undecided.discard(self._transport)
 
 
 @asynccontextmanager
@@ -213,6 +222,13 @@ async def serving_http(
         server = cast("web.Server", runner.server)
         others = server.request_handler
         unchecked = UncheckedBytes((memory or MemoryBudget()).unfinished_http_bytes)
+        undecided: set[asyncio.Transport] = set()
+
+        @stack.push_async_callback
+        async def abort_undecided() -> None:
+            await asyncio.sleep(0)  # a transport that was just created calls `connection_made` in the next iteration
+            for transport in list(undecided):
+                transport.abort()
 
         def dispatch(request: web.BaseRequest) -> Awaitable[web.StreamResponse]:
             connection, path = cast("HttpConnection", request.protocol), request.rel_url.raw_path
@@ -224,7 +240,7 @@ async def serving_http(
         def accept() -> asyncio.Protocol:
             if direct is None:
                 return HttpConnection(server, unchecked)
-            return UndecidedConnection(server=server, direct=direct, unchecked=unchecked)
+            return UndecidedConnection(server=server, direct=direct, unchecked=unchecked, undecided=undecided)
 
         server.request_handler = dispatch
         timeout = None if context is None else HANDSHAKE_S_MAX

@@ -1,6 +1,7 @@
 """The node's end of direct connections. test_calls.py and test_overloaded_calls.py have what all fronts share."""
 
 import asyncio
+from contextlib import closing
 from hashlib import sha256
 
 import pytest
@@ -219,3 +220,14 @@ async def test_the_port_still_serves_http(is_accepting: bool) -> None:
             await asyncio.sleep(0)
         assert (await reader.read()).startswith(b"HTTP/1.1 404")
         writer.close()
+
+
+async def test_a_connection_without_a_request_ends_with_the_server(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It belongs neither to aiohttp nor to the direct front yet."""
+    monkeypatch.setattr("ringhold.node.server.http_connections.FIRST_REQUEST_S_MAX", 600)
+    async with direct_server(Answers().calls) as served:
+        reader, writer = await asyncio.open_connection("127.0.0.1", served.port)
+        async with RawDirect.connected(served.port):  # it is accepted after the first one
+            pass
+    with closing(writer):
+        assert await asyncio.wait_for(reader.read(), 60) == b""
