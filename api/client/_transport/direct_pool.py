@@ -6,6 +6,7 @@ no lock. See docs/internals/network.md, "Direct connections".
 """
 
 import _thread
+import codecs
 import os
 import ssl
 import sys
@@ -135,6 +136,9 @@ class DirectPool:
         node, claim = self._routing.nodes.get(address), object()
         if node is None or not node.http_address or not self.is_open or sys.is_finalizing():
             return
+        # `socket` imports this at its first use. After a fork during an import in the new thread, the child would wait
+        # forever for the lock of that module, in each of its own connections.
+        codecs.lookup("idna")
         if sockets.opener.setdefault(None, claim) is not claim:
             return
         is_started = False

@@ -33,6 +33,23 @@ def test_importing_the_client_loads_little() -> None:
     assert len(modules) <= MODULES_MAX
 
 
+def test_the_thread_that_opens_a_direct_connection_imports_nothing() -> None:
+    """A fork would copy the lock of the module, and nobody would release it in the child."""
+    program = """
+import _thread, socket, ringhold
+from ringhold.api.client._core.routing import KnownNode
+with socket.socket() as refusing, ringhold.Client("127.0.0.1:1") as client:
+    refusing.bind(("127.0.0.1", 0))
+    client._core.routing.nodes = {"127.0.0.1:1": KnownNode("c", "n", f"127.0.0.1:{refusing.getsockname()[1]}")}
+    started = []
+    _thread.start_new_thread = lambda *arguments: started.append(arguments)
+    client._connections._direct.take("127.0.0.1:1", 0.0)
+    ((run, arguments),), before = started, set(sys.modules)
+    run(*arguments)
+"""
+    assert loaded_by(program) == set()
+
+
 def test_a_dataclass_needs_no_pydantic() -> None:
     """Only a program that has a pydantic model loads it."""
     model = "dataclasses.make_dataclass('A', [('a', int)])"
