@@ -113,6 +113,12 @@ async def until_direct(client) -> None:
     await poll_until(is_direct)
 
 
+def never_reopen(monkeypatch: pytest.MonkeyPatch) -> None:
+    """After its next failure a client opens no further connection, however slowly the test runs."""
+    for name in ("PAUSE_S_MIN", "PAUSE_S_MAX"):
+        monkeypatch.setattr(f"ringhold.api.client._transport.direct_pool.{name}", 600.0)
+
+
 async def test_calls_move_to_the_direct_connection(node: Node, connect) -> None:
     """Also with large responses. A large request uses gRPC. Closing the client closes the connection."""
     async with connect() as client:
@@ -146,7 +152,7 @@ async def test_switches_turn_it_off(connect, switch: dict[str, bool], monkeypatc
     ],
     ids=["silence", "an earlier release", "an echo", "another cluster", "another node"],
 )
-async def test_a_stranger_gets_only_the_preamble(node: Node, connect, greeting: bytes) -> None:
+async def test_a_stranger_gets_only_the_preamble(node: Node, connect, greeting: bytes, monkeypatch) -> None:
     """So neither the token nor the ids that it would have to name. Calls use gRPC, and do not wait for it."""
     received, accepted = [], asyncio.Event()
 
@@ -159,6 +165,7 @@ async def test_a_stranger_gets_only_the_preamble(node: Node, connect, greeting: 
         writer.close()
 
     is_done = asyncio.Event()
+    never_reopen(monkeypatch)
     async with await asyncio.start_server(greet, "127.0.0.1", 0) as stranger:
         node.http_address = f"127.0.0.1:{stranger.sockets[0].getsockname()[1]}"
         config = ClientConfig(attempt_timeout_s=60, connect_timeout_s=600)
@@ -177,11 +184,13 @@ async def test_a_mutation_on_a_lost_connection_is_repeated(node: Node, connect) 
         await until_direct(client)
         setting = asyncio.ensure_future(client.set("wait", "v"))
         await until(lambda: node.waiting)
+        node.served.front.is_accepting = False  # a late retry would find a new connection
         for connection in list(node.served.front._connections):
             connection.abort()
         assert await setting == 1
         (first_front, first), (second_front, second) = node.sets
         assert (first_front, second_front, first) == ("direct", "grpc", second)
+        node.served.front.is_accepting = True
         await until_direct(client)
 
 
@@ -202,12 +211,13 @@ async def test_a_mutation_without_a_response_is_in_doubt(node: Node, connect) ->
     ],
     ids=["by a timeout", "by a ping"],
 )
-async def test_a_silent_connection_is_noticed(node: Node, connect, config: ClientConfig) -> None:
+async def test_a_silent_connection_is_noticed(node: Node, connect, config: ClientConfig, monkeypatch) -> None:
     """The call continues over gRPC."""
     async with relay_to(node.served.port) as relay:
         node.http_address = f"127.0.0.1:{relay.port}"
         async with connect(config) as client:
             await until_direct(client)
+            never_reopen(monkeypatch)
             relay.is_silent = True
             assert (await client.get("k")).value == b"grpc"
 
@@ -233,7 +243,10 @@ async def test_one_thread_has_several_requests_in_flight(node: Node, monkeypatch
         async def are_all_direct() -> bool:
             return await asyncio.to_thread(values) == [b"direct", b"directd", b"direct"]
 
-        await poll_until(are_all_direct)
+        async def has_three_connections() -> bool:  # with fewer, threads may take turns on one
+            return await are_all_direct() and len(client._connections._direct._by_address[node.address].idle) >= 3
+
+        await poll_until(has_three_connections)
         monkeypatch.delattr("ringhold.api.client._blocking.connections.in_thread")
         assert await are_all_direct()
 
