@@ -183,6 +183,17 @@ class NodeCounts(NamedTuple):
     examined: int
 
 
+@dataclass(slots=True)
+class Spent:
+    """The expired records that a page has passed, and the bytes that it has tested, in all of its ranges."""
+
+    expired: int = 0
+    tested_bytes: int = 0
+
+    def is_enough(self) -> bool:
+        return self.expired >= EXPIRED_PER_PAGE_MAX or self.tested_bytes >= TESTED_BYTES_PER_PAGE_MAX
+
+
 def query_in_slices(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
 ) -> Generator[None, None, NodeMatches]:
@@ -196,7 +207,7 @@ def query_in_slices(
     if len(groups) == 1 and spec.with_records and not spec.index and not _has_expired_rows(groups[0], times):
         return (yield from _first_records(view, groups[0], spec, times))
     found, examined, read_until = yield from (_first_pairs_of_ranges if spec.ranges else _first_pairs)(
-        view, groups, spec, times
+        view, groups, spec, times, Spent()
     )
     wanted = found[: spec.limit]
     matches: list[Match] = []
@@ -363,7 +374,7 @@ def sum_indexes(counts: Iterable[IndexCount]) -> list[IndexCount]:
 
 
 def _first_pairs(
-    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, spent: Spent
 ) -> Generator[None, None, tuple[list[GroupPair], int, bytes]]:
     """Return the first `spec.limit` + 1 pairs of all groups together, in order, and two fields of NodeMatches.
 
@@ -373,7 +384,7 @@ def _first_pairs(
     left = dict(zip(groups, spec.stored_ranges(groups), strict=True))
     skip, prefixes = spec.pair_offset(), spec.key_prefixes
     found: list[GroupPair] = []
-    examined = expired = hidden = tested_bytes = 0
+    examined = hidden = 0
     while left:
         last_keys: dict[int, bytes] = {}  # of the groups that may have more
         for some in _slices_of(list(left)):
@@ -386,10 +397,10 @@ def _first_pairs(
                 hidden += len(scanned) - len(visible)
                 tested = live = visible
                 if spec.where or group in times:
-                    tested, live, size = yield from _matching(view, group, visible, spec, times, tested_bytes)
-                    tested_bytes += size
+                    tested, live, size = yield from _matching(view, group, visible, spec, times, spent.tested_bytes)
+                    spent.tested_bytes += size
                     if _has_expired_rows(group, times):
-                        expired += len(tested) - len(live)
+                        spent.expired += len(tested) - len(live)
                 found += [(key[skip:], group) for key in live]
                 if (is_cut := len(tested) < len(visible)) or len(scanned) == chunk:
                     last_keys[group] = tested[-1] if is_cut else scanned[-1]
@@ -402,31 +413,32 @@ def _first_pairs(
             for group, key in last_keys.items()
             if len(found) <= spec.limit or _precedes(key[skip:], found[-1][0], spec)
         }
-        has_read_enough = expired >= EXPIRED_PER_PAGE_MAX or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX
-        if left and (has_read_enough or ((prefixes or spec.where or spec.hash_tag) and examined >= spec.examined_max)):
+        if left and (
+            spent.is_enough() or ((prefixes or spec.where or spec.hash_tag) and examined >= spec.examined_max)
+        ):
             until = (max if spec.descending else min)(last_keys[group][skip:] for group in left)
             return [each for each in found if not _precedes(until, each[0], spec)], examined, until
-        is_first_large = chunk == share >= LARGE_SHARE and not spec.where and not expired and not hidden
-        chunk_max = 2 * ROWS_PER_SLICE if spec.where or expired or hidden else spec.limit + 1
+        is_first_large = chunk == share >= LARGE_SHARE and not spec.where and not spent.expired and not hidden
+        chunk_max = 2 * ROWS_PER_SLICE if spec.where or spent.expired or hidden else spec.limit + 1
         chunk, share = chunk // 3 if is_first_large else min(chunk * 2, chunk_max), 0
     return found, examined, b""
 
 
 def _first_pairs_of_ranges(
-    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, spent: Spent
 ) -> Generator[None, None, tuple[list[GroupPair], int, bytes]]:
-    """`_first_pairs` for one range after the other. They share `limit` and `examined_max`."""
+    """`_first_pairs` for one range after the other. They share all limits of the page."""
     found: list[GroupPair] = []
     examined = 0
     skips_pairs = spec.where or spec.key_prefixes or spec.hash_tag
     parts = spec.parts()
     for part, following in zip_longest(parts, parts[1:]):
         rest = replace(part, limit=max(1, spec.limit - len(found)), examined_max=spec.examined_max - examined)
-        some, read, until = yield from _first_pairs(view, groups, rest, times)
+        some, read, until = yield from _first_pairs(view, groups, rest, times, spent)
         found, examined = found + some, examined + read
         if until or len(found) > spec.limit:
             return found, examined, until
-        if following and read and skips_pairs and examined >= spec.examined_max:
+        if following and read and (spent.is_enough() or (skips_pairs and examined >= spec.examined_max)):
             # No key is empty, so this pair is between the matches of the two ranges.
             between = (part if spec.descending else following).bounds.start
             return found, examined, between if END in between else between + END

@@ -5,6 +5,7 @@ from support.client_core import set_request
 from support.small_cluster import PARTITIONS, REQUEST_LOST, small_cluster
 from support.virtual_time import virtual_time
 
+from ringhold import AnyOf
 from ringhold.api.client._core.wire import query_request
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.limits import KIB, MIB, Limits
@@ -120,6 +121,26 @@ async def test_a_page_ends_when_it_has_tested_too_many_bytes(rows_read, monkeypa
                 break
             request.page_token = page.next_page_token
         assert found == ([None] * 3 if request.count_only else sorted([7, 107, 207], reverse=request.descending))
+
+
+@pytest.mark.parametrize("descending", [False, True])
+@virtual_time
+async def test_the_ranges_of_a_page_share_the_tested_bytes(rows_read, monkeypatch, descending):
+    """Each range alone stays below the limit."""
+    monkeypatch.setattr(queries, "TESTED_BYTES_PER_PAGE_MAX", 3 * len(VALUE))
+    async with small_cluster("a") as cluster:
+        await cluster.store(*(set_request(str(n), VALUE, {"n": n, "rest": n % 4}) for n in range(20)))
+        request, found = query_request("n", AnyOf(*range(20)), None, None, None, {"rest": 3}), []
+        request.descending = descending
+        while True:
+            rows_read.clear()
+            page = await cluster.nodes["a"].gateway.get_by_index(request, cluster.deadline)
+            found += [int(match.key) for match in page.matches]
+            assert len(rows_read) <= 3
+            if not page.next_page_token:
+                break
+            request.page_token = page.next_page_token
+        assert found == sorted(range(3, 20, 4), reverse=descending)
 
 
 @virtual_time
