@@ -89,6 +89,16 @@ def test_the_command_line_knows_the_types_of_fields(ringhold, root):
     assert run("delete-matches", "by_buyer", "--all", "--yes") == "8\n"
 
 
+def test_the_encoded_value_of_a_match_selects_with_any_option(root):
+    """Where only the value of one field fits, it is refused instead of finding nothing."""
+    value = next(root.find("by_buyer", 7)).index_value
+    assert [each.record.value for each in root.find("by_buyer", value, fields=["buyer"])] == [b'{"buyer":7}'] * 2
+    assert root.count_by_value("by_buyer", value) == root.count_by_value("by_buyer", (7, "2026-01-01"))
+    with pytest.raises(InvalidRequest, match="compound value"):
+        root.count_matches("by_buyer", AnyOf(value, 8))
+    assert root.delete_matches("by_buyer", value) == 2
+
+
 def test_the_shell_has_the_queries(ringhold):
     """It reads them from a pipe."""
     lines = [

@@ -19,6 +19,7 @@ from ..records import incomplete_error
 from .coverage import Coverage, GatheredPage, PageRequest
 from .plans import Plan
 from .scan import NO_INDEX, check_selection, segment_name, selected_groups, selected_keys
+from .selections import fields_of
 from .shares import fill_share
 
 
@@ -57,8 +58,10 @@ class Counts:
         if request.shares:
             share, checksum = kv_pb2.GetByIndexResponse(), count_checksum(spec, request, plan)
             return await fill_share(share, self._coverage, topology, spec, request.shares, checksum, deadline)
-        leading = [len(each.any_of.values) for each in request.select.fields if each.HasField("any_of")]
+        leading: list[int] = []
         if request.count_by_value:
+            given = fields_of(request, plan.definition)
+            leading = [len(each.any_of.values) for each in given if each.HasField("any_of")]
             fields = len(plan.definition.fields) if plan.definition else 1
             spec = replace(spec, counted_fields=min(fields, len(leading) + 1) if fields > 1 else WHOLE_VALUE)
         count, gathered, token = await self._page(spec, request, topology, deadline, plan)

@@ -56,20 +56,28 @@ def fields_of(request: Selecting, definition: IndexDefinition | None) -> Sequenc
     """What any kind of match selects in each field."""
     match request.WhichOneof("match"):
         case "select":
-            return request.select.fields
+            fields = request.select.fields
+            if definition is not None and len(fields) == 1 and len(values := fields[0].any_of.values) == 1:
+                # Options such as `hash_tag` move `equals` here. No declared field begins with the tag.
+                return _equal_fields(values[0].value, definition) if values[0].value.startswith(COMPOUND) else fields
+            return fields
         case "prefix":
             return [kv_pb2.FieldSelection(prefix=request.prefix)]
         case "range":
             return [kv_pb2.FieldSelection(range=request.range)]
         case "equals":
-            values: Sequence[bytes | None] = [request.equals]
-            if definition is not None and request.equals.startswith(COMPOUND):
-                try:
-                    values = split_fields(request.equals)
-                except ValueError:
-                    raise invalid("the value begins like a compound value, but is none") from None
-            return [kv_pb2.FieldSelection(any_of={"values": [{"value": each}]}) for each in values[: FIELDS_MAX + 1]]
+            return _equal_fields(request.equals, definition)
     raise invalid("the query has no value, prefix or range")
+
+
+def _equal_fields(value: bytes, definition: IndexDefinition | None) -> list[kv_pb2.FieldSelection]:
+    values: Sequence[bytes | None] = [value]
+    if definition is not None and value.startswith(COMPOUND):
+        try:
+            values = split_fields(value)
+        except ValueError:
+            raise invalid("the value begins like a compound value, but is none") from None
+    return [kv_pb2.FieldSelection(any_of={"values": [{"value": each}]}) for each in values[: FIELDS_MAX + 1]]
 
 
 def selected_ranges(request: Selecting, definition: IndexDefinition | None, limits: Limits) -> list[Bounds]:
@@ -135,6 +143,8 @@ def _meanings(value: bytes | None, field: IndexField | None, infers: bool, limit
     limits.check_index_value(value or b"")
     if value is None or field is None:
         return [value]
+    if value.startswith(COMPOUND):
+        raise invalid(f"the field {field} takes a value of its own, and the query has a compound value there")
     if field.conversion:
         return [_converted(value, field)]
     spelled = (BOOLS.get(value) or _number(value)) if infers else None
