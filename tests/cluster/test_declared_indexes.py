@@ -96,7 +96,8 @@ async def test_both_clients_merge_the_shares_of_the_leaders(shared_three, monkey
     assert [each.record.indexes for each in expected] == [{"own": [b"o"]}] * 150
     with Client(endpoints, timeout=30, config=config) as client:
         while sum(map(bool, merged)) < 4:  # while leaders move, gateways answer
-            assert list(client.find("shares", "x", descending=True, page_size=40)) == expected
+            matches = client.find("shares", "x", descending=True, page_size=40)
+            assert (list(matches), matches.is_compound) == (expected, True)
             assert client.count_matches("shares", "x") == client.count(prefix="shares/") == 150
     async with AsyncClient(endpoints, timeout=30, config=config) as other:
         merged.clear()

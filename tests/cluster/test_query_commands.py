@@ -1,6 +1,7 @@
 """The queries of a declared index through both clients, views, REST, the command line and the shell, with users."""
 
 import json
+from contextlib import closing
 from http.client import HTTPConnection
 from urllib.parse import urlencode
 
@@ -97,6 +98,15 @@ def test_the_encoded_value_of_a_match_selects_with_any_option(root):
     with pytest.raises(InvalidRequest, match="compound value"):
         root.count_matches("by_buyer", AnyOf(value, 8))
     assert root.delete_matches("by_buyer", value) == 2
+
+
+def test_binary_data_that_looks_compound_stays_base64(shared_one, tokens, ringhold, root):
+    """In the JSON of the command line and of REST, as in earlier releases."""
+    root.set("k", "v", {"hash": b"\xfda\x00\x01"})
+    assert json.loads(ringhold("find", "hash", "-o", "json").out)["index_value"] == {"base64": "/WEAAQ=="}
+    with closing(HTTPConnection(shared_one.http)) as connection:
+        connection.request("GET", "/v1/index/hash", headers={"Authorization": f"Bearer {tokens['root']}"})
+        assert json.load(connection.getresponse())["matches"][0]["index_value"] == {"base64": "/WEAAQ=="}
 
 
 def test_the_shell_has_the_queries(ringhold):

@@ -229,7 +229,11 @@ def find_records(
         matches = client.find(
             name, **query, fields=fields or None, with_records=values or bool(fields), **paging.arguments()
         )
-        view = ListView(match_json, lambda match: record_plain(match.record or match.key), match_table)
+        view = ListView(
+            lambda match: match_json(match, is_compound=matches.is_compound),
+            lambda match: record_plain(match.record or match.key),
+            match_table,
+        )
         show_results(options.output, matches, view, "matches", paging)
         if not matches.examined and options.output is OutputFormat.TABLE:
             note_similar_index(client, name)

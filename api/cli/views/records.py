@@ -6,7 +6,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from ...index_values import TYPED_START, encode_index_value
-from ...json_forms import found_value_json, record_json
+from ...json_forms import found_value_json, index_value_json, record_json
 from .. import deprecated
 from ..index_values import index_value_text
 from ..output import (
@@ -143,8 +143,9 @@ def with_hint_if_cut(table: "Table", cells: Iterable[bytes]) -> "RenderableType"
     return stacked(table, styled("Long values are cut here. `-o plain` and `-o json` print them whole.", "dim"))
 
 
-def match_json(match: "Match[Record | None]") -> Json:
-    found = {"key": match.key, "index_value": found_value_json(match.index_value), **age_json(match)}
+def match_json(match: "Match[Record | None]", *, is_compound: bool) -> Json:
+    value = found_value_json(match.index_value) if is_compound else index_value_json(match.index_value)
+    found = {"key": match.key, "index_value": value, **age_json(match)}
     return found if match.record is None else {**found, "record": record_fields(match.record)}
 
 

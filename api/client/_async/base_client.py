@@ -928,6 +928,11 @@ class AsyncMatches(AsyncResults[Match[Found]]):
         """The number of index entries that the nodes have read so far."""
         return self._pages.examined
 
+    @property
+    def is_compound(self) -> bool:
+        """Whether the index is declared with several fields. False before the first page."""
+        return self._pages.is_compound
+
     def within(self, prefix: bytes, page_token: str | None, convert: Callable[[Any], Any]) -> "AsyncMatches[Any]":
         """Restricts a new query to the keys of a view, which also its tokens then belong to."""
         self._pages.begin(page_token, prefix)

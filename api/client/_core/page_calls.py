@@ -109,6 +109,7 @@ def merge_shares(query: PageRequest, shares: Sequence[PageResponse]) -> MergedPa
     response = type(shares[0])(topology_epoch=max([each.topology_epoch for each in shares]))
     if isinstance(response, kv_pb2.GetByIndexResponse):
         response.examined = sum([getattr(each, "examined", 0) for each in shares])
+        response.is_compound = getattr(shares[0], "is_compound", False)
     if query.count_only:
         response.count, position = sum_counts([each.share for each in shares])
         response.next_page_token = page_token.encode(position, checksum) if position else b""

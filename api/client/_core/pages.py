@@ -76,6 +76,7 @@ class Pages:
         self.stale = False
         self.behind_ms: int | None = 0
         self.examined = 0
+        self.is_compound = False
         self._fetched = 0
 
     def __str__(self) -> str:
@@ -121,6 +122,7 @@ class Pages:
         self._left = None if self._left is None else self._left - len(items)
         self._fetched += len(items)
         self.examined += getattr(page, "examined", 0)
+        self.is_compound = getattr(page, "is_compound", False)
         self.stale = self.stale or page.stale
         behind_ms = wire.behind_ms_of(page)
         is_known = self.behind_ms is not None and behind_ms is not None

@@ -52,11 +52,11 @@ async def index_page(
         examined_max=plan.spec.limit,
         key_prefixes=prefixes or (),
     )
+    response = kv_pb2.GetByIndexResponse(is_compound=plan.definition is not None and len(plan.definition.fields) > 1)
     if request.shares:
-        share = kv_pb2.GetByIndexResponse()
-        return await fill_share(share, coverage, topology, spec, request.shares, checksum, deadline)
+        return await fill_share(response, coverage, topology, spec, request.shares, checksum, deadline)
     whole = GatheredPage(is_stale(request.consistency))
-    response, now = kv_pb2.GetByIndexResponse(), coverage.router.clock.now
+    now = coverage.router.clock.now
     began_at = now()
 
     async def read(part: QuerySpec) -> Page:

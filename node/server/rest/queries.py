@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from functools import partial
 from typing import Annotated, Any, Final, TypeAlias
 
 from msgspec import UNSET, Meta, UnsetType, field
@@ -9,7 +10,7 @@ from msgspec import UNSET, Meta, UnsetType, field
 from ....api.errors import TRANSIENT_ERRORS, InvalidRequest, Reason, error_for
 from ....api.index_definitions import FIELDS_MAX
 from ....api.index_values import IndexValue, encode_index_range, encode_index_value
-from ....api.json_forms import found_value_json, json_bytes, parse_bytes, parse_token, token_text
+from ....api.json_forms import found_value_json, index_value_json, json_bytes, parse_bytes, parse_token, token_text
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....api.selections import require_select, selects_whole_index
 from ...statemachine.queries import FILTERS_MAX, RANGES_MAX
@@ -403,13 +404,14 @@ async def find(call: RestCall, given: QueryParameters) -> MatchesJson:
         require_select(request)
     page = await call.run(request)
     explanation = explanation_json(page.explanation) if given.explain else UNSET
-    matches = await models.in_slices(match_json, page.matches)
+    matches = await models.in_slices(partial(match_json, is_compound=page.is_compound), page.matches)
     return MatchesJson(matches=matches, examined=page.examined, explanation=explanation, **page_fields(page))
 
 
-def match_json(match: kv_pb2.Match) -> MatchJson:
+def match_json(match: kv_pb2.Match, *, is_compound: bool) -> MatchJson:
     record = models.record_json(match.record) if match.HasField("record") else UNSET
-    return MatchJson(key=json_bytes(match.key), index_value=found_value_json(match.index_value), record=record)
+    value = found_value_json(match.index_value) if is_compound else index_value_json(match.index_value)
+    return MatchJson(key=json_bytes(match.key), index_value=value, record=record)
 
 
 class IndexSizeJson(models.AnswerModel, kw_only=True):

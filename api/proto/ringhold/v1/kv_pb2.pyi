@@ -386,7 +386,7 @@ class ValueCount(_message.Message):
     def __init__(self, value: _Optional[bytes] = ..., count: _Optional[int] = ...) -> None: ...
 
 class GetByIndexResponse(_message.Message):
-    __slots__ = ("matches", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "count", "examined", "value_counts", "explanation", "stored", "offers_shares", "share")
+    __slots__ = ("matches", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "count", "examined", "value_counts", "explanation", "is_compound", "stored", "offers_shares", "share")
     MATCHES_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     MISSING_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -397,6 +397,7 @@ class GetByIndexResponse(_message.Message):
     EXAMINED_FIELD_NUMBER: _ClassVar[int]
     VALUE_COUNTS_FIELD_NUMBER: _ClassVar[int]
     EXPLANATION_FIELD_NUMBER: _ClassVar[int]
+    IS_COMPOUND_FIELD_NUMBER: _ClassVar[int]
     STORED_FIELD_NUMBER: _ClassVar[int]
     OFFERS_SHARES_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
@@ -410,10 +411,11 @@ class GetByIndexResponse(_message.Message):
     examined: int
     value_counts: _containers.RepeatedCompositeFieldContainer[ValueCount]
     explanation: QueryExplanation
+    is_compound: bool
     stored: StoredMatches
     offers_shares: bool
     share: PageShare
-    def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ..., value_counts: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ..., explanation: _Optional[_Union[QueryExplanation, _Mapping]] = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ...) -> None: ...
+    def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ..., value_counts: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ..., explanation: _Optional[_Union[QueryExplanation, _Mapping]] = ..., is_compound: bool = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ...) -> None: ...
 
 class QueryExplanation(_message.Message):
     __slots__ = ("fields", "ranges", "partitions", "nodes", "gather_ms", "merge_ms")
