@@ -121,7 +121,9 @@ def test_definitions_in_rest(shared_one, run):
     run("set", "rest/1", '{"a": "x"}')
     definition = {"prefix": "rest/", "fields": ["a"]}
     wait_until(lambda: http("PUT", "definitions/r%2Fa", definition)["state"] == "READY", "the index is ready")
-    assert http("GET", "definitions") == json.loads(run("index", "list", "-o", "json").out)
+    wait_until(  # the indexes of other tests may still be building
+        lambda: http("GET", "definitions") == json.loads(run("index", "list", "-o", "json").out), "both lists agree"
+    )
     assert [match["key"] for match in http("GET", "index/r%2Fa?eq=x")["matches"]] == ["rest/1"]
     wrong = [{"fields": ["b"]}, {"fields": []}, {"field": "a"}, {"fields": ["a:time"]}, None]
     assert [http("PUT", "definitions/r%2Fa", body) for body in wrong] == [409, 400, 400, 422, 400]
