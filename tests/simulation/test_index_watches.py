@@ -116,4 +116,5 @@ async def test_an_index_that_is_not_ready_has_no_watch_and_shows_no_hidden_progr
         for user in (None, Permissions("u", {Right.READ: (b"u/",)})):
             with pytest.raises(Conflict, match="is FAILED") as raised:
                 await node.gateway.get_by_index(query_request("i", None, None, None, None), node._clock.now() + 9, user)
-            assert ("percent" in raised.value.details) == ("%" in raised.value.message) == (user is None)
+            assert ("percent" in raised.value.details) == (user is None)
+            assert "%" not in raised.value.message, "a failed build is not under way"
