@@ -1,5 +1,5 @@
 # A load balancer for clients outside the Kubernetes cluster, in front of all ready pods. Any node can serve any key.
-# The HTTP port (gossip, metrics) is not exposed. Ringhold has no authentication yet, so the address must not be
+# The HTTP port (gossip, metrics) is not exposed. Without TLS and users the address must not be
 # public: the annotations request an internal address from GKE, AWS and Azure, and loadBalancerSourceRanges admits only
 # private ones.
 apiVersion: v1
