@@ -31,7 +31,7 @@ ANSWER_HEADERS = {
     parameters.CLUSTER_ID: "The id of the node's cluster.",
 }
 EXAMPLES = {
-    "Create": {"prefix": "order/", "fields": ["customer", "created:datetime"]},
+    "CreateIndex": {"prefix": "order/", "fields": ["customer", "created:datetime"]},
     "Batch": {
         "operations": [
             {"op": "set", "key": "user/1", "value": "Ada", "indexes": {"age": {"number": "36"}}, "ttl_s": 3600},

@@ -19,7 +19,7 @@ from .coordinator import CatalogCoordinator
 
 FAILURES_SHOWN_MAX = 10
 LIST_WAIT_S_MAX = 2.0
-"""How long a List waits for all groups, and then again for those that answer."""
+"""How long a list of definitions waits for all groups, and then again for those that answer."""
 
 
 class IndexService:

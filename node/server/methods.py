@@ -175,13 +175,13 @@ METHODS: Final = {method.name: method for method in (
                    kind="change", check=needs(Right.ADMIN), can_create_users=True,
                    check_lists=check_access_change, long_list_reason=Reason.CHANGE_INVALID),
 
-    Method(f"{INDEXES}/Create", indexes_pb2.CreateIndexRequest, lambda node: node.indexes.create,
+    Method(f"{INDEXES}/CreateIndex", indexes_pb2.CreateIndexRequest, lambda node: node.indexes.create,
            kind="change", check=rights.check_index_creation, lane="queries",
            long_list_reason=Reason.INDEX_DEFINITION_INVALID),
-    Method(f"{INDEXES}/List", indexes_pb2.ListDefinitionsRequest, lambda node: node.indexes.list_definitions,
+    Method(f"{INDEXES}/ListDefinitions", indexes_pb2.ListDefinitionsRequest, lambda node: node.indexes.list_definitions,
            check=anybody, takes_user=True, lane="queries"),
     # The handler checks the right to read, because the prefix is in the catalog.
-    Method(f"{INDEXES}/Drop", indexes_pb2.DropIndexRequest, lambda node: node.indexes.drop, kind="change",
+    Method(f"{INDEXES}/DropIndex", indexes_pb2.DropIndexRequest, lambda node: node.indexes.drop, kind="change",
            check=lambda user, request: rights.require(user, Right.INDEX, request.name.encode()), lane="queries"),
 
     Method(f"{LEGACY}/Get", legacy_pb2.GetRequest, lambda node: LegacyService(node.gateway).get, check=READS),

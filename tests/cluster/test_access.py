@@ -146,7 +146,7 @@ def test_an_index_needs_rights_for_its_name_and_its_records(nodes: Sequence[Node
         client.create_index("own_a", fields=["a"], prefix="own/")
         assert [each.name for each in client.index_definitions()] == ["own_a", "own_wide"]
         assert client.drop_index("own_a")
-    for method in ("Indexes/Create", "Indexes/Drop"):
+    for method in ("Indexes/CreateIndex", "Indexes/DropIndex"):
 
         def is_audited(words: Sequence[str] = (method, "indexer", "own_a")) -> bool:
             return any(all(word in line for word in words) for node in nodes for line in node.output.splitlines())

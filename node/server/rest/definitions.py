@@ -111,7 +111,7 @@ async def drop_index(call: RestCall, given: DefinitionParameters) -> DroppedInde
 
 
 ROUTES: Final = (
-    Route("GET", "/v1/definitions", "List", list_definitions, service=INDEXES),
-    Route("PUT", "/v1/definitions/{name}", "Create", create_index, service=INDEXES, body=DefinitionJson),
-    Route("DELETE", "/v1/definitions/{name}", "Drop", drop_index, service=INDEXES),
+    Route("GET", "/v1/definitions", "ListDefinitions", list_definitions, service=INDEXES),
+    Route("PUT", "/v1/definitions/{name}", "CreateIndex", create_index, service=INDEXES, body=DefinitionJson),
+    Route("DELETE", "/v1/definitions/{name}", "DropIndex", drop_index, service=INDEXES),
 )

@@ -52,7 +52,7 @@ OPERATIONS = [
 ]
 BODIES: Mapping[str, Any] = {
     "Set": 1,
-    "Create": {"prefix": {"base64": "MQ=="}, "fields": ["a.b", "c:date"]},
+    "CreateIndex": {"prefix": {"base64": "MQ=="}, "fields": ["a.b", "c:date"]},
     "Batch": {"operations": OPERATIONS},
     "Transact": {"when": [{"key": "k", "exists": False}], "then": OPERATIONS[:2], "otherwise": OPERATIONS[3:]},
 }

@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class IndexesStub(object):
-    """Indexes creates, lists and drops declared indexes. It needs feature level 2. Create and Drop also need a leader in
-    every partition.
+    """Indexes creates, lists and drops declared indexes. It needs feature level 2. Creating and dropping also need a leader
+    in every partition.
     """
 
     def __init__(self, channel):
@@ -36,48 +36,48 @@ class IndexesStub(object):
         Args:
             channel: A grpc.Channel.
         """
-        self.Create = channel.unary_unary(
-                '/ringhold.v1.Indexes/Create',
+        self.CreateIndex = channel.unary_unary(
+                '/ringhold.v1.Indexes/CreateIndex',
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.CreateIndexRequest.SerializeToString,
                 response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.CreateIndexResponse.FromString,
                 _registered_method=True)
-        self.List = channel.unary_unary(
-                '/ringhold.v1.Indexes/List',
+        self.ListDefinitions = channel.unary_unary(
+                '/ringhold.v1.Indexes/ListDefinitions',
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.ListDefinitionsRequest.SerializeToString,
                 response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.ListDefinitionsResponse.FromString,
                 _registered_method=True)
-        self.Drop = channel.unary_unary(
-                '/ringhold.v1.Indexes/Drop',
+        self.DropIndex = channel.unary_unary(
+                '/ringhold.v1.Indexes/DropIndex',
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.DropIndexRequest.SerializeToString,
                 response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.DropIndexResponse.FromString,
                 _registered_method=True)
 
 
 class IndexesServicer(object):
-    """Indexes creates, lists and drops declared indexes. It needs feature level 2. Create and Drop also need a leader in
-    every partition.
+    """Indexes creates, lists and drops declared indexes. It needs feature level 2. Creating and dropping also need a leader
+    in every partition.
     """
 
-    def Create(self, request, context):
-        """Create declares an index. It returns when all writes maintain it; existing records are indexed in the background.
-        With the same definition it is idempotent, and starts a FAILED build again. It needs RIGHT_INDEX for the name, and
-        RIGHT_READ for the prefix.
+    def CreateIndex(self, request, context):
+        """CreateIndex declares an index. It returns when all writes maintain it; existing records are indexed in the
+        background. With the same definition it is idempotent, and starts a FAILED build again. It needs RIGHT_INDEX for the
+        name, and RIGHT_READ for the prefix.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def List(self, request, context):
-        """List returns the declared indexes for whose names the user has RIGHT_QUERY or RIGHT_INDEX. Partitions that do
-        not answer are left out of the state and the progress.
+    def ListDefinitions(self, request, context):
+        """ListDefinitions returns the declared indexes for whose names the user has RIGHT_QUERY or RIGHT_INDEX. Partitions
+        that do not answer are left out of the state and the progress.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def Drop(self, request, context):
-        """Drop ends the queries of an index. Its entries are removed in the background; then its name is free. It needs the
-        same rights as Create, and is idempotent.
+    def DropIndex(self, request, context):
+        """DropIndex ends the queries of an index. Its entries are removed in the background; then its name is free. It needs
+        the same rights as CreateIndex, and is idempotent.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -86,18 +86,18 @@ class IndexesServicer(object):
 
 def add_IndexesServicer_to_server(servicer, server):
     rpc_method_handlers = {
-            'Create': grpc.unary_unary_rpc_method_handler(
-                    servicer.Create,
+            'CreateIndex': grpc.unary_unary_rpc_method_handler(
+                    servicer.CreateIndex,
                     request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.CreateIndexRequest.FromString,
                     response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.CreateIndexResponse.SerializeToString,
             ),
-            'List': grpc.unary_unary_rpc_method_handler(
-                    servicer.List,
+            'ListDefinitions': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListDefinitions,
                     request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.ListDefinitionsRequest.FromString,
                     response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.ListDefinitionsResponse.SerializeToString,
             ),
-            'Drop': grpc.unary_unary_rpc_method_handler(
-                    servicer.Drop,
+            'DropIndex': grpc.unary_unary_rpc_method_handler(
+                    servicer.DropIndex,
                     request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.DropIndexRequest.FromString,
                     response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.DropIndexResponse.SerializeToString,
             ),
@@ -110,12 +110,12 @@ def add_IndexesServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Indexes(object):
-    """Indexes creates, lists and drops declared indexes. It needs feature level 2. Create and Drop also need a leader in
-    every partition.
+    """Indexes creates, lists and drops declared indexes. It needs feature level 2. Creating and dropping also need a leader
+    in every partition.
     """
 
     @staticmethod
-    def Create(request,
+    def CreateIndex(request,
             target,
             options=(),
             channel_credentials=None,
@@ -128,7 +128,7 @@ class Indexes(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/ringhold.v1.Indexes/Create',
+            '/ringhold.v1.Indexes/CreateIndex',
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.CreateIndexRequest.SerializeToString,
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.CreateIndexResponse.FromString,
             options,
@@ -142,7 +142,7 @@ class Indexes(object):
             _registered_method=True)
 
     @staticmethod
-    def List(request,
+    def ListDefinitions(request,
             target,
             options=(),
             channel_credentials=None,
@@ -155,7 +155,7 @@ class Indexes(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/ringhold.v1.Indexes/List',
+            '/ringhold.v1.Indexes/ListDefinitions',
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.ListDefinitionsRequest.SerializeToString,
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.ListDefinitionsResponse.FromString,
             options,
@@ -169,7 +169,7 @@ class Indexes(object):
             _registered_method=True)
 
     @staticmethod
-    def Drop(request,
+    def DropIndex(request,
             target,
             options=(),
             channel_credentials=None,
@@ -182,7 +182,7 @@ class Indexes(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/ringhold.v1.Indexes/Drop',
+            '/ringhold.v1.Indexes/DropIndex',
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.DropIndexRequest.SerializeToString,
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.DropIndexResponse.FromString,
             options,

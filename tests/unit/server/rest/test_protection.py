@@ -41,7 +41,7 @@ def test_the_routes_cover_the_data_api() -> None:
 async def test_each_route_needs_a_token_and_a_right() -> None:
     """Refusals are in the audit log and the metrics, under the method of the route."""
     operation = [{"op": "delete", "key": "k"}]
-    bodies = {"Batch": {"operations": operation}, "Transact": {"then": operation}, "Create": {"fields": ["a"]}}
+    bodies = {"Batch": {"operations": operation}, "Transact": {"then": operation}, "CreateIndex": {"fields": ["a"]}}
     needed = {"Touch": ["Ringhold-TTL: 1s"], "Resolve": ["Ringhold-Request-Id: 01", "Ringhold-Anchor: 1"]}
     async with rest_node(rules=RULES) as node:
         for route in ROUTES:
@@ -53,7 +53,7 @@ async def test_each_route_needs_a_token_and_a_right() -> None:
                 assert stranger.status == 200
                 continue
             assert (stranger.status, stranger.headers["WWW-Authenticate"]) == (401, "Bearer"), line
-            if route.rpc == "List":  # each user may ask, and sees only the indexes for which it has a right
+            if route.rpc == "ListDefinitions":  # each user may ask, and sees only the indexes for which it has a right
                 continue
             assert (known.json["results"][0]["error"]["status"] if route.rpc == "Batch" else known.status) == 403, line
             method = f"{route.service}/{route.rpc}"
