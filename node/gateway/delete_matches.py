@@ -106,6 +106,9 @@ class MatchDeletes:
             self._decode(request.page_token, checksum, prefixes) if request.page_token else PendingKeys(b"", [], b"")
         )
         operand = encode_conditions(spec.where)
+        fitting = max(1, MIB // len(operand))  # the operation of each key carries the conditions
+        if len(position.keys) > fitting:  # anybody can make a token, and its commands must fit into a frame (P11)
+            raise page_token.invalid_token("the page token has more keys than a page of this query")
         count = 0
         if position.keys:
             # Nothing is deleted unless the indexes are still those that have found the keys.
@@ -114,7 +117,6 @@ class MatchDeletes:
             count = await self._delete(position, operand, topology, deadline, user)
         if request.page_token and not position.following:
             return kv_pb2.DeleteMatchesResponse(count=count)
-        fitting = max(1, MIB // len(operand))  # the operation of each key carries the conditions
         query.page_token, query.limit = position.following, min(KEYS_PER_PAGE_MAX, limits.page_items_max, fitting)
         page = await find(plan._replace(spec=replace(spec, bytes_max=TOKEN_KEY_BYTES_MAX)))
         if not page.matches and not page.next_page_token:

@@ -5,6 +5,7 @@ from dataclasses import replace
 from random import Random
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 from google.protobuf.message import DecodeError
 from support.client_core import set_request
@@ -12,11 +13,13 @@ from support.small_cluster import small_cluster
 from support.virtual_time import virtual_time
 
 from ringhold import AnyOf, Between, InvalidRequest, RingholdError, StartsWith
+from ringhold.api import page_token
 from ringhold.api.client._core.wire import options_request, query_request, with_fields
 from ringhold.api.index_values import UntypedText
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.gateway.delete_matches import PendingKeys
 from ringhold.node.gateway.routing.failures import to_failure
 from ringhold.ring.access import Permissions, Right
 
@@ -78,6 +81,25 @@ async def test_only_records_that_still_match_are_deleted():
         left = await gateway.scan(kv_pb2.ScanRequest(prefix=b"", keys_only=True), cluster.deadline)
         assert count == 299
         assert {each.key for each in left.records} == {b"other", b"k1", *(b"k%d" % n for n in range(300, 310))}
+
+
+@virtual_time
+async def test_a_token_with_added_keys_can_not_multiply_the_conditions():
+    """Each key's operation has all conditions, so a small token could make a command that fits into no frame (P11)."""
+    values = [b"%03d" % number + b"x" * 1_000 for number in range(100)]
+    async with small_cluster("a") as cluster:
+        await cluster.store(*(set_request(f"k{n}", "", {"i": values[n]}) for n in range(9)))
+        request = kv_pb2.DeleteMatchesRequest(query=options_request("i", AnyOf(*values), {}))
+        delete = cluster.nodes["a"].gateway.delete_matches
+        token = (await delete(request, cluster.deadline)).next_page_token
+        checksum = token[1 : page_token.HEADER_BYTES]
+        pending = msgspec.msgpack.decode(page_token.decode_position(token, checksum), type=PendingKeys)
+        pending.keys.append(pending.keys[0])
+        request.page_token = page_token.encode(msgspec.msgpack.encode(pending), checksum)
+        with pytest.raises(InvalidRequest, match="more keys than a page"):
+            await delete(request, cluster.deadline)
+        request.page_token = token
+        assert (await delete(request, cluster.deadline)).count == 5
 
 
 @pytest.mark.parametrize("descending", [False, True])
