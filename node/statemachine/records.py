@@ -396,11 +396,12 @@ class RecordStateMachine:
         except ValueError as error:  # from a snapshot: the checksum is right, the content is not
             raise Damaged(f"the index entries of a row can't be read: {error}") from error
         new = split_valid_indexes(new_content)
+        kept = {*old} & {*new} if old else ()  # with declared indexes, a record can have thousands (P8)
         for entry in old:
-            if entry not in new:
+            if entry not in kept:
                 staged.changes[self._index_prefix + entry + key] = None
         for entry in new:
-            if entry not in old:
+            if entry not in kept:
                 staged.changes[self._index_prefix + entry + key] = b""
 
 

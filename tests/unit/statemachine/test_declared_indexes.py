@@ -13,6 +13,7 @@ from ringhold.api.index_derivation import DEPTH_MAX, ELEMENTS_MAX, Deriver, NotI
 from ringhold.api.index_values import encode_index_value
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, IndexCommand
 from ringhold.node.indexes.builder import next_step
+from ringhold.node.statemachine import records
 from ringhold.node.statemachine.catalog import READY, encode_index_command, load_catalog
 from ringhold.node.statemachine.contract import UnknownCommand
 from ringhold.node.statemachine.derivation import additions_to
@@ -93,6 +94,27 @@ def test_a_step_leaves_a_record_that_has_changed():
     (index,) = load_catalog(group.rows, GROUP).indexes
     assert (index.state, index.records_done, group.row(b"l").version) == (READY, 2, 2)
     assert group.entries() == [("i", b"new", b"k"), ("i", b"old", b"l")]
+
+
+def test_replacing_many_entries_takes_linear_time(monkeypatch):
+    """A record can have thousands, and every replica replaces them in one callback (P8)."""
+    comparisons = []
+
+    class Counted(bytes):
+        __hash__ = bytes.__hash__
+
+        def __eq__(self, other):
+            comparisons.append(other)
+            return bytes.__eq__(self, other)
+
+    split = records.split_indexes
+    monkeypatch.setattr(records, "split_indexes", lambda content: list(map(Counted, split(content))))
+    group = Group()
+    group.apply(DECLARE)
+    for first in (0, 64):
+        group.apply(wrapped(b"%d" % first, b"k", json.dumps({"a": {"b": [*range(first, first + 128)]}}).encode()))
+    assert group.entries() == [("i", encode_index_value(number), b"k") for number in range(64, 192)]
+    assert 0 < len(comparisons) <= 4 * 128
 
 
 @given(st.booleans(), st.integers(0, 100), st.binary(max_size=3))
