@@ -104,7 +104,7 @@ def test_ctrl_c_and_a_transaction(shared_one: NodeProcess, client: Client, tmp_p
 @pytest.mark.parametrize(
     ("text", "offered"),
     [
-        ("in", ["incr", "indexes"]),
+        ("in", ["incr", "indexes", "index"]),
         ("se", ["set"]),
         ("help tou", ["touch"]),
         ("node de", ["decommission"]),

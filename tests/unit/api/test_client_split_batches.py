@@ -96,5 +96,5 @@ def test_a_batch_is_sent_whole_until_the_topology_is_known() -> None:
 def test_an_object_that_is_no_operation_is_refused() -> None:
     """Before anything is sent, as in a small batch."""
     wrong: Any = "k"
-    with pytest.raises(TypeError, match="an operation is a Get, Set, Delete, Increment or Touch, not str"):
+    with pytest.raises(TypeError, match="an operation is a Get, Set, Delete, Increment, Touch or Patch, not str"):
         core_with_topology().batch([*sets(KEYS), wrong], None, None)

@@ -562,7 +562,7 @@ async def test_missing_partitions_are_an_error_unless_allowed(client: Any, clust
 
 @pytest.mark.parametrize(
     "query",
-    [{"value": "a", "prefix": "b"}, {"prefix": "a", "start": "b"}, {"limit": -1}, {"page_size": 0}],
+    [{"value": "a", "hash_tag": ""}, {"prefix": "a", "start": "b"}, {"limit": -1}, {"page_size": 0}],
 )
 async def test_an_invalid_query_is_refused(client: Any, query: Any) -> None:
     """Nothing is sent."""

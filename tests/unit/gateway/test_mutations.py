@@ -16,4 +16,4 @@ def test_each_mutation_of_a_batch_has_its_row() -> None:
         response = mutation.response.DESCRIPTOR
         assert operations[mutation.field].message_type is request.DESCRIPTOR
         assert results[mutation.field].message_type is response
-        assert set(mutation.results) == set(response.fields_by_name) - {"version", "header", "previous"}
+        assert set(mutation.results) == set(response.fields_by_name) - {"version", "header", "previous", "record"}

@@ -275,7 +275,7 @@ async def test_wrong_input_changes_nothing(node: RestNode) -> None:
     many = ", ".join(f"i={number}" for number in range(33))
     cases: list[tuple[str, object, list[str], int, str]] = [
         ("GET /v1/nothing", None, [], 404, "GET / lists all"),
-        ("POST /v1/kv/k", None, [], 405, "GET, HEAD, PUT, DELETE"),
+        ("POST /v1/kv/k", None, [], 405, "GET, HEAD, PUT, PATCH, DELETE"),
         ("PUT /v1/kv/", b"v", [], 400, "key is not valid"),
         ("PUT /v1/kv/100%", b"v", [], 400, "write %25"),
         (f"PUT /v1/kv/{'k' * 4_097}", b"v", [], 422, "the key has 4097 bytes"),
