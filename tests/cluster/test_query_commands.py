@@ -109,6 +109,13 @@ def test_binary_data_that_looks_compound_stays_base64(shared_one, tokens, ringho
         assert json.load(connection.getresponse())["matches"][0]["index_value"] == {"base64": "/WEAAQ=="}
 
 
+@pytest.mark.parametrize("ignored", [["--stale"], ["--allow-partial"], ["--field", "buyer"], ["--page-token", "x"]])
+def test_explain_rejects_options_that_it_would_ignore(ringhold, ignored):
+    """It would explain another query than the one that was asked for."""
+    result = ringhold("find", "by_buyer", "8", "--explain", *ignored)
+    assert (result.code, "--explain can't be combined" in result.err) == (2, True)
+
+
 def test_the_shell_has_the_queries(ringhold):
     """It reads them from a pipe."""
     lines = [

@@ -221,6 +221,8 @@ def find_records(
     key.
     """
     query = conditions.arguments(value, *selected)
+    if explain and (fields or paging.stale or paging.allow_partial or paging.page_token):
+        raise UsageError("--explain can't be combined with --field, --stale, --allow-partial or --page-token")
     with options.connect() as client:
         if explain:
             explained = client.explain_query(name, **query, limit=paging.limit or 100, descending=paging.descending)
