@@ -38,6 +38,7 @@ class LeaderTransfers:
         self.preferred_leaders: Mapping[int, str] = {}
         self._node_id = node_id
         self._support = support
+        self.leaderships_gained = 0
         self._blockers: dict[str, None] = {}
         self._not_before: dict[int, float] = {}
 
@@ -54,6 +55,7 @@ class LeaderTransfers:
 
     def leadership_gained(self, group: int, now: float) -> None:
         """Note that a replica of this node has become leader."""
+        self.leaderships_gained += 1
         self._not_before[group] = now + LEADERSHIP_S_MIN
 
     @property

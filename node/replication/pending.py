@@ -10,6 +10,7 @@ from ...api.errors import DataLoss, Overloaded, Reason
 from ...api.limits import KIB
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..runtime.backlog_limit import BacklogLimit
+from ..runtime.histogram import Histogram
 from ..storage.checksums import Damaged
 from .command_latency import CommandLatency
 
@@ -110,11 +111,12 @@ class CommandAdmission:
     """Counts the pending commands of this node, and refuses more than `commands_max` or `bytes_max`.
 
     It also refuses commands that would wait for too long, except in the system group. `latency` contains the
-    commands that were applied.
+    commands that were applied recently, and `commit_times` all of them.
     """
 
     def __init__(self, *, commands_max: int, bytes_max: int, latency: CommandLatency) -> None:
         self.latency = latency
+        self.commit_times = Histogram()
         self.pending_commands = 0
         self.pending_bytes = 0
         self.refused = 0
@@ -180,8 +182,10 @@ class CommandAdmission:
         self.complete(pending, LeadershipLost("no caller waits for the command"))
 
     def record_applied(self, pending: PendingCommand, now: float) -> None:
-        self.latency.observe(now - pending.proposed_at, now)
-        self._backlog_limit.record(pending.backlog, now - pending.proposed_at, now)
+        took_s = now - pending.proposed_at
+        self.latency.observe(took_s, now)
+        self.commit_times.observe(took_s)
+        self._backlog_limit.record(pending.backlog, took_s, now)
 
     def complete(self, pending: PendingCommand, outcome: Applied | Exception) -> None:
         """Pass the outcome to the callers that still wait, and stop counting the command."""

@@ -17,6 +17,7 @@ from ..raft.replica import Replica
 from ..raft.states import RecoveredReplica, ReplicaConfig
 from ..raft.support import Support
 from ..runtime.clock import Clock
+from ..runtime.histogram import Histogram
 from ..storage.engine import Engine
 from .applier import Applier, ApplierConfig
 from .command_latency import CommandLatency
@@ -103,6 +104,7 @@ class Replication:
 
     `groups` reads, `proposals` writes, `inbox` receives from peers, `liveness` knows which of them are alive,
     `replica_set` creates and destroys replicas, and `membership_changes` and `transfers` move them and their leaders.
+    `loop_lags` counts by how much each tick was late.
     """
 
     def __init__(
@@ -116,14 +118,14 @@ class Replication:
         publish: Callable[[GroupsEvent], None],
         config: GroupsConfig | None = None,
     ) -> None:
-        self._publish = publish
-        self._node_id = process.node_id
+        self._node_id, self._publish = process.node_id, publish
         self._clock, self._rng = clock, rng
         self._config = config = config or GroupsConfig()
         self._sync_stuck_until = -inf
         self._support = support = Support(process.generation, config.timeout_factor)
         self._replicas: dict[int, Replica[PendingCommand]] = {}
         self._applier = Applier(engine, config.applier)
+        self.loop_lags = Histogram()
         self.command_latency = CommandLatency(clock.now())
         self.admission = CommandAdmission(
             commands_max=config.pending_commands_max, bytes_max=config.pending_bytes_max, latency=self.command_latency
@@ -218,6 +220,7 @@ class Replication:
             await self._clock.sleep(TICK_INTERVAL_S)
             now = self._clock.now()
             self._support.patience.record_delay(now - due_at, now)
+            self.loop_lags.observe(max(0.0, now - due_at))
             cache_bytes = self._config.log_cache_bytes // max(1, len(self._replicas))
             if looks_at_logs := now >= look_at_logs_at:
                 look_at_logs_at = now + LOG_CHECK_INTERVAL_S

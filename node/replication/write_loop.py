@@ -33,6 +33,7 @@ from ..raft.replica import Replica
 from ..raft.states import Ready, Writes
 from ..runtime.batching import coalesce
 from ..runtime.clock import Clock
+from ..runtime.histogram import Histogram
 from ..storage.engine import Engine, WriteBatch
 from .applier import AppliedEntry, Applier, EntryToApply
 from .events import ApplyingFailed, ConfigurationApplied, LeaderChanged, SnapshotOffered, WriteLoopEvent
@@ -124,6 +125,9 @@ class WriteLoop:
         self._next_sync_callbacks: list[Callable[[], None]] = []
         self._sync_started_at = 0.0
         self._sync_s_max = 0.0
+        self.sync_times = Histogram()
+        self.apply_times = Histogram()
+        """Of each engine write that applies entries, with the work that has prepared it."""
         self.compaction_backlog = engine.compaction_backlog()
 
     @property
@@ -232,7 +236,7 @@ class WriteLoop:
 
         `to_apply` are committed entries. `to_store` are the replicas that may append and store new entries.
         """
-        batch = WriteBatch()
+        batch, began_at = WriteBatch(), self._clock.now()
         applied, failed = self._applier.apply(to_apply, batch) if to_apply else ((), ())
         self._outbox = []
         stored, stored_bytes = self._stage_writes(to_store, batch)
@@ -242,6 +246,7 @@ class WriteLoop:
         if batch:
             self._engine.write(batch)
         if applied:
+            self.apply_times.observe(self._clock.now() - began_at)
             self._complete(applied)
             self.has_applied.set()
         for group, failure, pending in failed:
@@ -326,6 +331,7 @@ class WriteLoop:
         """
         now = self._clock.now()
         self._sync_s_max = max(self._sync_s_max, now - self._sync_started_at)
+        self.sync_times.observe(now - self._sync_started_at)
         self._outbox = []
         for replica, writes in self._syncing:
             if self._replicas.get(replica.group) is not replica:

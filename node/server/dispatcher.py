@@ -6,7 +6,6 @@ A front makes a `Caller`, and has it admitted before it receives the request. Th
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import aclosing, closing, contextmanager
-from dataclasses import dataclass, field
 from typing import Any, TypeAlias, cast, overload
 
 from google.protobuf.message import DecodeError, Message
@@ -21,6 +20,7 @@ from ..runtime.supervisor import Supervisor
 from .access.access_control import AccessControl
 from .access.caller import Caller
 from .admission import Admission
+from .call_counters import CallCounters
 from .fair_share import FairShare, overloaded
 from .field_count import check_field_count
 from .methods import Method
@@ -36,20 +36,6 @@ SMALL_REQUEST_BYTES_MAX = 16 * KIB
 
 Release: TypeAlias = Callable[..., None]
 """Gives back a part of the limits. It ignores its arguments."""
-
-
-@dataclass(slots=True)
-class CallCounters:
-    """Finished requests by method and reason ("OK" for success), the requests in flight, and connections."""
-
-    unread_answers: UnreadAnswers
-    finished: dict[tuple[str, str], int] = field(default_factory=dict)
-    in_flight: int = 0
-    direct_connections: int = 0
-
-    def count(self, method: str, reason: str) -> None:
-        key = (method, reason)
-        self.finished[key] = self.finished.get(key, 0) + 1
 
 
 class Dispatcher:
@@ -103,9 +89,10 @@ class Dispatcher:
         """
         counters, unread, sharer, lane = self.counters, self.counters.unread_answers, "", None
         size = len(request) if isinstance(request, bytes) else request.ByteSize()
+        counted = counters.methods[method.name]
+        began_at = now = self._clock.now()
         counters.in_flight += 1
         try:
-            now = self._clock.now()
             deadline = now + self._time_allowed_s(timeout_s)
             if counters.in_flight > self._share.counted_from:
                 sharer = self._take_share(method, caller)
@@ -145,12 +132,13 @@ class Dispatcher:
                 response = response.SerializeToString()
             if unread.bytes and size_of(response) > SMALL_ANSWER_BYTES_MAX:
                 self._check_room(method, message, caller)
-            counters.count(method.name, "OK")
+            counted.succeeded += 1
         except Exception as error:
             raise self.count_error(method, error) from None
         else:
             return response
         finally:
+            counted.latency.observe(self._clock.now() - began_at)
             counters.in_flight -= 1
             if sharer:
                 self._share.remove(sharer)
@@ -171,7 +159,7 @@ class Dispatcher:
             async with aclosing(self.handlers[method](message)) as responses:
                 async for response in responses:
                     await write(response)
-            self.counters.count(method.name, "OK")
+            self.counters.methods[method.name].succeeded += 1
         except Exception as error:
             raise self.count_error(method, error) from None
         finally:
@@ -198,7 +186,7 @@ class Dispatcher:
             sharer = self._take_share(method, caller)
             with closing(self.handlers[method].open(sharer)) as stream:
                 yield WatchCall(stream=stream, parse=parse, authorize=authorize, unread=unread, caller=sharer)
-            self.counters.count(method.name, "OK")
+            self.counters.methods[method.name].succeeded += 1
         except Exception as error:
             if not sharer or not caller.has_gone():  # else it has begun, and a read or a write has failed for that
                 raise self.count_error(method, error) from None
@@ -233,7 +221,7 @@ class Dispatcher:
         if not isinstance(error, RingholdError):
             self._supervisor.report_request_error(method.name, error)
             error = error_for(Reason.UNKNOWN, "the node failed to process the request; its log has the error")
-        self.counters.count(method.name, error.reason)
+        self.counters.count_failure(method.name, error.reason)
         return error
 
     def _time_allowed_s(self, timeout_s: float | None) -> float:

@@ -21,8 +21,8 @@ from ..runtime.event_loop import idle_s
 from ..storage.engine import Engine
 from ..storage.replica_records import DAMAGED, GONE, INSTALLING
 from .admission import Admission
+from .call_counters import CallCounters
 from .deprecated import with_old_metrics
-from .dispatcher import CallCounters
 
 STATUS_NAMES: Mapping[int, str] = {DAMAGED: "damaged", INSTALLING: "installing", GONE: "gone"}
 

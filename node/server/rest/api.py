@@ -15,6 +15,7 @@ from aiohttp.http import HttpProcessingError
 from ....api.durations import parse_duration
 from ....api.errors import CLUSTER_ID_KEY, Reason, RingholdError, error_for
 from ....api.limits import Limits, too_large
+from ..call_counters import NO_METHOD
 from ..dispatcher import Dispatcher
 from ..methods import METHODS, Method
 from ..unread_answers import SMALL_ANSWER_BYTES_MAX
@@ -27,8 +28,6 @@ from .problems import malformed, problem_response
 from .routes import ROUTES
 
 PREFIX = "/v1/"
-NO_METHOD = "REST"
-"""Stands for the method in the metrics of a request that has none."""
 
 PREFLIGHT_S = 600
 """How long a browser may remember which requests are allowed."""
@@ -111,7 +110,7 @@ class RestApi:
                 response = web.Response(body=body, headers=call.headers, content_type=JSON_TYPE)
         except RingholdError as error:
             if not call.is_counted:
-                self._dispatcher.counters.count(method.name if method else NO_METHOD, error.reason)
+                self._dispatcher.counters.count_failure(method.name if method else NO_METHOD, error.reason)
             retry = retry_response(call, error) if method and method.kind == "watch" else None
             response = problem_response(error, call.headers) if retry is None else retry
             if not request.content.is_eof() or error.reason == Reason.DRAINING:

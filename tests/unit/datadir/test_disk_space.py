@@ -26,7 +26,7 @@ from ringhold.node.peers.unauthenticated_callers import UnauthenticatedCallers
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.event_loop import idle_s
 from ringhold.node.server.admission import Admission
-from ringhold.node.server.dispatcher import CallCounters
+from ringhold.node.server.call_counters import CallCounters
 from ringhold.node.server.metrics import NodeCollector, registry
 from ringhold.node.server.unread_answers import UnreadAnswers
 from ringhold.node.storage.engine import EngineFailed
