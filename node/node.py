@@ -18,6 +18,7 @@ from ..gossip.ports import GossipTransport as GossipExchange
 from ..ring.access import AccessRules
 from ..ring.topology import NO_ACCESS_RULES, SYSTEM_GROUP, NodeState, Topology
 from .admin.administration import Administration
+from .admin.catching_up import CatchingUp
 from .admin.node_description import ConnectionSecurity, describe_node
 from .context import NodeContext, NodeSettings
 from .datadir.disk_space import Device, DiskSpaceChanged, DiskSpaceMonitor
@@ -210,6 +211,9 @@ class RunningNode:
         self.administration = Administration(
             context=context, members=members, router=router, rebalancing=rebalancing, describe=self.describe
         )
+        self._catching_up = CatchingUp(
+            context=context, replication=replication, is_alive=self.membership.gossip.is_reachable
+        )
         self.indexes = IndexService(context=context, replication=replication, router=router)
         access = self.administration.access_commands
         self.topology_contact = TopologyContact(committed_epoch=access.committed_epoch, clock=context.clock)
@@ -273,6 +277,18 @@ class RunningNode:
     def is_ready(self) -> bool:
         """Whether this node accepts requests."""
         return self._is_serving and not self.is_draining
+
+    def reason_not_ready(self) -> str:
+        """Why this node does not accept requests; empty if it does."""
+        if self.is_draining:
+            return "draining"
+        return "" if self._is_serving else self.membership.bootstrap.waiting_for or "starting"
+
+    def reason_not_caught_up(self) -> str:
+        """Why this node can't serve, or can't stand in for another one that stops; empty if it can."""
+        if reason := self.reason_not_ready() or self._catching_up.waiting_for():
+            return reason
+        return "" if self.topology_contact.are_rules_current() else "it can't confirm its access rules"
 
     @property
     def access_rules(self) -> AccessRules:

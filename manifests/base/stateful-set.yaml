@@ -12,6 +12,7 @@ spec:
   serviceName: ringhold-peers
   replicas: 3
   podManagementPolicy: Parallel # nodes wait for each other before they are ready, so an ordered start would deadlock
+  minReadySeconds: 30 # as long as DNS caches an answer, so that each answer has the address of a pod that still runs
   updateStrategy:
     type: RollingUpdate
   persistentVolumeClaimRetentionPolicy: # if a pod is killed before all its data has moved, its volume is still needed
@@ -114,9 +115,9 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
             terminationGracePeriodSeconds: 30
-          readinessProbe:
+          readinessProbe: # rollouts and the disruption budget stop the next pod when this one is ready
             httpGet:
-              path: /health/ready
+              path: /health/caught-up
               port: http
             periodSeconds: 2
             timeoutSeconds: 2

@@ -69,7 +69,8 @@ def application(
     )
     app.add_routes([*gossip_routes, raft_route(accept_raft)])
     app.router.add_get(f"{HEALTH_PREFIX}live", live)
-    app.router.add_get(f"{HEALTH_PREFIX}ready", readiness(node))
+    app.router.add_get(f"{HEALTH_PREFIX}ready", health_check("ready", node.reason_not_ready))
+    app.router.add_get(f"{HEALTH_PREFIX}caught-up", health_check("caught up", node.reason_not_caught_up))
     app.router.add_get(METRICS.name, metrics(MetricsPage(registry, LoopClock()), access))
     return app
 
@@ -116,14 +117,13 @@ async def live(_: web.Request) -> web.Response:
     return web.Response(text="live\n")
 
 
-def readiness(node: RunningNode) -> Endpoint:
-    async def ready(_: web.Request) -> web.Response:
-        if node.is_ready:
-            return web.Response(text="ready\n")
-        reason = "draining" if node.is_draining else node.membership.bootstrap.waiting_for or "starting"
-        return web.Response(status=503, text=f"not ready: {reason}\n")
+def health_check(state: str, reason_against: Callable[[], str]) -> Endpoint:
+    async def check(_: web.Request) -> web.Response:
+        if reason := reason_against():
+            return web.Response(status=503, text=f"not {state}: {reason}\n")
+        return web.Response(text=f"{state}\n")
 
-    return ready
+    return check
 
 
 def metrics(page: MetricsPage, access: AccessControl) -> Endpoint:

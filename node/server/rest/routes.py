@@ -33,6 +33,7 @@ async def about(_call: RestCall, _given: Parameters) -> AboutJson:
             **{f"{route.method} {route.path}": route.summary for route in ROUTES},
             "GET /health/live": "Check that the process responds",
             "GET /health/ready": "Check that the node serves requests",
+            "GET /health/caught-up": "Check that the node serves requests and its replicas have caught up",
             "GET /metrics": "Read the metrics for Prometheus",
         },
     )

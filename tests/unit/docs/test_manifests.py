@@ -180,12 +180,12 @@ def test_there_is_no_pre_stop_hook() -> None:
 
 
 def test_probes() -> None:
-    """The readiness probe checks whether the node serves, the other probes whether its event loop runs."""
+    """The readiness probe checks whether the node has caught up, the other probes whether its event loop runs."""
     paths = {kind: container()[kind]["httpGet"]["path"] for kind in ("startupProbe", "livenessProbe", "readinessProbe")}
     assert paths == {
         "startupProbe": "/health/live",
         "livenessProbe": "/health/live",
-        "readinessProbe": "/health/ready",
+        "readinessProbe": "/health/caught-up",
     }
 
 

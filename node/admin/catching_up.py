@@ -1,0 +1,109 @@
+"""Whether this node carries its share of the quorums, so that an orchestrator may stop another one.
+
+A node serves as a gateway long before that. An orchestrator stops the next node as soon as all others look healthy, so
+it must ask this instead. See docs/operate/kubernetes.md, "Readiness".
+"""
+
+from collections.abc import Callable, Iterable
+from math import inf
+
+from ...ring.topology import NodeState, Topology
+from ..context import NodeContext
+from ..replication.replication import Replication
+from .cluster_health import counted, listed
+
+PATIENCE_S = 90.0
+"""How long a node waits for links to living peers, and for groups without a majority. After that their absence is the
+failure of others. Lower: a name that DNS has cached with its old address counts as such a failure. Higher: after a
+restart, the partitions that have a majority get no clients for longer."""
+
+
+class CatchingUp:
+    """Judges the local replicas when it is asked. It sends nothing.
+
+    Once the node has caught up, elections and moves do not count against it, because one failure elsewhere causes these
+    on all nodes at once. It starts over if it is cut off, or loses a replica that it had.
+    """
+
+    def __init__(self, *, context: NodeContext, replication: Replication, is_alive: Callable[[str], bool]) -> None:
+        self._node_id = context.settings.node.id
+        self._store = context.topology_store
+        self._clock = context.clock
+        self._replica_set = replication.replica_set
+        self._liveness = replication.liveness
+        self._is_alive = is_alive
+        self._waiting_since: float | None = None
+        self._held: set[int] | None = None
+        """The groups with a voter here since the node has caught up. None until then."""
+        self._cut_off_at = -inf
+
+    def waiting_for(self) -> str:
+        """Why no other node may stop now; empty if one may. Requires that the node serves."""
+        topology, now = self._store.topology, self._clock.now()
+        if self._liveness.is_isolated:
+            self._held, self._waiting_since, self._cut_off_at = None, None, now
+            return "it has no connection to other nodes"
+        targeted = [group for group in topology.groups if self._node_id in topology.targets_of(group)]
+        voting = {group for group in self._replica_set.replicas if self._is_voter(group)}
+        if self._held is None or not self._held.intersection(targeted) <= voting:
+            self._held = None
+            if self._waiting_since is None:
+                self._waiting_since = now
+            if reason := self._what_is_missing(topology, targeted, is_patient=now - self._waiting_since < PATIENCE_S):
+                return reason
+        self._held, self._waiting_since = voting.intersection(targeted), None
+        return ""
+
+    def _what_is_missing(self, topology: Topology, targeted: Iterable[int], *, is_patient: bool) -> str:
+        # A replica that is moving away still counts for its quorum. One that was removed meanwhile finds no leader.
+        replicas = self._replica_set.replicas
+        followed = [
+            group
+            for group, replica in replicas.items()
+            if replica.leader is not None and self._node_id in replica.configuration.voting_nodes
+        ]
+        behind = [
+            group
+            for group in {*targeted, *followed}
+            if not self._has_caught_up(group) and (is_patient or self._may_have_majority(topology, group))
+        ]
+        if behind:
+            return f"{counted(behind, 'replica has', 'replicas have')} not caught up"
+        # This node may have replaced one whose replicas are rebuilt on other nodes.
+        members = {node.id for node in topology.nodes if node.state is not NodeState.REMOVED}
+        weakened = [
+            group
+            for group, holders in topology.moving
+            if len(members.intersection(holders)) < len(topology.targets_of(group))
+            and (is_patient or self._may_have_majority(topology, group))
+        ]
+        if weakened:
+            return f"{counted(weakened, 'group is', 'groups are')} short of replicas"
+        unlinked = [
+            node.name
+            for node in topology.nodes
+            if node.id != self._node_id and node.id in members and self._is_alive(node.id)
+            if not self._liveness.is_peer_alive(node.id)
+        ]
+        return f"it has no connection to {listed(unlinked)}" if unlinked and is_patient else ""
+
+    def _is_voter(self, group: int) -> bool:
+        replica_set = self._replica_set
+        return replica_set.is_healthy(group) and self._node_id in replica_set.replicas[group].configuration.voting_nodes
+
+    def _has_caught_up(self, group: int) -> bool:
+        """Whether the replica has applied all that was committed at some moment since the node was last cut off."""
+        if not self._is_voter(group):
+            return False
+        replica = self._replica_set.replicas[group]
+        if replica.is_leader:
+            return replica.has_applied_current_term
+        as_of = replica.staleness_bound.as_of(replica.applied_index)
+        return as_of is not None and as_of > self._cut_off_at
+
+    def _may_have_majority(self, topology: Topology, group: int) -> bool:
+        replica = self._replica_set.replicas.get(group)
+        if replica is not None and replica.leader is not None:
+            return True
+        voters = (replica and replica.configuration.voting_nodes) or topology.targets_of(group)
+        return 2 * sum(node == self._node_id or self._is_alive(node) for node in voters) > len(voters)

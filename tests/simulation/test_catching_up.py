@@ -1,0 +1,111 @@
+"""When a node reports that another one may stop, and that one failure does not make all nodes deny it."""
+
+import pytest
+from simulation.fault_free import FaultFreeCluster, run_without_faults
+from simulation.machines import Machine
+from simulation.network import Channel
+from simulation.scripted import GROUP, ScriptedCluster, run_script
+from support.virtual_time import pass_time
+
+from ringhold.node.admin.catching_up import PATIENCE_S
+from ringhold.ring.topology import NodeState
+
+
+def reason(machine: Machine) -> str:
+    return machine.node.reason_not_caught_up()
+
+
+async def all_catch_up(cluster: FaultFreeCluster) -> None:
+    await cluster.wait_until(lambda: not any(reason(each) for each in cluster.machines if each.is_up))
+
+
+def test_a_restarted_node_serves_before_it_has_caught_up() -> None:
+    """Its peers stay caught up through the elections. Once it has caught up, the next node can stop."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        first, second, late = cluster.machines
+        await all_catch_up(cluster)
+        late.crash(0, silently=True)
+        for _ in range(40):
+            await pass_time(0.1)
+            assert (reason(first), reason(second)) == ("", "")
+        await cluster.write_records(10)
+        for other in (first, second):
+            cluster.simulator.network.block(other.name, late.name, Channel.RAFT)
+        late.boot()
+        await cluster.wait_until(lambda: late.is_ready)
+        assert "replicas have not caught up" in reason(late)
+        cluster.simulator.network.heal_all()
+        await all_catch_up(cluster)
+        await second.stop()
+        await cluster.check_records(10, through=late.name)
+
+    run_without_faults(scenario)
+
+
+def test_a_node_that_is_cut_off_or_damaged_starts_over() -> None:
+    """Neither concerns the other nodes."""
+
+    async def script(cluster: ScriptedCluster) -> None:
+        *others, follower = cluster.leader_first(GROUP)
+        await all_catch_up(cluster)
+        cluster.give_up_rows(follower)
+        assert reason(follower) == "1 replica has not caught up"
+        await all_catch_up(cluster)
+        cluster.isolate(follower)
+        await cluster.wait_until(lambda: reason(follower) == "it has no connection to other nodes")
+        assert [reason(each) for each in others] == ["", ""]
+        await cluster.heal()
+        await all_catch_up(cluster)
+
+    assert run_script(script).violations == []
+
+
+def test_an_empty_node_waits_until_all_lost_replicas_are_rebuilt() -> None:
+    """Also those that are rebuilt on other nodes, which stay caught up meanwhile."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.join()
+        lost = await cluster.join()
+        await cluster.wait_until_settled()
+        await all_catch_up(cluster)
+        lost.crash(0, silently=False)
+        cluster.machines.remove(lost)
+        others = list(cluster.machines)
+        empty = await cluster.join(cluster.topology.node(lost.node_id).name)
+
+        def has_caught_up() -> bool:
+            assert not any(map(reason, others))
+            return not reason(empty)
+
+        await cluster.wait_until(has_caught_up)
+        assert cluster.topology.node(lost.node_id).state is NodeState.REMOVED
+        for group in cluster.topology.groups:
+            leaders = [each.node.replication.replica_set.replicas.get(group) for each in cluster.machines]
+            voters = [set(each.configuration.voting_nodes) for each in leaders if each and each.is_leader]
+            assert all(len(each - {lost.node_id}) >= 3 for each in voters)
+
+    run_without_faults(scenario)
+
+
+@pytest.mark.long
+def test_groups_without_a_majority_keep_no_node_waiting_forever() -> None:
+    """After a restart without two of five nodes, the other groups must get clients again."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.join()
+        await cluster.join()
+        await cluster.wait_until_settled()
+        kept, *gone = cluster.topology.targets[0]
+        (survivor,) = [each for each in cluster.machines if each.node_id == kept]
+        for machine in cluster.machines:
+            if machine is survivor or machine.node_id in gone:
+                machine.crash(0, silently=False)
+        survivor.boot()
+        await cluster.wait_until(lambda: survivor.is_ready)
+        assert "not caught up" in reason(survivor)
+        await pass_time(PATIENCE_S / 2)
+        assert "not caught up" in reason(survivor)
+        await cluster.wait_until(lambda: not reason(survivor))
+
+    run_without_faults(scenario)
