@@ -25,6 +25,7 @@ CHAOS ?=
 DEMO_SCALE ?=
 MUTANTS ?=
 FUZZ ?=
+KUBERNETES ?= $(sort $(wildcard tests/kubernetes/check_*.py))
 DOCKER ?= docker
 BASE_IMAGE ?=
 VERSION := $(shell sed -n 's/^version = //p' setup.cfg)
@@ -275,6 +276,25 @@ image: ## Build the container image ringhold:VERSION (make image BASE_IMAGE=... 
 .PHONY: image-test
 image-test: installed ## Build the image without Docker, run it and check it (Debian, as root; first make image-tools).
 	BASE_IMAGE="$(BASE_IMAGE)" $(PYTEST) --timeout=1500 tests/image/checks.py
+
+# Pairs COMMAND:PACKAGE of conda-forge. The control plane runs with a feature gate that later versions may lack.
+KUBERNETES_TOOLS := kube-apiserver:kubernetes-server=1.34 kube-controller-manager:kubernetes-server=1.34 \
+	kube-scheduler:kubernetes-server=1.34 kubectl:kubernetes-client=1.34 etcd:etcd coredns:coredns \
+	helm:kubernetes-helm minio:minio-server docker-compose:docker-compose
+WITH_KUBERNETES_TOOLS := PATH="$$PATH:$(CURDIR)/.venv/kubernetes/bin:/usr/sbin"
+
+.PHONY: kubernetes-tools
+kubernetes-tools: ## Install below .venv/ what the PATH lacks of Kubernetes, CoreDNS, Helm, MinIO and Compose (needs micromamba).
+	@missing=$$(for pair in $(KUBERNETES_TOOLS); do \
+		$(WITH_KUBERNETES_TOOLS) command -v "$${pair%:*}" >/dev/null || echo "$${pair#*:}"; done | sort -u); \
+	if [ -n "$$missing" ]; then \
+		command -v micromamba >/dev/null || { echo "Put micromamba on the PATH, or the programs of:" $$missing >&2; exit 1; }; \
+		if [ -d .venv/kubernetes/conda-meta ]; then verb=install; else verb=create; fi; \
+		micromamba $$verb -y -q -p "$(CURDIR)/.venv/kubernetes" --override-channels -c conda-forge $$missing; fi
+
+.PHONY: kubernetes-test
+kubernetes-test: installed kubernetes-tools ## Manifests, chart and runbooks on a real control plane; needs root (KUBERNETES=tests/kubernetes/check_chart.py).
+	$(WITH_KUBERNETES_TOOLS) tests/kubernetes/isolate.sh env $(PYTEST) --verbose --timeout=900 $(KUBERNETES)
 
 # Takes pairs COMMAND:PACKAGE, and installs Debian's package for each command that is missing.
 install_missing = @missing=$$(for pair in $(1); do \

@@ -1,0 +1,81 @@
+"""One cluster from the manifests, which goes from three pods to five and back in several ways."""
+
+import time
+
+import pytest
+
+API_AWAY_S = 120
+
+
+@pytest.fixture(scope="module")
+def store(new_namespace):
+    store = new_namespace("scaling")
+    store.create_cluster_secret()
+    store.shell("kubectl apply -k manifests/base")
+    store.wait_for_nodes(3)
+    return store
+
+
+def test_scale_to_five(store):
+    """Two more pods join and get replicas."""
+    with store.writing():
+        store.scale(5)
+    with store.client() as client:
+        assert all(node.replicas for node in client.admin.status().nodes)
+
+
+def test_replicas_are_in_different_zones(store):
+    """Nodes know the zones of their machines, and no partition has two replicas in one of them."""
+    zones = store.zones()
+    assert (len(zones), len(set(zones.values()))) == (5, 3)
+    with store.client() as client:
+        topology = client.admin.topology()
+    assert {node.name: node.zone for node in topology.nodes} == zones
+    assert {len({zones[name] for name in partition.replicas}) for partition in topology.partitions} == {3}
+
+
+def test_apply_again_at_five(store):
+    """The manifests say three, so two pods move their replicas and leave."""
+    with store.writing():
+        store.shell("kubectl apply -k manifests/base")
+        store.wait_for_nodes(3)
+
+
+def test_scale_down_while_the_api_server_is_away(store):
+    """Pods that can't learn why they are stopped keep serving, and leave properly when the API server is back."""
+
+    def terminating():
+        return {name for name, pod in store.pods().items() if "deletionTimestamp" in pod["metadata"]}
+
+    with store.writing():
+        store.scale(5)
+        with store.cut_off_from_the_api():
+            store.shell("kubectl scale statefulset ringhold --replicas=3")
+            store.plane.wait_until(lambda: terminating() == {"ringhold-3", "ringhold-4"}, "two pods are terminating")
+            with store.plane.api_server_frozen():
+                time.sleep(API_AWAY_S)
+            assert terminating() == {"ringhold-3", "ringhold-4"}
+        store.wait_for_nodes(3)
+
+
+def test_old_engines_do_not_pile_up(store):
+    """Pods that join for the third time on the same volumes keep at most one engine of a node that has left."""
+    with store.writing():
+        store.scale(5)
+    for name in ("ringhold-3", "ringhold-4"):
+        assert len(list(store.volume(name).glob("*.left-*"))) <= 1
+
+
+def test_delete_and_apply_at_five(store):
+    """The manifests start three pods, which lack a majority of some partitions and so bring back the other two."""
+    store.shell("kubectl delete -k manifests/base")
+    store.plane.wait_until(lambda: not store.pods(), "all pods are gone")
+    store.shell("kubectl apply -k manifests/base")
+    store.wait_for_nodes(5)
+    store.assert_has(store.acknowledged)
+
+
+def test_scale_to_three(store):
+    """Two pods move their replicas and leave."""
+    with store.writing():
+        store.scale(3)
