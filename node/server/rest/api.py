@@ -3,14 +3,11 @@
 The dispatcher applies the rights, limits and metrics of the route's method. This module adds only what HTTP needs.
 """
 
-import asyncio
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass
 
 import msgspec
-from aiohttp import HttpVersion11, web
-from aiohttp.http import HttpProcessingError
+from aiohttp import web
 
 from ....api.durations import parse_duration
 from ....api.errors import CLUSTER_ID_KEY, Reason, RingholdError, error_for
@@ -120,7 +117,7 @@ class RestApi:
             call.release()
         size = response.content_length or 0
         if size > SMALL_ANSWER_BYTES_MAX and method:
-            await self._send_counted(call, response, size)
+            await call.send_counted(response, size)
         return response
 
     def _check_headers(self, call: RestCall) -> None:
@@ -164,40 +161,12 @@ class RestApi:
         return web.Response(status=204, headers=call.headers)
 
     async def _receive(self, call: RestCall, route: Route) -> bytes:
-        """The body. Until the method is called, it counts like an answer that is not read. Raises RingholdError."""
-        request, limits = call.request, self._limits
+        """The body, within the limit of its route. Raises RingholdError."""
+        limits = self._limits
         if route.body is bytes:
             reason, what, bytes_max = Reason.VALUE_TOO_LARGE, "the value", limits.value_bytes_max
         elif route.body is None:
             reason, what, bytes_max = Reason.MESSAGE_MALFORMED, "this route takes no body, but this one", 0
         else:
             reason, what, bytes_max = Reason.MESSAGE_TOO_LARGE, "the body", limits.message_bytes_max
-        announced = request.content_length
-        if announced is not None and announced > bytes_max:
-            raise too_large(reason, what, announced, bytes_max)
-        call.held = self._dispatcher.hold_body(announced or bytes_max, call.caller)
-        body = bytearray()
-        try:
-            async with asyncio.timeout(call.timeout_s):
-                if request.version >= HttpVersion11 and request.headers.get("Expect", "").lower() == "100-continue":
-                    await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-                    request.writer.output_size = 0  # as aiohttp does: the answer has not begun
-                while chunk := await request.content.readany():
-                    body += chunk
-                    if len(body) > bytes_max:
-                        raise too_large(reason, f"{what} so far", len(body), bytes_max)
-        except TimeoutError as error:
-            raise error_for(Reason.BODY_TIMED_OUT, f"the body did not arrive within {call.timeout_s:g} s") from error
-        except (OSError, HttpProcessingError, web.RequestPayloadError) as error:
-            raise malformed("the body is incomplete, or its chunks are not valid") from error
-        return bytes(body)
-
-    async def _send_counted(self, call: RestCall, response: web.StreamResponse, size: int) -> None:
-        """Send a large answer. Until it has left, it counts against the caller's share of the memory."""
-        call.held = self._dispatcher.hold(size, call.caller)
-        try:
-            with suppress(ConnectionError):  # aiohttp gets it again when it ends the request
-                await response.prepare(call.request)
-                await response.write_eof()
-        finally:
-            call.release()
+        return await call.receive(reason, what, bytes_max)

@@ -1,14 +1,17 @@
 """What a route is, and the HTTP request through which its handler calls the dispatcher."""
 
+import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final
 
-from aiohttp import web
+from aiohttp import HttpVersion11, web
+from aiohttp.http import HttpProcessingError
 from google.protobuf.message import Message
 
-from ....api.errors import RingholdError
-from ....api.limits import Limits
+from ....api.errors import Reason, RingholdError, error_for
+from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
 from ...tls.credentials import uris_in
 from ...tls.subject import Subject
@@ -17,6 +20,7 @@ from ..dispatcher import Dispatcher, Release
 from ..methods import KV, Method
 from ..unread_answers import SMALL_ANSWER_BYTES_MAX
 from .models import AnswerModel
+from .problems import malformed
 
 JSON_TYPE: Final = "application/json"
 
@@ -80,6 +84,39 @@ class RestCall:
         with self._dispatcher.watch(self._method, self.caller) as call:
             self.held = call.forget_unsent
             await call.run(requests(), write, encoded=False)
+
+    async def receive(self, reason: Reason, what: str, bytes_max: int) -> bytes:
+        """The body. Until a method is called, it counts like an answer that is not read. Raises RingholdError."""
+        request = self.request
+        announced = request.content_length
+        if announced is not None and announced > bytes_max:
+            raise too_large(reason, what, announced, bytes_max)
+        self.held = self._dispatcher.hold_body(announced or bytes_max, self.caller)
+        body = bytearray()
+        try:
+            async with asyncio.timeout(self.timeout_s):
+                if request.version >= HttpVersion11 and request.headers.get("Expect", "").lower() == "100-continue":
+                    await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+                    request.writer.output_size = 0  # as aiohttp does: the answer has not begun
+                while chunk := await request.content.readany():
+                    body += chunk
+                    if len(body) > bytes_max:
+                        raise too_large(reason, f"{what} so far", len(body), bytes_max)
+        except TimeoutError as error:
+            raise error_for(Reason.BODY_TIMED_OUT, f"the body did not arrive within {self.timeout_s:g} s") from error
+        except (OSError, HttpProcessingError, web.RequestPayloadError) as error:
+            raise malformed("the body is incomplete, or its chunks are not valid") from error
+        return bytes(body)
+
+    async def send_counted(self, response: web.StreamResponse, size: int) -> None:
+        """Send a large answer. Until it has left, it counts against the caller's share of the memory."""
+        self.held = self._dispatcher.hold(size, self.caller)
+        try:
+            with suppress(ConnectionError):  # aiohttp gets it again when it ends the request
+                await response.prepare(self.request)
+                await response.write_eof()
+        finally:
+            self.release()
 
     def release(self) -> None:
         held, self.held = self.held, None

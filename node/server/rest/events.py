@@ -2,7 +2,7 @@
 
 import asyncio
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Annotated, Final, Literal, TypeAlias
@@ -71,6 +71,13 @@ async def watch(call: RestCall, given: WatchParameters) -> web.StreamResponse:
     The data of an event is an array of changes, and its id the position after them. An error ends the stream with an
     event of the type `problem`.
     """
+    return await send_events(call, given, change_json)
+
+
+async def send_events(
+    call: RestCall, given: WatchParameters, convert: Callable[[kv_pb2.Change], object]
+) -> web.StreamResponse:
+    """Run a watch until it ends. `convert` returns the JSON of a change. Raises RingholdError if it does not begin."""
     duration_s = parse_duration(given.duration).total_seconds() if given.duration else None
     request = watch_request(given)
     stream, last_token = web.StreamResponse(headers=[*call.headers, *STREAM_HEADERS]), b""
@@ -80,7 +87,7 @@ async def watch(call: RestCall, given: WatchParameters) -> web.StreamResponse:
         nonlocal last_token
         event = b":\n" if page.token == last_token else b"id: %s\n" % token_text(page.token).encode()
         if page.changes:
-            changes = await in_slices(change_json, page.changes)
+            changes = await in_slices(convert, page.changes)
             event += b"data: %s\n" % msgspec.json.encode(changes)
         if (is_head or duration_s is not None) and not stream.prepared:
             end.reschedule(asyncio.get_running_loop().time() + (0 if is_head else duration_s or 0))
