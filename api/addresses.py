@@ -31,6 +31,47 @@ def parse_address(text: str) -> Address:
     return host, int(port)
 
 
+def join_address(host: str, port: int | str) -> str:
+    """
+    >>> join_address("10.0.0.1", 80), join_address("fd00::1", 80)
+    ('10.0.0.1:80', '[fd00::1]:80')
+    """
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def with_ip(address: str, ip: str) -> str:
+    """An address whose name is not resolved. Only clients use this form, among themselves."""
+    return f"{address}@{ip}"
+
+
+def split_ip(address: str) -> tuple[str, str]:
+    """The address that `with_ip` was given, and the IP address, which is empty for any other address.
+
+    >>> split_ip(with_ip("db-1:50051", "fd00::1")), split_ip("db-1:50051")
+    (('db-1:50051', 'fd00::1'), ('db-1:50051', ''))
+    """
+    named, _, ip = address.partition("@")
+    return named, ip
+
+
+def is_ip(host: str) -> bool:
+    """Whether the host is an IP address that means the same on other machines: one without a zone, as in `%eth0`."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return "%" not in host
+
+
+def is_dns_name(host: str) -> bool:
+    """Whether the host is a name whose address can change.
+
+    >>> [is_dns_name(host) for host in ("db-1.example", "localhost", "10.0.0.1", "[::1]", "")]
+    [True, False, False, False, False]
+    """
+    return is_host(host, in_brackets=False) and not NUMBERS.fullmatch(host) and not is_loopback(host)
+
+
 def is_host(host: str, *, in_brackets: bool) -> bool:
     if in_brackets or NUMBERS.fullmatch(host):
         try:

@@ -110,8 +110,12 @@ def routes(
     guard: ClusterGuard,
     receiver: RequestReceiver,
     report_refusal: ReportRefusal,
+    observe_ip: Callable[[str], None] = lambda _: None,
 ) -> list[web.RouteDef]:
-    """The routes for the node's web.Application. `names` are gossip's ROUTES, and others that `answer` handles."""
+    """The routes for the node's web.Application. `names` are gossip's ROUTES, and others that `answer` handles.
+
+    `observe_ip` is called with the IP addresses at both ends of each authenticated request that is no repetition.
+    """
 
     def handler(route: str) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
         async def handle(request: web.Request) -> web.StreamResponse:
@@ -120,6 +124,9 @@ def routes(
                 return _refusal_response(refusal, guard)
             try:
                 received, body = await _receive(request, route, receiver)
+                if received.is_current and (local := request.get_extra_info("sockname")):
+                    observe_ip(request.remote or "")
+                    observe_ip(local[0])
                 answered = await answer(route, body) if received.is_current else b""
             except NotAuthenticated as error:
                 report_refusal(request.remote or "", str(error))

@@ -79,8 +79,13 @@ class ClusterStatusCollector:
         self._placement_collector = placement_collector
         self._clock = clock
 
-    async def topology(self, deadline: float) -> cluster_pb2.TopologyResponse:
-        """The nodes and partitions, with the leaders and log times that the nodes report."""
+    async def topology(
+        self, deadline: float, ip_of: Callable[[str], str] = lambda _: ""
+    ) -> cluster_pb2.TopologyResponse:
+        """The nodes and partitions, with the leaders and log times that the nodes report.
+
+        `ip_of` returns the IP address of the name in an address, or an empty string.
+        """
         topology = self._store.topology
         described = await self._descriptions.collect(topology, LEADER_REFRESH_S_MAX, deadline)
         # Only log times from this call: clients use them as anchors, and an expired anchor leaves an outcome unknown.
@@ -100,12 +105,15 @@ class ClusterStatusCollector:
                     leader_age_ms=None if leader is None else int((now - (cached.learned_at or now)) * 1000),
                 )
             )
+        nodes = [encode_node(node, members.get(node.id)) for node in topology.nodes]
+        for node in nodes:
+            node.ip = ip_of(node.grpc_address)
         return cluster_pb2.TopologyResponse(
             cluster_name=topology.cluster_name,
             cluster_id=topology.cluster_id,
             epoch=topology.epoch,
             replication_factor=topology.replication_factor,
-            nodes=[encode_node(node, members.get(node.id)) for node in topology.nodes],
+            nodes=nodes,
             partitions=partitions,
         )
 

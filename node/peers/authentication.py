@@ -15,6 +15,7 @@ from google.protobuf.message import DecodeError
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Hello
 from ...gossip.cluster_secrets import ClusterSecrets, NotAuthenticated, is_proof, prove
 from ..tls.node_tls import NodeTls, subject_of_caller
+from .learned_addresses import LearnedAddresses
 from .streams import AcceptedStream, ByteStream, read_in_handshake
 
 CHALLENGE_BYTES = 32
@@ -53,12 +54,15 @@ class Authenticator:
         cluster_secrets: ClusterSecrets,
         report_refusal: Callable[[str, str], None],
         tls: NodeTls | None = None,
+        addresses: LearnedAddresses | None = None,
         timeout_factor: float = 1.0,
     ) -> None:
         self._secrets = cluster_secrets
         self._report_refusal = report_refusal
         self.tls = tls
         """With TLS, the nodes also recognise each other by their certificates."""
+        self.addresses = addresses
+        """Where authenticated calls have shown the peers to be."""
         self.timeout_factor = timeout_factor
         """How much longer than by default a stream may take to open. With TLS and hellos it needs five round trips."""
 

@@ -13,7 +13,7 @@ from an outdated process is refused before anything else is read.
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import AbstractAsyncContextManager, aclosing, suppress
+from contextlib import AbstractAsyncContextManager, aclosing, nullcontext, suppress
 from functools import partial
 
 import grpc
@@ -95,6 +95,7 @@ class NetworkTransport:
         self._dials = dials
         self._authenticator = authenticator
         self._tls = authenticator.tls
+        self._learned = authenticator.addresses
         self._hello_timeout_s = HELLO_TIMEOUT_S * authenticator.timeout_factor
         self._started_handlers: PeerHandlers | None = None
         self._client: ClientSession | None = None
@@ -150,9 +151,12 @@ class NetworkTransport:
                 raise SessionEnded(describe_error(error)) from error
 
         tls = self._tls.grpc_to_node(address.name) if self._tls else None
-        async with aclosing(fetch_chunks(address.grpc, request, exchange_hellos, tls)) as chunks:
-            async for chunk in chunks:
-                yield chunk
+        with (
+            self._learned.attempt(address.grpc, SessionEnded) if self._learned else nullcontext(address.grpc) as target
+        ):
+            async with aclosing(fetch_chunks(target, request, exchange_hellos, tls)) as chunks:
+                async for chunk in chunks:
+                    yield chunk
 
     def unreachable(self) -> dict[str, Unreachable]:
         connected = {stream.peer_id for stream in self._streams}
@@ -256,7 +260,7 @@ class NetworkTransport:
     async def _dial(self, peer_id: str, address: PeerAddress) -> None:
         """Keep all three streams to a peer open until cancelled."""
         tls, name, factor = self._tls, address.name, self._authenticator.timeout_factor
-        channel = PeerChannel(address.grpc, lambda: tls.grpc_to_node(name) if tls else None)
+        channel = PeerChannel(lambda: tls.grpc_to_node(name) if tls else None)
         requests = partial(
             self._open_stream, partial(channel.stream, PeerMethod.EXCHANGE), Frame, peer_id, self._run_requests
         )
@@ -265,7 +269,7 @@ class NetworkTransport:
         )
         raft = partial(
             self._open_stream,
-            lambda: connect(self._http_client, address.http, tls.http_to_node(name) if tls else None, factor),
+            lambda target: connect(self._http_client, target, tls.http_to_node(name) if tls else None, factor),
             RaftFrame,
             peer_id,
             self._run_raft,
@@ -277,24 +281,29 @@ class NetworkTransport:
                 (RaftFrame, address.http, raft),
             ):
                 record_failure = partial(self._dials.record_failure, peer_id, kind.__name__, at)
-                tasks.create_task(self._keep_open(open_stream, record_failure))
+                tasks.create_task(self._keep_open(at, open_stream, record_failure))
 
     async def _keep_open(
-        self, open_stream: Callable[[], Awaitable[None]], record_failure: Callable[[str, float], None]
+        self, address: str, open_stream: Callable[[str], Awaitable[None]], record_failure: Callable[[str, float], None]
     ) -> None:
         """Open the stream again whenever it ends, with increasing pauses if it fails repeatedly."""
         pause_s = RETRY_S_MIN
         while True:
-            started_at = loop_time()
+            started_at, failure = loop_time(), None
+            target = self._learned.target(address) if self._learned else address
             try:
-                await open_stream()
+                await open_stream(target)
             except InvalidMessage:
                 pass  # `_check_hello` refuses the peer for a while
             except NoHello as error:  # without a longer pause: the peer may be about to join
-                record_failure(str(error), started_at)
+                failure = str(error)
             except (*STREAM_ERRORS, HelloRefused, NotAuthenticated, TimeoutError) as error:
-                record_failure(describe_error(error), started_at)
+                failure = describe_error(error)
                 pause_s = min(RETRY_S_MAX, pause_s * 2)
+            if failure is not None:
+                record_failure(failure, started_at)
+                if self._learned:
+                    self._learned.record_failure(address, target)
             raise_if_cancelled()
             if loop_time() - started_at > RETRY_S_MAX:
                 pause_s = RETRY_S_MIN
@@ -302,13 +311,14 @@ class NetworkTransport:
 
     async def _open_stream(
         self,
-        open_call: Callable[[], AbstractAsyncContextManager[ByteStream]],
+        open_call: Callable[[str], AbstractAsyncContextManager[ByteStream]],
         kind: type[Message],
         peer_id: str,
         run: Callable[[PeerStream[Message]], Awaitable[None]],
+        target: str,
     ) -> None:
         """Open a stream, exchange hellos, and run it until it ends."""
-        async with open_call() as call:
+        async with open_call(target) as call:
             hello = await self._exchange_hellos(call, kind.__name__, peer_id)
             await self._run_stream(PeerStream(kind, peer_id, incarnation_of(hello), MessageStream(call, kind)), run)
 

@@ -1,5 +1,6 @@
 """The gRPC channel to a peer. It is created again whenever all streams on it have ended."""
 
+from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
@@ -25,24 +26,24 @@ class PeerChannel:
     refuse all streams. A new channel resolves the name again, and uses the newest certificate.
     """
 
-    def __init__(self, address: str, tls: Callable[[], ChannelTls | None]) -> None:
-        self._address = address
+    def __init__(self, tls: Callable[[], ChannelTls | None]) -> None:
         self._tls = tls
-        self._channel: grpc.aio.Channel | None = None
-        self._open_streams = 0
+        self._channels: dict[str, grpc.aio.Channel] = {}
+        """By target. There are two while one stream has found the peer at a new address, and the other not yet."""
+        self._open_streams: Counter[str] = Counter()
 
     @asynccontextmanager
-    async def stream(self, method: PeerMethod) -> AsyncIterator[ByteCall]:
+    async def stream(self, method: PeerMethod, target: str) -> AsyncIterator[ByteCall]:
         """A call that is cancelled when the block ends."""
-        if self._channel is None:
-            self._channel = open_async_channel(self._address, CHANNEL_OPTIONS, tls=self._tls())
-        self._open_streams += 1
-        call = call_peer(self._channel, method)
+        if target not in self._channels:
+            self._channels[target] = open_async_channel(target, CHANNEL_OPTIONS, tls=self._tls())
+        self._open_streams[target] += 1
+        call = call_peer(self._channels[target], method)
         try:
             yield call
         finally:
             call.cancel()
-            self._open_streams -= 1
-            if not self._open_streams:
-                channel, self._channel = self._channel, None
-                await channel.close()
+            self._open_streams[target] -= 1
+            if not self._open_streams[target]:
+                del self._open_streams[target]
+                await self._channels.pop(target).close()

@@ -8,7 +8,9 @@ from collections.abc import Callable
 
 from ...api.addresses import is_loopback, parse_address
 from ...gossip.config import lan, local
+from ...gossip.core.wire import WireError, decode
 from ...gossip.http import HttpGossipTransport
+from ...gossip.ports import GossipRequestFailed
 from ...ring.node import NodeDescriptor
 from ..admin.node_description import ConnectionSecurity
 from ..config import NodeConfig
@@ -16,10 +18,13 @@ from ..context import NodeSettings
 from ..datadir.disk_space import FolderDevice
 from ..datadir.folder import Identity
 from ..logs import event_log, get_logger
+from ..membership.bootstrap import FORMATION_ROUTE
+from ..membership.formation import FormationState
 from ..node import NodeParts, RunningNode
 from ..peers.authentication import Authenticator
 from ..peers.dial_log import DialLog
 from ..peers.incarnations import Incarnations
+from ..peers.learned_addresses import GossipByLearnedAddresses, LearnedAddresses
 from ..peers.network_transport import NetworkTransport
 from ..peers.transport import Transport
 from ..rebalance.topology_changes import run_in_thread
@@ -30,6 +35,22 @@ from ..runtime.supervisor import ErrorHandler, Supervisor
 from ..server.grpc.standard_services import HealthService
 from ..server.http import ClusterChecks
 from .startup import OpenedFolder
+
+IDENTIFY_S_MAX = 2.0
+
+
+def learned_addresses(config: NodeConfig, exchange: HttpGossipTransport) -> LearnedAddresses:
+    """Nodes of every release say who they are when they are asked for their formation state."""
+
+    async def identify(address: str) -> str | None:
+        try:
+            answer = await exchange.request(address, FORMATION_ROUTE, b"", IDENTIFY_S_MAX * config.timeout_factor)
+            return decode(answer, FormationState).node.http_address
+        except (GossipRequestFailed, WireError):
+            return None
+
+    log = event_log(get_logger("node").info)
+    return LearnedAddresses(own_address=config.http_address, identify=identify, clock=BootClock(), log=log)
 
 
 def make_node(
@@ -66,6 +87,7 @@ def make_node(
                 cluster_secrets=checks.secrets,
                 report_refusal=checks.refused_callers.record,
                 tls=checks.tls,
+                addresses=checks.addresses,
                 timeout_factor=settings.timeout_factor,
             ),
         )
@@ -77,7 +99,7 @@ def make_node(
         persist_cluster=persist_cluster,
         pin_level=pin_level,
         make_transport=make_transport,
-        gossip_exchange=exchange,
+        gossip_exchange=GossipByLearnedAddresses(exchange, checks.addresses),
         clock=BootClock(),
         rng=rng,
         log=event_log(logger.info),

@@ -22,7 +22,7 @@ from ..shutdown.shutdown import (
     StopSignals,
 )
 from ..storage.checksums import Damaged
-from .environment import make_node
+from .environment import learned_addresses, make_node
 from .servers import bind_grpc, make_grpc_server, start_servers
 from .startup import STARTUP_ERRORS, StartupError, open_cluster_secrets, open_storage, open_tls, prepare_process
 from .stopping import drain, install_signal_handlers, make_shutdown, wait_for_library_tasks
@@ -98,11 +98,11 @@ async def run_once(config: NodeConfig, signals: StopSignals, above_generation: i
         opened = open_storage(folder, config, above_generation, tls, stack)
         guard = ClusterGuard(config.cluster, opened.identity.cluster_id)
         refused_callers = UnauthenticatedCallers(warn=event_log(get_logger("node").warning), clock=BootClock())
-        checks = ClusterChecks(guard, cluster_secrets, refused_callers, tls)
         exchange = HttpGossipTransport(
             guard=guard, sender=RequestSender(cluster_secrets), tls=tls.http_to_cluster() if tls else None
         )
         stack.push_async_callback(exchange.close)
+        checks = ClusterChecks(guard, cluster_secrets, refused_callers, learned_addresses(config, exchange), tls)
 
         def note_damage_and_fail(part: str, error: BaseException) -> None:
             write_damage_note(folder, opened.engine)

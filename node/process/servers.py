@@ -115,6 +115,7 @@ def backends_of(node: RunningNode, checks: ClusterChecks) -> Backends:
         indexes=node.indexes,
         scrubs=scrubs,
         secrets=checks.secrets,
+        ip_of=checks.addresses.ip_of,
     )
 
 

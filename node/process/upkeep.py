@@ -24,6 +24,7 @@ def start_upkeep(node: RunningNode, opened: OpenedFolder, config: NodeConfig, ch
     if checks.tls is not None:
         host, _ = parse_address(config.grpc_address)
         spawn("certificate files", checks.tls.follow_files(host, clock=clock, log=log, warn=warn))
+    spawn("learned addresses", checks.addresses.run())
     ports = [parse_address(address)[1] for address in (config.grpc, config.http)]
     spawn("descriptors", DescriptorGuard(ports=ports, memory=node.settings.memory, clock=clock, warn=warn).run())
     spawn("memory", reclaim_memory(node.settings.memory.total_bytes, clock))

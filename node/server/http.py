@@ -19,6 +19,7 @@ from ..membership.bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE
 from ..membership.feature_levels import PIN_ROUTE
 from ..membership.gossip_refusal_log import GossipRefusalLog
 from ..node import RunningNode
+from ..peers.learned_addresses import LearnedAddresses
 from ..peers.raft_websocket import RAFT_PATH, RaftWebSocket, raft_route
 from ..peers.unauthenticated_callers import UnauthenticatedCallers
 from ..runtime.clock import LoopClock
@@ -45,6 +46,7 @@ class ClusterChecks:
     guard: ClusterGuard
     secrets: ClusterSecrets
     refused_callers: UnauthenticatedCallers
+    addresses: LearnedAddresses
     tls: NodeTls | None = None
 
 
@@ -66,6 +68,7 @@ def application(
         guard=checks.guard,
         receiver=RequestReceiver(checks.secrets),
         report_refusal=checks.refused_callers.record,
+        observe_ip=checks.addresses.observe,
     )
     app.add_routes([*gossip_routes, raft_route(accept_raft)])
     app.router.add_get(f"{HEALTH_PREFIX}live", live)

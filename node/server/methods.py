@@ -54,6 +54,7 @@ class Backends:
     indexes: IndexService
     scrubs: ScrubReports
     secrets: ClusterSecrets
+    ip_of: Callable[[str], str] = lambda _: ""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -155,7 +156,8 @@ METHODS: Final = {method.name: method for method in (
 
     # Every client needs it to find the leader of a key.
     administration(f"{CLUSTER}/Topology", cluster_pb2.TopologyRequest,
-                   lambda node: lambda _, deadline: node.status.topology(deadline), check=anybody, is_diagnostic=True),
+                   lambda node: lambda _, deadline: node.status.topology(deadline, node.ip_of),
+                   check=anybody, is_diagnostic=True),
     administration(f"{CLUSTER}/Status", cluster_pb2.StatusRequest,
                    lambda node: deprecated.status(lambda _, deadline: node.status.status(deadline)),
                    check=needs(Right.CLUSTER_VIEW), is_diagnostic=True),

@@ -5,6 +5,8 @@ system and by gRPC.
 """
 
 import socket
+import subprocess
+import sys
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from itertools import permutations
@@ -92,6 +94,46 @@ def test_names_are_updated_late(pods: NamedNodes) -> None:
     for node in pods.nodes:
         node.wait_until_ready()
     check_all_nodes_serve(pods.nodes, b"v")
+
+
+CLIENT = """
+import sys
+from ringhold import Client
+
+with Client(sys.argv[1]) as client:
+    for key in range(32):
+        client.set(str(key), "v")
+    print(flush=True)
+    input()
+    while not any("@" in address for address in client._core.routing.nodes):
+        for key in range(32):
+            client.set(str(key), "w")
+    print(flush=True)
+    input()
+    client.admin.topology()
+"""
+
+
+@pytest.mark.long
+def test_a_name_keeps_its_old_address(pods: NamedNodes) -> None:
+    """Peers learn the new address from the node's calls, which on one machine come from 127.0.0.1. So does a client."""
+    moved, *others = pods.nodes
+    service = f"{others[0].name}.{DOMAIN}:{others[0].grpc.rpartition(':')[2]}"
+    command = [*moved.command_prefix, sys.executable, "-c", CLIENT, service]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as client:
+        try:
+            assert client.stdout.readline()
+            moved.kill()
+            pods.bind_to({"node-1": "127.0.0.1", "node-2": "127.0.0.12", "node-3": "127.0.0.13"})
+            start_and_wait([moved])
+            wait_until(lambda: moved.http_status("/health/caught-up") == 200, "its peers have found it")
+            client.stdin.write(b"\n")
+            assert client.stdout.readline()
+            kill(others)
+            client.stdin.write(b"\n")
+            assert client.wait() == 0
+        finally:
+            client.kill()
 
 
 @pytest.mark.long

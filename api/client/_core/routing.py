@@ -10,6 +10,7 @@ from math import inf
 from typing import TypeAlias
 
 from ....ring.hashing import partition_of
+from ...addresses import is_dns_name, is_ip, with_ip
 from ...backoff import longest_pause_s
 from ...errors import CLUSTER_ID_KEY, ClusterMismatch, InDoubt, Reason, RingholdError, Unavailable, cluster_mismatch
 from ...proto.ringhold.v1 import cluster_pb2
@@ -85,6 +86,12 @@ class Routing:
         self._without_quorum_until: dict[str, float] = {}
         self._unresponsive: set[str] = set()
         self._partitions: list[PartitionState] = []
+        self._first_ips: dict[str, str] = {}
+        """The IP address that the first topology with one has named, by the address of the node."""
+        self._alternatives: dict[str, str] = {}
+        """The other way to each node that has two: by its name, and by its IP address."""
+        self._reaches_nodes = False
+        """Whether a node has answered at its own address. A client behind a load balancer must not try their IPs."""
         self.nodes: Mapping[str, KnownNode] = {}
         """The serving nodes by their gRPC addresses."""
         self.cluster_id = ""
@@ -193,7 +200,8 @@ class Routing:
         if len(topology.partitions) != len(self._partitions):
             self._partitions = [PartitionState() for _ in topology.partitions]
         partitions = list(zip(self._partitions, topology.partitions, strict=True))
-        serving = {at: node.grpc_address for at, node in enumerate(topology.nodes) if _is_serving(node)}
+        ways = {at: self._ways_to(node) for at, node in enumerate(topology.nodes) if _is_serving(node)}
+        serving = {at: best for at, (best, *_) in ways.items()}
         is_newer = topology.epoch > self._epoch
         is_current = is_newer or all(partition.term >= state.term for state, partition in partitions)
         # The dictionaries are copied before a loop, because a call in a signal handler may change them.
@@ -203,8 +211,14 @@ class Routing:
                 address: KnownNode(self.cluster_id, topology.nodes[at].id, topology.nodes[at].http_address)
                 for at, address in serving.items()
             }
-            self._backoffs = {at: backoff for at, backoff in self._backoffs.copy().items() if at in self._addresses}
-            self._unresponsive = {node.grpc_address for node in topology.nodes if node.liveness in UNRESPONSIVE}
+            self._alternatives = {each[0]: each[1] for each in ways.values() if len(each) > 1}
+            kept = {*self._addresses, *self._alternatives.values()}
+            self._backoffs = {at: backoff for at, backoff in self._backoffs.copy().items() if at in kept}
+            self._unresponsive = {
+                serving.get(at, node.grpc_address)
+                for at, node in enumerate(topology.nodes)
+                if node.liveness in UNRESPONSIVE
+            }
         # A log time shows that `source` has just reached the leader.
         reached = {serving.get(partition.leader) for partition in topology.partitions if partition.log_time_ms}
         self._without_quorum_until = {
@@ -225,6 +239,20 @@ class Routing:
             # A node that is not the leader may report the same old log time again and again. Only a newer one is fresh.
             if partition.log_time_ms > state.log_time_ms:
                 state.log_time_ms, state.observed_at = partition.log_time_ms, now
+
+    def _ways_to(self, node: cluster_pb2.Node) -> Sequence[str]:
+        """The addresses of a node, the best first: that with fewer failures, and its IP address if it has a new one.
+
+        DNS may give the old one for a while, during which all other nodes may get new ones, too.
+        """
+        named = node.grpc_address
+        if not node.ip or self._config.use_proxy or not is_ip(node.ip) or not is_dns_name(named.rpartition(":")[0]):
+            return (named,)
+        has_moved = self._first_ips.setdefault(named, node.ip) != node.ip
+        if not self._reaches_nodes:
+            return (named,)
+        ways = (with_ip(named, node.ip), named) if has_moved else (named, with_ip(named, node.ip))
+        return sorted(ways, key=lambda address: self._backoffs.get(address, EndpointBackoff()).failures)
 
     def _check_cluster(self, topology: cluster_pb2.TopologyResponse, source: str) -> None:
         if not self.cluster_id:
@@ -283,6 +311,8 @@ class Routing:
 
     def mark_reachable(self, address: str) -> None:
         """Records that the endpoint answered. This overrides the liveness in the topology."""
+        if not self._reaches_nodes:
+            self._reaches_nodes = address in self.nodes
         if self._backoffs or self._unresponsive:
             self._backoffs.pop(address, None)
             self._unresponsive.discard(address)
@@ -300,6 +330,9 @@ class Routing:
         backoff.until = now + backoff_s * self._rng.uniform(0.5, 1.0)
         self._is_outdated = True
         self._unchecked.discard(address)
+        other = self._alternatives.get(address)
+        if other is not None and other not in self._addresses:  # no node may be left to send a topology
+            self._addresses = (*self._addresses, other)
 
     def mark_foreign(self, address: str, error: ClusterMismatch, now: float) -> None:
         """Records that the endpoint belongs to another cluster.

@@ -5,6 +5,7 @@ from typing import Generic, TypeVar
 
 import grpc
 
+from ...addresses import join_address, parse_address, split_ip
 from ...channels import ChannelTls
 from ...errors import Reason, RingholdError
 from ...status import REFUSED_STREAM, from_rpc_error
@@ -24,12 +25,22 @@ class ChannelPool(Generic[Opened]):
         self._first_failed_at: dict[str, float] = {}
 
     def open(self, address: str) -> Opened:
+        named, ip = split_ip(address)
+        for other in self.opened.copy():
+            if ip and other.startswith(f"{named}@"):  # an earlier IP address of the node
+                self.opened.pop(other, None)
+                self._first_failed_at.pop(other, None)
         opened = self.opened[address] = self.open_unshared(address)
         self._first_failed_at.pop(address, None)
         return opened
 
     def open_unshared(self, address: str) -> Opened:
-        return self._connect(address, self.tls.channel if self.tls else None)
+        named, ip = split_ip(address)
+        tls = self.tls.channel if self.tls else None
+        if not ip:
+            return self._connect(address, tls)
+        host, port = parse_address(named)
+        return self._connect(join_address(ip, port), tls and ChannelTls(tls.credentials, server_name=host))
 
     def take_all(self) -> list[Opened]:
         opened, self.opened = self.opened, {}

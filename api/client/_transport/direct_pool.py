@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from math import inf
 from weakref import ref
 
-from ...addresses import Address, InvalidAddress, is_loopback, parse_address
+from ...addresses import Address, InvalidAddress, is_loopback, parse_address, split_ip
 from ...backoff import longest_pause_s
 from ...errors import InvalidRequest
 from ...frames import AGE_S_MAX, IDLE_S_MAX, InvalidFrame
@@ -156,7 +156,10 @@ class DirectPool:
         """The certificate must be valid for the same host as with gRPC. After a failure the files are read again."""
         config = self._config
         try:
-            host, targets = parse_address(address)[0], direct_addresses(address, node.http_address)
+            named, ip = split_ip(address)
+            host, targets = parse_address(named)[0], direct_addresses(named, node.http_address)
+            if ip:
+                targets[0] = (ip, targets[0][1])
             if self._tls is not None and sockets.failures:
                 self._context = make_context(self._tls.files)
             tls = None if self._context is None else (self._context, host)

@@ -6,6 +6,8 @@ import pytest
 
 from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._core.routing import Routing
+from ringhold.api.client._transport.channel_pool import ChannelPool
+from ringhold.api.client._transport.tls import ClientTls
 from ringhold.api.errors import ClusterMismatch, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.api.proto.ringhold.v1.kv_pb2 import Header
@@ -284,3 +286,44 @@ def test_a_leader_that_has_left_the_cluster_is_not_kept() -> None:
     routing.update_topology(known, "s:1", 0.0)
     routing.update_topology(topology(node("a"), node("b", REMOVED), epoch=2), "s:1", 1.0)
     assert chosen(routing, partition=0) == {"a:1"}
+
+
+def pods(*ips: str) -> cluster_pb2.TopologyResponse:
+    nodes = [node(name) for name in "abc"]
+    for each, ip in zip(nodes, ips, strict=True):
+        each.ip = ip
+    return topology(*nodes)
+
+
+def test_a_node_with_a_new_ip_is_called_there() -> None:
+    """DNS may still give the old one. If the new one fails, the name is tried, even without another topology."""
+    routing = new_routing("service:1")
+    routing.update_topology(pods("10.0.0.1", "10.0.0.2", "10.0.0.3"), "service:1", 0.0)
+    routing.mark_reachable("b:1")
+    routing.update_topology(pods("10.0.0.4", "10.0.0.2", "no address"), "b:1", 0.0)
+    assert chosen(routing) == {"service:1", "a:1@10.0.0.4", "b:1", "c:1"}
+    assert chosen(routing, partition=0) == {"a:1@10.0.0.4"}
+    routing.mark_unreachable("a:1@10.0.0.4", 0.0)
+    routing.mark_unreachable("b:1", 0.0)
+    assert chosen(routing) == {"service:1", "a:1", "b:1@10.0.0.2", "c:1"}
+    routing.update_topology(pods("10.0.0.4", "10.0.0.2", ""), "c:1", 0.0)
+    assert chosen(routing, now=100.0, partition=0) == {"a:1"}
+
+
+def test_a_client_behind_a_load_balancer_tries_no_ip() -> None:
+    """In its network, the addresses of the nodes may belong to other machines."""
+    routing = new_routing("balancer:1")
+    for ip in ("10.0.0.1", "10.0.0.4"):
+        routing.mark_reachable("balancer:1")
+        routing.update_topology(pods(ip, "10.0.0.2", "10.0.0.3"), "balancer:1", 0.0)
+        routing.mark_unreachable("a:1", 0.0)
+    assert chosen(routing, now=100.0) == {"balancer:1", "a:1", "b:1", "c:1"}
+
+
+def test_a_channel_to_an_ip_verifies_the_name() -> None:
+    """It replaces the channel to an earlier IP address of the node."""
+    tls = ClientTls.load(True)
+    pool = ChannelPool(tls, lambda target, channel_tls: (target, channel_tls.server_name))
+    pool.open("a:1@10.0.0.4")
+    pool.open("a:1@fd00::4")
+    assert pool.opened == {"a:1@fd00::4": ("[fd00::4]:1", "a")}

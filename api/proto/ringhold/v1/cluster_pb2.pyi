@@ -69,7 +69,7 @@ MOVE_STEP_REMOVING: MoveStep
 MOVE_STEP_UNKNOWN: MoveStep
 
 class Node(_message.Message):
-    __slots__ = ("id", "name", "grpc_address", "http_address", "host", "zone", "weight", "state", "liveness", "cordoned")
+    __slots__ = ("id", "name", "grpc_address", "http_address", "host", "zone", "weight", "state", "liveness", "cordoned", "ip")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     GRPC_ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -80,6 +80,7 @@ class Node(_message.Message):
     STATE_FIELD_NUMBER: _ClassVar[int]
     LIVENESS_FIELD_NUMBER: _ClassVar[int]
     CORDONED_FIELD_NUMBER: _ClassVar[int]
+    IP_FIELD_NUMBER: _ClassVar[int]
     id: str
     name: str
     grpc_address: str
@@ -90,7 +91,8 @@ class Node(_message.Message):
     state: NodeState
     liveness: Liveness
     cordoned: bool
-    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., grpc_address: _Optional[str] = ..., http_address: _Optional[str] = ..., host: _Optional[str] = ..., zone: _Optional[str] = ..., weight: _Optional[int] = ..., state: _Optional[_Union[NodeState, str]] = ..., liveness: _Optional[_Union[Liveness, str]] = ..., cordoned: bool = ...) -> None: ...
+    ip: str
+    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., grpc_address: _Optional[str] = ..., http_address: _Optional[str] = ..., host: _Optional[str] = ..., zone: _Optional[str] = ..., weight: _Optional[int] = ..., state: _Optional[_Union[NodeState, str]] = ..., liveness: _Optional[_Union[Liveness, str]] = ..., cordoned: bool = ..., ip: _Optional[str] = ...) -> None: ...
 
 class Partition(_message.Message):
     __slots__ = ("replicas", "leader", "log_time_ms", "term", "leader_age_ms")
