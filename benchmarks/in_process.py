@@ -47,6 +47,7 @@ from ringhold.node.server.access.access_control import AccessControl
 from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.methods import KV, METHODS
+from ringhold.node.server.observer import RequestObserver
 from ringhold.node.storage.cache import CachedEngine
 from ringhold.node.storage.engine import Engine
 from ringhold.node.storage.memory import MemoryEngine
@@ -236,6 +237,7 @@ class NodeServer:
             supervisor=node.supervisor,
             access=access,
         )
+        dispatcher.report_to(RequestObserver(node))
         self._topology_store = node.topology_store
         self._credentials = credentials
         self._context = CallContext()
@@ -360,6 +362,7 @@ def engine_of(kind: str, folder: Path) -> SequencedEngine:
 
 def settings_of(node_id: str, size: ClusterSize, engine: str, limits: Limits) -> NodeSettings:
     return NodeSettings(
+        slow_request_s=0.1,
         node=NodeDescriptor(
             node_id, node_id, f"{node_id}:50051", http_address_of(node_id), host=node_id, zone="", weight=1
         ),

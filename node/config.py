@@ -298,6 +298,10 @@ class NodeConfig(BaseModel):
     """Lowest level: debug, info, warning or error."""
     log_format: Annotated[Literal["text", "json"], Help(PROCESS, "text|json")] = "text"
     """Log format: text or json, one line per event."""
+    slow_request_ms: Annotated[float, Field(ge=0, le=3_600_000), Help(PROCESS, "MS")] = 100.0
+    """Record requests that take at least this long. 0 records none.
+
+    `ringhold top` shows [where their time went](../operate/diagnose.md#slow-requests)."""
 
     limits: Annotated[Limits, Help("Limits")] = Field(default_factory=Limits)
     """Limits of requests. A record, a batch and a page must each fit into a message."""

@@ -35,6 +35,7 @@ class NodeSettings:
     scrub_bytes_per_s: int = 0
     timeout_factor: float = 1.0
     sync_wait_s_max: float = 0.0
+    slow_request_s: float = 0.0
     memory: MemoryBudget = field(default_factory=MemoryBudget)
     feature_level_max: int = FEATURE_LEVEL
     """Lower only in the simulator, where it stands for an earlier release."""

@@ -226,6 +226,7 @@ class RunningNode:
             "catalog": in_task(self.indexes.catalogs.serve),
             "relay": in_task(router.relay),
             "describe": at_once(lambda _: Reply(describe=self.describe())),
+            "activity_limit": at_once(self.administration.activity_log.serve),
             "epoch": at_once(lambda _: Reply(epoch=EpochReply(epoch=changes.committed_epoch()))),
             "placement": at_once(lambda _: Reply(placement=placements.report())),
             "membership": at_once(lambda sent: Reply(membership=placements.check_membership(sent.membership))),

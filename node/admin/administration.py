@@ -1,4 +1,4 @@
-"""Builds the parts that answer operators: users and rights, the status of the cluster, and where a key lives."""
+"""Builds the parts that answer operators: users and rights, status and activity, and where a key lives."""
 
 from collections.abc import Callable, Sequence
 
@@ -8,6 +8,7 @@ from ..context import NodeContext
 from ..gateway.routing.router import Router
 from ..rebalance.rebalancing import Rebalancing
 from .access_commands import AccessCommands
+from .activity import ANSWER_S_MAX, ActivityCollector, ActivityLog
 from .explanation import KeyExplainer
 from .status import ClusterStatusCollector, DescriptionCollector
 
@@ -38,6 +39,13 @@ class Administration:
             description_collector=descriptions,
             placement_collector=rebalancing.placement_collector,
             clock=clock,
+        )
+        self.activity_log = ActivityLog(node_name=settings.node.name, clock=clock, warn=context.warn)
+        self.activity = ActivityCollector(
+            own=self.activity_log,
+            router=router,
+            topology=lambda: store.topology,
+            wait_s=ANSWER_S_MAX * settings.timeout_factor,
         )
         self.key_explainer = KeyExplainer(
             topology_store=store, router=router, leader_cache=cache, limits=settings.limits

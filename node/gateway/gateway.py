@@ -114,6 +114,8 @@ class Gateway:
             rng=rng,
         )
         self.leader_cache = router.leader_cache
+        self.further_operations = 0
+        """Those of all batches, without the first of each."""
         self._batch_room = GatheringRoom(limits.gathered_bytes_max)
         self._range_deletes = RangeDeletes(router=router, limits=limits, rng=rng)
         self._coverage = Coverage(router=router, local_queries=self.local_queries, limits=limits)
@@ -277,6 +279,7 @@ class Gateway:
         call as a whole exceeds a limit.
         """
         check_batch(request, self._limits)
+        self.further_operations += max(0, len(request.operations) - 1)
         owner = owner_at(self._topology().feature_level, user)
         batch = BatchInProgress(
             router=self.router, topology=self._topology, limits=self._limits, owner=owner, deadline=deadline

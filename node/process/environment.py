@@ -160,6 +160,7 @@ def node_settings(config: NodeConfig, identity: Identity) -> NodeSettings:
         gossip=(local() if loopback else lan()).with_timeout_factor(config.timeout_factor),
         timeout_factor=config.timeout_factor,
         sync_wait_s_max=config.sync_wait_ms_max / 1000,
+        slow_request_s=config.slow_request_ms / 1000,
         scrub_bytes_per_s=config.scrub_bytes_per_s,
         memory=config.memory,
     )

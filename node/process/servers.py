@@ -17,6 +17,7 @@ from ..node import RunningNode
 from ..peers.network_transport import NetworkTransport
 from ..runtime.clock import BootClock
 from ..server.access.access_control import AccessControl
+from ..server.activity_totals import activity_totals
 from ..server.direct.front import DirectFront
 from ..server.dispatcher import Dispatcher
 from ..server.grpc.grpc_choice import aio_server, fastest_server
@@ -27,6 +28,7 @@ from ..server.http_connections import serving_http
 from ..server.listeners import bind
 from ..server.methods import Backends, handlers_of
 from ..server.metrics import NodeCollector, registry
+from ..server.observer import RequestObserver
 from ..server.rest.api import RestApi
 from ..server.rest.browsers import BrowserPolicy
 from ..storage.engine import Engine
@@ -109,6 +111,7 @@ def backends_of(node: RunningNode, checks: ClusterChecks) -> Backends:
     return Backends(
         gateway=node.gateway,
         status=node.administration.status,
+        activity=node.administration.activity,
         explainer=node.administration.key_explainer,
         admin=node.rebalancing.admin_commands,
         access=node.administration.access_commands,
@@ -142,6 +145,8 @@ async def start_servers(
         supervisor=node.supervisor,
         access=access,
     )
+    dispatcher.report_to(RequestObserver(node))
+    node.administration.activity_log.start(lambda: activity_totals(node, engine, dispatcher.counters))
     transport = node.peering.transport
     assert isinstance(transport, NetworkTransport)
     server.add_generic_rpc_handlers((*client_services(dispatcher), transport.service()))

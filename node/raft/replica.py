@@ -252,6 +252,10 @@ class Replica(Generic[Pending]):
             self._queued = [each for each in self._queued if not is_unwanted(each.pending)]
         return withdrawn
 
+    def pending_in(self, index: int) -> Sequence[Pending]:
+        """The commands that this replica has put into an entry, until `take_committed` returns them."""
+        return self._appended.get(index, ())
+
     def propose_configuration(
         self, configuration: Configuration, expected_index: int, now: float
     ) -> Ready[Pending] | None:

@@ -13,6 +13,7 @@ from ..runtime.backlog_limit import BacklogLimit
 from ..runtime.histogram import Histogram
 from ..storage.checksums import Damaged
 from .command_latency import CommandLatency
+from .commit_stages import CommitStages, EntryTimes
 
 COMMAND_OVERHEAD_BYTES = 256
 """In the backlog a command counts as so much larger, because it takes time whatever its size."""
@@ -69,6 +70,13 @@ class Applied(msgspec.Struct, frozen=True):
     outcome: bytes
     term: int
     log_time_ms: int
+    proposed_at: float = 0.0
+    entry_times: EntryTimes | None = None
+    """Known only at the leader."""
+
+    @property
+    def stages(self) -> CommitStages:
+        return CommitStages() if self.entry_times is None else self.entry_times.stages_since(self.proposed_at)
 
 
 class ReadAnswer(msgspec.Struct, frozen=True):
@@ -101,6 +109,8 @@ class PendingCommand(msgspec.Struct, eq=False):
     repeats: "list[asyncio.Future[Applied]]" = msgspec.field(default_factory=list)
     backlog: int = 0
     observer: Callable[[CommandId, Applied | Exception], None] | None = None
+    entry_times: EntryTimes | None = None
+    """Set for the first command of an entry."""
 
     def is_abandoned(self) -> bool:
         """Whether all callers have gone, or have reached their deadlines."""

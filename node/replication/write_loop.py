@@ -36,6 +36,7 @@ from ..runtime.clock import Clock
 from ..runtime.histogram import Histogram
 from ..storage.engine import Engine, WriteBatch
 from .applier import AppliedEntry, Applier, EntryToApply
+from .commit_stages import EntryTimer
 from .events import ApplyingFailed, ConfigurationApplied, LeaderChanged, SnapshotOffered, WriteLoopEvent
 from .pending import Applied, CommandAdmission, LeadershipLost, NotLeader, PendingCommand
 from .raft_storage import put_writes
@@ -125,6 +126,7 @@ class WriteLoop:
         self._next_sync_callbacks: list[Callable[[], None]] = []
         self._sync_started_at = 0.0
         self._sync_s_max = 0.0
+        self.entry_timer = EntryTimer()
         self.sync_times = Histogram()
         self.apply_times = Histogram()
         """Of each engine write that applies entries, with the work that has prepared it."""
@@ -245,6 +247,10 @@ class WriteLoop:
         assert self._sync_task is None or not stored, "the running sync would not make these entries durable"
         if batch:
             self._engine.write(batch)
+        for replica, writes in stored:
+            if writes.entries and (pending := replica.pending_in(writes.last_index)):
+                times = self.entry_timer.record_write(replica.group, writes.last_index, self._clock.now())
+                pending[0].entry_times = times
         if applied:
             self.apply_times.observe(self._clock.now() - began_at)
             self._complete(applied)
@@ -291,8 +297,11 @@ class WriteLoop:
             self.carry_out(replica, replica.applied(committed.entry.index, now))
             if committed.pending:
                 log_time_ms = committed.entry.content.log_time_ms
+                if (times := committed.pending[0].entry_times) is not None:
+                    times.applied_at = now
                 for command, outcome in zip(committed.pending, each.outcomes, strict=True):
-                    self._admission.complete(command, Applied(outcome, replica.term, log_time_ms))
+                    result = Applied(outcome, replica.term, log_time_ms, command.proposed_at, times)
+                    self._admission.complete(command, result)
                     self._admission.record_applied(command, now)
         for group in {each.group: None for each in applied}:
             state_machine = self._applier.state_machines[group]
@@ -332,6 +341,7 @@ class WriteLoop:
         now = self._clock.now()
         self._sync_s_max = max(self._sync_s_max, now - self._sync_started_at)
         self.sync_times.observe(now - self._sync_started_at)
+        self.entry_timer.record_sync(self._sync_started_at, now)
         self._outbox = []
         for replica, writes in self._syncing:
             if self._replicas.get(replica.group) is not replica:
@@ -379,6 +389,7 @@ class WriteLoop:
             # Many steps of a build at once would hold up the commands of all other groups.
             or self._applier.state_machines[replica.group].state.has_unfinished_index
         ):
+            self.entry_timer.record_commit(replica.group, replica.commit_index, self._clock.now())
             self._to_apply[replica.group] = None
             self._wake.set()
         else:  # no caller waits at a follower, so it applies in bulk

@@ -6,6 +6,7 @@ A front makes a `Caller`, and has it admitted before it receives the request. Th
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import aclosing, closing, contextmanager
+from math import inf
 from typing import Any, TypeAlias, cast, overload
 
 from google.protobuf.message import DecodeError, Message
@@ -20,10 +21,11 @@ from ..runtime.supervisor import Supervisor
 from .access.access_control import AccessControl
 from .access.caller import Caller
 from .admission import Admission
-from .call_counters import CallCounters
+from .call_counters import OK, CallCounters
 from .fair_share import FairShare, overloaded
 from .field_count import check_field_count
 from .methods import Method
+from .observer import EndedRequest, RequestObserver
 from .unread_answers import SMALL_ANSWER_BYTES_MAX, UnreadAnswers
 from .watch_call import WatchCall
 
@@ -40,6 +42,8 @@ Release: TypeAlias = Callable[..., None]
 
 class Dispatcher:
     """Serves the methods in `handlers`. `call`, `stream` and `watch` raise only RingholdError, which they count."""
+
+    _observer: RequestObserver
 
     def __init__(
         self,
@@ -63,6 +67,11 @@ class Dispatcher:
         self._limits = limits
         self._clock = clock
         self._supervisor = supervisor
+        self._until_sample, self._observed_from_s = -1, inf
+
+    def report_to(self, observer: RequestObserver) -> None:
+        """Have `call` pass a sample of its requests, and the slow ones, to an observer."""
+        self._observer, self._until_sample, self._observed_from_s = observer, 1, observer.ended_from_s
 
     def admit(self, method: Method, caller: Caller) -> None:
         """Identify a caller. Raises RingholdError, for the front to count, if every request of it would be refused."""
@@ -91,6 +100,7 @@ class Dispatcher:
         size = len(request) if isinstance(request, bytes) else request.ByteSize()
         counted = counters.methods[method.name]
         began_at = now = self._clock.now()
+        deadline, message, reason = 0.0, None, "CANCELLED"
         counters.in_flight += 1
         try:
             deadline = now + self._time_allowed_s(timeout_s)
@@ -98,16 +108,13 @@ class Dispatcher:
                 sharer = self._take_share(method, caller)
             if method.lane is not None:
                 wanted = self.admission.lanes[method.lane]
-                if has_waited := not wanted.try_start(size):
+                if not wanted.try_start(size):
                     # The request is not parsed until it has its turn, so that a refusal is cheap (P13).
                     sharer = sharer or self._take_share(method, caller)
                     await wanted.wait(size, sharer, deadline - now)
-                    now = self._clock.now()
+                    lane, now = wanted, self._clock.now()
+                    check_still_awaited(caller, deadline - now)
                 lane = wanted
-                if has_waited and caller.has_gone():  # gRPC cancels the handler of such a client, REST does not
-                    raise error_for(Reason.TIMED_OUT, "the client has gone")
-                if now >= deadline:
-                    raise too_late()
 
             # Time has passed since `admit`: the node may be stopping by now, and the rules may have changed.
             self._check_ready()
@@ -115,6 +122,9 @@ class Dispatcher:
             if unread.bytes:
                 unread.check(caller.name)
             message = self._parse(method, request, size)
+            self._until_sample -= 1
+            if not self._until_sample:
+                self._until_sample = self._observer.begin(method, message, caller, deadline, began_at)
             if (user := caller.permissions) is not None:
                 self._access.authorize(method, message, caller)
 
@@ -133,17 +143,22 @@ class Dispatcher:
             if unread.bytes and size_of(response) > SMALL_ANSWER_BYTES_MAX:
                 self._check_room(method, message, caller)
             counted.succeeded += 1
+            reason = OK
         except Exception as error:
+            reason = error.reason if isinstance(error, RingholdError) else Reason.UNKNOWN
             raise self.count_error(method, error) from None
-        else:
-            return response
         finally:
-            counted.latency.observe(self._clock.now() - began_at)
+            took_s = self._clock.now() - began_at
+            counted.latency.observe(took_s)
             counters.in_flight -= 1
             if sharer:
                 self._share.remove(sharer)
             if lane is not None:
                 lane.finish(size, now)
+            if took_s >= self._observed_from_s:
+                queue_s = took_s if method.lane is not None and lane is None else now - began_at
+                self._observer.end(EndedRequest(method, message, caller, deadline, reason, began_at, queue_s, took_s))
+        return response
 
     async def stream(
         self, method: Method, request: bytes | Message, caller: Caller, write: Callable[[Message], Awaitable[None]]
@@ -274,6 +289,14 @@ class Dispatcher:
 
 def size_of(message: bytes | Message) -> int:
     return len(message) if isinstance(message, bytes) else message.ByteSize()
+
+
+def check_still_awaited(caller: Caller, left_s: float) -> None:
+    """Raises RingholdError if it is pointless to run a request that has waited for its turn."""
+    if caller.has_gone():  # gRPC cancels the handler of such a client, REST does not
+        raise error_for(Reason.TIMED_OUT, "the client has gone")
+    if left_s <= 0:
+        raise too_late()
 
 
 def too_late() -> RingholdError:

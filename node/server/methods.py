@@ -18,6 +18,7 @@ from ...api.proto.ringhold.v1 import auth_pb2, cluster_pb2, indexes_pb2, kv_pb2
 from ...gossip.cluster_secrets import ClusterSecrets
 from ...ring.access import Grant, Permissions, Right
 from ..admin.access_commands import AccessCommands
+from ..admin.activity import ActivityCollector
 from ..admin.explanation import KeyExplainer
 from ..admin.scrub_reports import ScrubReports
 from ..admin.status import ClusterStatusCollector
@@ -48,6 +49,7 @@ class Backends:
 
     gateway: Gateway
     status: ClusterStatusCollector
+    activity: ActivityCollector
     explainer: KeyExplainer
     admin: AdminCommands
     access: AccessCommands
@@ -161,6 +163,8 @@ METHODS: Final = {method.name: method for method in (
     administration(f"{CLUSTER}/Status", cluster_pb2.StatusRequest,
                    lambda node: deprecated.status(lambda _, deadline: node.status.status(deadline)),
                    check=needs(Right.CLUSTER_VIEW), is_diagnostic=True),
+    administration(f"{CLUSTER}/Activity", cluster_pb2.ActivityRequest, lambda node: node.activity.collect,
+                   check=needs(Right.CLUSTER_VIEW), takes_user=True),
     administration(f"{CLUSTER}/Explain", cluster_pb2.ExplainRequest,
                    lambda node: lambda request, deadline: node.explainer.explain(request.key, deadline),
                    check=READS, is_rate_limited=True),

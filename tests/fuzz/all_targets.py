@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import TypeAlias
 
 from fuzz.targets import (
+    activity_reports,
     client_requests,
     commands,
     configuration_files,
@@ -40,6 +41,7 @@ Check: TypeAlias = Callable[[bytes], None]
 """Raises an error for an input that the product does not handle."""
 
 TARGETS: Mapping[str, Check] = {
+    "activity_reports": activity_reports.check,
     "client_requests": client_requests.check,
     "commands": commands.check,
     "configuration_files": configuration_files.check,

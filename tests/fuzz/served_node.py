@@ -16,6 +16,7 @@ from support.small_cluster import SmallCluster, small_cluster
 from ringhold.api.limits import Limits
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.admin.access_commands import AccessCommands
+from ringhold.node.admin.activity import ActivityCollector, ActivityLog
 from ringhold.node.admin.explanation import KeyExplainer
 from ringhold.node.gateway.watch.streams import Watches
 from ringhold.node.indexes.service import IndexService
@@ -150,6 +151,12 @@ def dispatcher_for(cluster: SmallCluster, rules: AccessRules, errors: list[BaseE
         indexes=indexes,
         gateway=node.gateway,
         status=cast("Any", None),
+        activity=ActivityCollector(
+            own=ActivityLog(node_name="a", clock=clock, warn=lambda _event, /, **_figures: None),
+            router=node.router,
+            topology=lambda: cluster.topology,
+            wait_s=1.0,
+        ),
         explainer=KeyExplainer(
             topology_store=changes, router=node.router, leader_cache=node.leader_cache, limits=limits
         ),

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Coroutine, Sequence
+from math import inf
 from typing import Any
 
 from ....api.commands import MUTATIONS_PER_COMMAND_MAX
@@ -40,6 +41,7 @@ from ...storage.keyspace import Bounds
 from ..peer_service import in_task
 from ..routing.commit_timer import time_out
 from ..routing.failures import NOT_APPENDED, PEER_ERRORS, to_failure
+from ..routing.journeys import MICROS_PER_S, micros, slowest_stages
 from ..routing.router import call_when_done, read_confirmed
 from .local_history import LocalHistory
 from .local_query import LocalQueries
@@ -103,10 +105,14 @@ class LeaderService:
                     outcome.set_exception(error)
             pending.append(outcome)
         timer = loop.call_later(sent.timeout_ms / 1000 or self._limits.deadline_max_s, time_out, pending)
+        stages_from = loop.time() + sent.stages_from_us / MICROS_PER_S if sent.HasField("stages_from_us") else inf
 
         def answer() -> None:
             timer.cancel()
-            respond(propose_reply(pending))
+            reply = propose_reply(pending)
+            if loop.time() >= stages_from:
+                reply.stages_us.extend(map(micros, slowest_stages(pending)))
+            respond(reply)
 
         call_when_done(iter(pending), answer)
 

@@ -16,6 +16,7 @@ import msgspec
 from ....api.errors import DataLoss, RingholdError, Unavailable
 from ....api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, RelayRequest, Reply, Request
 from ...peers.exchange import Exchange, RequestLost, RequestNotSent
+from ...replication.commit_stages import CommitStages
 from ...replication.groups import Groups
 from ...replication.liveness import Liveness
 from ...replication.pending import (
@@ -35,6 +36,7 @@ from ...statemachine.operations import Command
 from ..outcomes import check_room
 from .commit_timer import CommitTimer
 from .failures import NOT_APPENDED, PEER_ERRORS, UNANSWERED, from_failure
+from .journeys import Journey, Journeys, has_result, slowest_stages, stages_in
 from .leader_cache import IsReachable, LeaderCache
 from .lost_groups import no_healthy_replica
 from .retries import Attempts, RetryConfig, RetryPolicy, isolated_error
@@ -95,6 +97,7 @@ class Router:
         self.node_id = groups.node_id
         self.clock = clock
         self.leader_cache = LeaderCache()
+        self.journeys = Journeys()
         self.retry_policy = RetryPolicy(config=retries, clock=clock, rng=rng)
         self.groups = groups
         self.proposals = proposals
@@ -113,19 +116,24 @@ class Router:
                 return self.groups.read(group, keys, bytes_max)
             except NotLeader:
                 pass  # it has no lease, or a row is damaged: an attempt confirms this leader, or finds the next one
-        attempts = self._attempts(group, deadline)
+        attempts, began_at = self._attempts(group, deadline), self.clock.now()
         while True:
             leader = attempts.target = self.pick_target(group)
             try:
                 if leader == self.node_id:
                     return await read_confirmed(self.groups, group, keys, bytes_max, attempts.timeout_s())
                 request = Request(read=ReadRequest(group=group, keys=keys, bytes_max=bytes_max))
+                if self.journeys.traceparents:
+                    self.journeys.prepare(request, deadline)
                 reply = await self.request(leader, group, request, attempts.timeout_s())
                 answer, rows = reply.read, rows_in(reply, keys, bytes_max)
                 self.leader_cache.record_reply(group, leader, answer.term, answer.log_time_ms, self.clock.now())
                 return ReadAnswer(rows, answer.term, answer.log_time_ms)
             except (*UNANSWERED, Unavailable) as error:
                 await attempts.handle_failure(error, is_hopeless=self.is_hopeless(group))
+            finally:
+                if (took_s := self.clock.now() - began_at) >= self.journeys.noted_from_s:
+                    self.journeys.note(deadline, Journey(leader, took_s, CommitStages()))
 
     async def call_leader(
         self,
@@ -235,12 +243,15 @@ class Router:
         Raises Unavailable or Overloaded if nothing was applied, InDoubt if the outcome is unknown, and InvalidRequest.
         A command that resolves a request never raises InDoubt, because it can be retried.
         """
-        proposal = self._proposal(group, command, deadline)
+        proposal, began_at = self._proposal(group, command, deadline), self.clock.now()
         self._start_attempts(proposal.target, (proposal,), self.retry_policy.timeout_s(deadline))
         try:
             return await self._outcome(proposal)
         except PEER_ERRORS as failure:
             return await self._retry(proposal, failure)
+        finally:
+            if (took_s := self.clock.now() - began_at) >= self.journeys.noted_from_s:
+                self._note_journey((proposal,), took_s)
 
     async def propose_many(
         self, commands: Iterable[tuple[int, Command]], deadline: float
@@ -251,6 +262,7 @@ class Router:
         concurrently after all first attempts have ended.
         """
         proposals = [self._proposal(group, command, deadline) for group, command in commands]
+        began_at = self.clock.now()
         by_leader: dict[str, list[Proposal]] = {}
         for proposal in proposals:
             by_leader.setdefault(proposal.target, []).append(proposal)
@@ -271,7 +283,24 @@ class Router:
         both = zip(proposals, first_outcomes, strict=True)
         retries = [self._retry_or_error(proposal, first) for proposal, first in both if isinstance(first, Exception)]
         retried = iter(await asyncio.gather(*retries))
+        if proposals and (took_s := self.clock.now() - began_at) >= self.journeys.noted_from_s:
+            self._note_journey(proposals, took_s)
         return [next(retried) if isinstance(first, Exception) else first for first in first_outcomes]
+
+    def _note_journey(self, proposals: Sequence[Proposal], took_s: float) -> None:
+        """Divide the time by the slowest of the last attempts. What its leader has not spent was spent on the way."""
+        local = [each.attempt.future for each in proposals if isinstance(each.attempt, LocalAttempt)]
+        replies = {each.attempt.future: each.target for each in proposals if isinstance(each.attempt, RemoteAttempt)}
+        found = [
+            (stages_in(reply.result()) if has_result(reply) else CommitStages(), leader)
+            for reply, leader in replies.items()
+        ]
+        if local:
+            found.append((slowest_stages(local), self.node_id))
+        stages, leader = max(found, key=lambda each: sum(each[0]), default=(CommitStages(), proposals[0].target))
+        # If this node leads and has no commit, it can't tell which stage is at fault.
+        forward_s = max(0.0, took_s - sum(stages)) if replies or not local or any(stages) else 0.0
+        self.journeys.note(proposals[0].deadline, Journey(leader, forward_s, stages))
 
     def _proposal(self, group: int, command: Command, deadline: float) -> Proposal:
         """Choose the first target. A command without an anchor gets the estimated log time of the group."""
@@ -347,7 +376,7 @@ class Router:
                     self._commit_timer.add(outcome, timeout_s)
                     proposal.attempt = LocalAttempt(outcome)
             return
-        request = Request()
+        request = self.journeys.prepare(Request(), proposals[0].deadline)
         groups, commands = request.propose.groups, request.propose.commands
         for proposal in proposals:
             groups.append(proposal.group)

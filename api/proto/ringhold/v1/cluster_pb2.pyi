@@ -445,3 +445,121 @@ class ExplainResponse(_message.Message):
     indexes: _containers.RepeatedCompositeFieldContainer[ExplainedEntry]
     topology_epoch: int
     def __init__(self, hash: _Optional[int] = ..., partition: _Optional[int] = ..., replicas: _Optional[_Iterable[str]] = ..., leader: _Optional[str] = ..., exists: bool = ..., version: _Optional[int] = ..., create_version: _Optional[int] = ..., value_bytes: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[ExplainedEntry, _Mapping]]] = ..., topology_epoch: _Optional[int] = ...) -> None: ...
+
+class ActivityRequest(_message.Message):
+    __slots__ = ("limit",)
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    limit: int
+    def __init__(self, limit: _Optional[int] = ...) -> None: ...
+
+class ActivityResponse(_message.Message):
+    __slots__ = ("nodes", "silent_nodes", "slow_requests", "hot_keys", "heavy_callers")
+    NODES_FIELD_NUMBER: _ClassVar[int]
+    SILENT_NODES_FIELD_NUMBER: _ClassVar[int]
+    SLOW_REQUESTS_FIELD_NUMBER: _ClassVar[int]
+    HOT_KEYS_FIELD_NUMBER: _ClassVar[int]
+    HEAVY_CALLERS_FIELD_NUMBER: _ClassVar[int]
+    nodes: _containers.RepeatedCompositeFieldContainer[NodeActivity]
+    silent_nodes: _containers.RepeatedCompositeFieldContainer[SilentNode]
+    slow_requests: _containers.RepeatedCompositeFieldContainer[SlowRequest]
+    hot_keys: _containers.RepeatedCompositeFieldContainer[HotKey]
+    heavy_callers: _containers.RepeatedCompositeFieldContainer[HeavyCaller]
+    def __init__(self, nodes: _Optional[_Iterable[_Union[NodeActivity, _Mapping]]] = ..., silent_nodes: _Optional[_Iterable[_Union[SilentNode, _Mapping]]] = ..., slow_requests: _Optional[_Iterable[_Union[SlowRequest, _Mapping]]] = ..., hot_keys: _Optional[_Iterable[_Union[HotKey, _Mapping]]] = ..., heavy_callers: _Optional[_Iterable[_Union[HeavyCaller, _Mapping]]] = ...) -> None: ...
+
+class SilentNode(_message.Message):
+    __slots__ = ("name", "is_outdated")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    IS_OUTDATED_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    is_outdated: bool
+    def __init__(self, name: _Optional[str] = ..., is_outdated: bool = ...) -> None: ...
+
+class NodeActivity(_message.Message):
+    __slots__ = ("name", "uptime_s", "operations", "errors", "latency_bounds_s", "latency_counts", "keys", "stored_bytes", "disk_bytes", "slow_requests", "slow_request_s", "sync_s", "descriptors", "descriptors_max")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    UPTIME_S_FIELD_NUMBER: _ClassVar[int]
+    OPERATIONS_FIELD_NUMBER: _ClassVar[int]
+    ERRORS_FIELD_NUMBER: _ClassVar[int]
+    LATENCY_BOUNDS_S_FIELD_NUMBER: _ClassVar[int]
+    LATENCY_COUNTS_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    STORED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    DISK_BYTES_FIELD_NUMBER: _ClassVar[int]
+    SLOW_REQUESTS_FIELD_NUMBER: _ClassVar[int]
+    SLOW_REQUEST_S_FIELD_NUMBER: _ClassVar[int]
+    SYNC_S_FIELD_NUMBER: _ClassVar[int]
+    DESCRIPTORS_FIELD_NUMBER: _ClassVar[int]
+    DESCRIPTORS_MAX_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    uptime_s: float
+    operations: int
+    errors: int
+    latency_bounds_s: _containers.RepeatedScalarFieldContainer[float]
+    latency_counts: _containers.RepeatedScalarFieldContainer[int]
+    keys: int
+    stored_bytes: int
+    disk_bytes: int
+    slow_requests: int
+    slow_request_s: float
+    sync_s: float
+    descriptors: int
+    descriptors_max: int
+    def __init__(self, name: _Optional[str] = ..., uptime_s: _Optional[float] = ..., operations: _Optional[int] = ..., errors: _Optional[int] = ..., latency_bounds_s: _Optional[_Iterable[float]] = ..., latency_counts: _Optional[_Iterable[int]] = ..., keys: _Optional[int] = ..., stored_bytes: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., slow_requests: _Optional[int] = ..., slow_request_s: _Optional[float] = ..., sync_s: _Optional[float] = ..., descriptors: _Optional[int] = ..., descriptors_max: _Optional[int] = ...) -> None: ...
+
+class RequestStages(_message.Message):
+    __slots__ = ("queue_s", "forward_s", "append_s", "sync_s", "apply_s", "other_s")
+    QUEUE_S_FIELD_NUMBER: _ClassVar[int]
+    FORWARD_S_FIELD_NUMBER: _ClassVar[int]
+    APPEND_S_FIELD_NUMBER: _ClassVar[int]
+    SYNC_S_FIELD_NUMBER: _ClassVar[int]
+    APPLY_S_FIELD_NUMBER: _ClassVar[int]
+    OTHER_S_FIELD_NUMBER: _ClassVar[int]
+    queue_s: float
+    forward_s: float
+    append_s: float
+    sync_s: float
+    apply_s: float
+    other_s: float
+    def __init__(self, queue_s: _Optional[float] = ..., forward_s: _Optional[float] = ..., append_s: _Optional[float] = ..., sync_s: _Optional[float] = ..., apply_s: _Optional[float] = ..., other_s: _Optional[float] = ...) -> None: ...
+
+class SlowRequest(_message.Message):
+    __slots__ = ("node", "age_s", "method", "caller", "key", "is_key_hidden", "reason", "duration_s", "stages", "leader")
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    AGE_S_FIELD_NUMBER: _ClassVar[int]
+    METHOD_FIELD_NUMBER: _ClassVar[int]
+    CALLER_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    IS_KEY_HIDDEN_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    DURATION_S_FIELD_NUMBER: _ClassVar[int]
+    STAGES_FIELD_NUMBER: _ClassVar[int]
+    LEADER_FIELD_NUMBER: _ClassVar[int]
+    node: str
+    age_s: float
+    method: str
+    caller: str
+    key: bytes
+    is_key_hidden: bool
+    reason: str
+    duration_s: float
+    stages: RequestStages
+    leader: str
+    def __init__(self, node: _Optional[str] = ..., age_s: _Optional[float] = ..., method: _Optional[str] = ..., caller: _Optional[str] = ..., key: _Optional[bytes] = ..., is_key_hidden: bool = ..., reason: _Optional[str] = ..., duration_s: _Optional[float] = ..., stages: _Optional[_Union[RequestStages, _Mapping]] = ..., leader: _Optional[str] = ...) -> None: ...
+
+class HotKey(_message.Message):
+    __slots__ = ("key", "reads_per_s", "writes_per_s")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    READS_PER_S_FIELD_NUMBER: _ClassVar[int]
+    WRITES_PER_S_FIELD_NUMBER: _ClassVar[int]
+    key: bytes
+    reads_per_s: float
+    writes_per_s: float
+    def __init__(self, key: _Optional[bytes] = ..., reads_per_s: _Optional[float] = ..., writes_per_s: _Optional[float] = ...) -> None: ...
+
+class HeavyCaller(_message.Message):
+    __slots__ = ("caller", "operations_per_s")
+    CALLER_FIELD_NUMBER: _ClassVar[int]
+    OPERATIONS_PER_S_FIELD_NUMBER: _ClassVar[int]
+    caller: str
+    operations_per_s: float
+    def __init__(self, caller: _Optional[str] = ..., operations_per_s: _Optional[float] = ...) -> None: ...

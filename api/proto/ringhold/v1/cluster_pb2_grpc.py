@@ -60,6 +60,11 @@ class ClusterStub(object):
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ScrubRequest.SerializeToString,
                 response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ScrubProgress.FromString,
                 _registered_method=True)
+        self.Activity = channel.unary_unary(
+                '/ringhold.v1.Cluster/Activity',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ActivityRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ActivityResponse.FromString,
+                _registered_method=True)
 
 
 class ClusterServicer(object):
@@ -106,6 +111,14 @@ class ClusterServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Activity(self, request, context):
+        """Activity returns what the nodes are busy with: their counts of requests, recent slow requests, hot keys and heavy
+        callers. The called node asks all others. Keys are returned only to a user who may read them.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ClusterServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -133,6 +146,11 @@ def add_ClusterServicer_to_server(servicer, server):
                     servicer.Scrub,
                     request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ScrubRequest.FromString,
                     response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ScrubProgress.SerializeToString,
+            ),
+            'Activity': grpc.unary_unary_rpc_method_handler(
+                    servicer.Activity,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ActivityRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ActivityResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -271,6 +289,33 @@ class Cluster(object):
             '/ringhold.v1.Cluster/Scrub',
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ScrubRequest.SerializeToString,
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ScrubProgress.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Activity(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ringhold.v1.Cluster/Activity',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ActivityRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ActivityResponse.FromString,
             options,
             channel_credentials,
             insecure,

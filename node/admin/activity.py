@@ -1,0 +1,165 @@
+"""What this node is busy with, and the same for the whole cluster. See docs/operate/diagnose.md.
+
+A node records only the requests for which it is the gateway, so that sums over the nodes count each once. Nothing is
+sent or computed until an operator asks.
+"""
+
+import asyncio
+from collections import defaultdict, deque
+from collections.abc import Callable, Sequence
+from heapq import nlargest
+
+from google.protobuf.message import DecodeError
+
+from ...api.errors import RingholdError, format_key
+from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
+from ...api.proto.ringhold.v1.cluster_pb2 import (
+    ActivityRequest,
+    ActivityResponse,
+    HotKey,
+    NodeActivity,
+    SilentNode,
+    SlowRequest,
+)
+from ...ring.access import Permissions, Right
+from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology
+from ..gateway.routing.failures import PEER_ERRORS
+from ..gateway.routing.router import Router
+from ..runtime.clock import Clock
+from ..runtime.events import EventLog
+from ..runtime.log_limit import LogRateLimit
+from .heavy_hitters import HeavyHitters
+
+LIMIT_DEFAULT = 20
+LIMIT_MAX = 100
+"""The length of each list in a response. A node keeps this many slow requests."""
+
+ANSWER_S_MAX = 1.0
+"""How long the other nodes have to answer."""
+
+
+class ActivityLog:
+    """The slow requests, keys and callers of this node. The server fills it, and `start` tells it the rest."""
+
+    def __init__(self, *, node_name: str, clock: Clock, warn: EventLog) -> None:
+        self.keys = HeavyHitters[tuple[bytes, bool]](clock.now())
+        """Each with whether it was written."""
+        self.callers = HeavyHitters[str](clock.now())
+        self._node_name = node_name
+        self._clock = clock
+        self._warn = warn
+        self._log_limit = LogRateLimit()
+        self._slow: deque[tuple[float, SlowRequest]] = deque(maxlen=LIMIT_MAX)
+        self._slow_count = 0
+        self._totals: Callable[[], NodeActivity] = NodeActivity
+
+    def start(self, totals: Callable[[], NodeActivity]) -> None:
+        """The server is built later than this, because it serves this too."""
+        self._totals = totals
+
+    def add_slow(self, slow: SlowRequest, now: float) -> None:
+        slow.node = self._node_name
+        self._slow.append((now, slow))
+        self._slow_count += 1
+        if (skipped := self._log_limit.admit(slow.method, now)) is not None:
+            stages = slow.stages
+            self._warn(
+                "slow_request",
+                method=slow.method,
+                key=format_key(slow.key) if slow.key else "",
+                caller=slow.caller,
+                reason=slow.reason,
+                leader=slow.leader,
+                duration_s=round(slow.duration_s, 4),
+                queue_s=round(stages.queue_s, 4),
+                forward_s=round(stages.forward_s, 4),
+                append_s=round(stages.append_s, 4),
+                sync_s=round(stages.sync_s, 4),
+                apply_s=round(stages.apply_s, 4),
+                other_s=round(stages.other_s, 4),
+                skipped=skipped,
+            )
+
+    def serve(self, request: Request) -> Reply:
+        """Answer another node."""
+        return Reply(activity=self.report(request.activity_limit).SerializeToString())
+
+    def report(self, limit: int) -> ActivityResponse:
+        """The activity of this node alone, with all keys."""
+        now, limit, totals = self._clock.now(), min(limit, LIMIT_MAX), self._totals()
+        totals.name, totals.slow_requests = self._node_name, self._slow_count
+        report = ActivityResponse(nodes=[totals])
+        for (key, is_write), rate in self.keys.rates(now)[: 2 * limit]:
+            report.hot_keys.add(key=key, reads_per_s=0 if is_write else rate, writes_per_s=rate if is_write else 0)
+        for caller, rate in self.callers.rates(now)[:limit]:
+            report.heavy_callers.add(caller=caller, operations_per_s=rate)
+        for ended_at, slow in list(reversed(self._slow))[:limit]:
+            slow.age_s = now - ended_at
+            report.slow_requests.append(slow)
+        return report
+
+
+class ActivityCollector:
+    """Implements `Cluster.Activity`."""
+
+    def __init__(self, *, own: ActivityLog, router: Router, topology: Callable[[], Topology], wait_s: float) -> None:
+        self._own = own
+        self._router = router
+        self._topology = topology
+        self._wait_s = wait_s
+
+    async def collect(
+        self, request: ActivityRequest, deadline: float, user: Permissions | None = None
+    ) -> ActivityResponse:
+        limit = min(request.limit or LIMIT_DEFAULT, LIMIT_MAX)
+        asked = limit if user is None or user.allows(Right.READ) else LIMIT_MAX  # some keys will be left out
+        timeout_s = max(0.001, min(self._wait_s, deadline - self._router.clock.now()))
+        nodes = [node for node in self._topology().nodes if node.state is not NodeState.REMOVED]
+        nodes.sort(key=lambda node: node.name)
+        answers = await asyncio.gather(*(self._ask(node, asked, timeout_s) for node in nodes))
+        response = merged([each for each in answers if isinstance(each, ActivityResponse)], limit, user)
+        response.silent_nodes.extend(each for each in answers if isinstance(each, SilentNode))
+        return response
+
+    async def _ask(self, node: NodeRecord, limit: int, timeout_s: float) -> ActivityResponse | SilentNode:
+        if node.id == self._router.node_id:
+            return self._own.report(limit)
+        if not self._router.is_reachable(node.id):
+            return SilentNode(name=node.name)
+        try:
+            reply = await self._router.request(node.id, SYSTEM_GROUP, Request(activity_limit=limit), timeout_s)
+            report = ActivityResponse.FromString(reply.activity)
+        except (*PEER_ERRORS, DecodeError) as error:
+            is_outdated = isinstance(error, RingholdError) and error.reason == "UNKNOWN_REQUEST"
+            return SilentNode(name=node.name, is_outdated=is_outdated)
+        longest = max(len(report.slow_requests), len(report.hot_keys), len(report.heavy_callers))
+        if [each.name for each in report.nodes] != [node.name] or longest > 2 * limit:
+            return SilentNode(name=node.name)
+        return report
+
+
+def merged(reports: Sequence[ActivityResponse], limit: int, user: Permissions | None) -> ActivityResponse:
+    """The reports of single nodes as one, without the keys that the user may not read."""
+
+    def may_read(key: bytes) -> bool:
+        return user is None or user.allows(Right.READ, key)
+
+    response = ActivityResponse(nodes=[report.nodes[0] for report in reports])
+    slow_requests = (slow for report in reports for slow in report.slow_requests[:limit])
+    response.slow_requests.extend(sorted(slow_requests, key=lambda slow: slow.age_s)[:limit])
+    for slow in response.slow_requests:
+        if slow.key and not may_read(slow.key):
+            slow.key, slow.is_key_hidden = b"", True
+    keys: defaultdict[bytes, HotKey] = defaultdict(HotKey)
+    for hot in (hot for report in reports for hot in report.hot_keys if may_read(hot.key)):
+        total = keys[hot.key]
+        total.key = hot.key
+        total.reads_per_s += hot.reads_per_s
+        total.writes_per_s += hot.writes_per_s
+    response.hot_keys.extend(nlargest(limit, keys.values(), key=lambda hot: hot.reads_per_s + hot.writes_per_s))
+    callers: defaultdict[str, float] = defaultdict(float)
+    for heavy in (heavy for report in reports for heavy in report.heavy_callers):
+        callers[heavy.caller] += heavy.operations_per_s
+    for caller in nlargest(limit, callers, key=callers.__getitem__):
+        response.heavy_callers.add(caller=caller, operations_per_s=callers[caller])
+    return response

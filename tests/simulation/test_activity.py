@@ -1,0 +1,159 @@
+"""Slow requests, hot keys and heavy callers of whole nodes, under virtual time."""
+
+import asyncio
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+from simulation.machines import Machine
+from simulation.scripted import KEYS, ScriptedCluster, run_script
+from support.call_server import dispatcher_of, plain_caller
+from support.virtual_time import pass_time
+
+from ringhold.api.errors import KeyNotFound
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import ActivityRequest, ActivityResponse, SlowRequest
+from ringhold.node.admin.activity import LIMIT_MAX
+from ringhold.node.admin.heavy_hitters import ITEMS_MAX, HeavyHitters
+from ringhold.node.server.activity_totals import activity_totals
+from ringhold.node.server.methods import KV, METHODS
+from ringhold.node.server.observer import RequestObserver
+from ringhold.ring.access import Permissions, Right
+
+SLOW_S = 0.1
+GET, SET, BATCH = (METHODS[f"{KV}/{name}"] for name in ("Get", "Set", "Batch"))
+
+
+class Front:
+    """The dispatcher of a simulated node."""
+
+    def __init__(self, machine: Machine) -> None:
+        self.machine, node = machine, machine.node
+        node.settings = replace(node.settings, slow_request_s=SLOW_S)
+        handlers = {method: method.handler(SimpleNamespace(gateway=node.gateway)) for method in (GET, SET, BATCH)}
+        self.dispatcher = dispatcher_of(handlers, clock=machine.clock)
+        self.dispatcher.report_to(RequestObserver(node))
+        self.log = node.administration.activity_log
+        self.log.start(lambda: activity_totals(node, machine.engine, self.dispatcher.counters))
+
+    async def run(self, work):
+        return await self.machine.process.run(asyncio.ensure_future, work)
+
+    async def call(self, method, request, host: str = "10.0.0.1"):
+        return await self.run(self.dispatcher.call(method, request, plain_caller(address=f"ipv4:{host}:1"), 10.0))
+
+    async def activity(self, user: Permissions | None = None, limit: int = 0) -> ActivityResponse:
+        collect = self.machine.node.administration.activity.collect
+        return await self.run(collect(ActivityRequest(limit=limit), self.machine.clock.now() + 5, user))
+
+
+def longest_stage(slow: SlowRequest) -> str:
+    """It must have most of the duration, and all stages must add up to that."""
+    stages = {field.name: value for field, value in slow.stages.ListFields()}
+    assert sum(stages.values()) == pytest.approx(slow.duration_s, rel=0.11)  # the clocks of nodes differ in rate
+    assert max(stages.values()) > 0.7 * slow.duration_s, stages
+    return max(stages, key=stages.get)
+
+
+def test_each_delay_is_blamed_on_its_stage() -> None:
+    """Slow disks are `sync` at the leader and at another gateway, also behind a running sync. A failover is not."""
+
+    async def script(cluster: ScriptedCluster) -> None:
+        machines = cluster.leader_first()
+        leader, other = Front(machines[0]), Front(machines[1])
+        write = kv_pb2.SetRequest(key=KEYS[0], value=b"v")
+        await other.call(SET, write)
+        assert not (await other.activity()).slow_requests
+
+        usual_s = machines[0].sync_s
+        for machine in machines:
+            machine.sync_s = (0.3, 0.3)
+        for front in (leader, other):
+            first = asyncio.ensure_future(front.call(SET, write))
+            await pass_time(0.05)
+            await asyncio.gather(first, front.call(BATCH, kv_pb2.BatchRequest(operations=[{"set": write}])))
+        found = (await other.activity()).slow_requests
+        assert [(slow.node, slow.method) for slow in found] == [
+            (machine.name, method) for machine in (machines[1], machines[0]) for method in ("Batch", "Set")
+        ]
+        assert {(longest_stage(slow), slow.leader, slow.key) for slow in found} == {
+            ("sync_s", machines[0].name, KEYS[0])
+        }
+        for machine in machines:
+            machine.sync_s = usual_s
+        await pass_time(1)
+
+        lane = other.dispatcher.admission.lanes["writes"]
+        blocking_bytes = 100_000
+        assert lane.try_start(blocking_bytes)
+        waiting = asyncio.ensure_future(other.call(SET, write))
+        await pass_time(0.5)
+        machines[1].process.run(lane.finish, blocking_bytes, machines[1].clock.now())
+        await waiting
+        assert longest_stage((await other.activity()).slow_requests[0]) == "queue_s"
+
+        cluster.isolate(machines[0])
+        await asyncio.gather(other.call(SET, write), other.call(GET, kv_pb2.GetRequest(key=KEYS[0])))
+        found = await other.activity()
+        assert [longest_stage(slow) for slow in found.slow_requests[:2]] == ["forward_s"] * 2
+        assert [(each.name, each.is_outdated) for each in found.silent_nodes] == [(machines[0].name, False)]
+        await cluster.heal()
+        delete = machines[1].node.gateway.mutate(kv_pb2.DeleteRequest(key=KEYS[0]), machines[1].clock.now() + 9)
+        await other.run(delete)
+
+    (violation,) = run_script(script).violations  # the checkers count only the writes of their own clients
+    assert "0 mutations were acknowledged" in violation
+
+
+def test_hot_keys_and_callers_are_summed_over_the_nodes() -> None:
+    """Among cold keys in a fixed cycle. Keys need the right to read, and a node of an earlier release is named."""
+
+    async def script(cluster: ScriptedCluster) -> None:
+        fronts = [Front(machine) for machine in cluster.leader_first()]
+
+        async def read(front: Front) -> None:
+            for number in range(2_000):
+                key, host = (b"hot", "10.0.0.2") if number % 4 == 0 else (b"cold%d" % number, "10.0.0.1")
+                request = kv_pb2.GetRequest(key=key, consistency=kv_pb2.CONSISTENCY_STALE)
+                with pytest.raises(KeyNotFound):
+                    await front.dispatcher.call(GET, request, plain_caller(address=f"ipv4:{host}:1"), 1.0)
+                if number % 2:
+                    await pass_time(0.002)
+
+        await asyncio.gather(*(front.run(read(front)) for front in fronts[:2]))
+        for _ in range(LIMIT_MAX + 5):
+            fronts[1].log.add_slow(SlowRequest(method="Get", key=b"secret"), fronts[1].machine.clock.now())
+        del fronts[2].machine.node.peer_service.handlers["activity_limit"]
+
+        found = await fronts[0].activity(limit=1_000)
+        assert [(each.operations, each.errors, sum(each.latency_counts)) for each in found.nodes] == [
+            (2_000, 0, 2_000)
+        ] * 2
+        assert [(each.name, each.is_outdated) for each in found.silent_nodes] == [(fronts[2].machine.name, True)]
+        assert (len(found.slow_requests), sum(each.slow_requests for each in found.nodes)) == (LIMIT_MAX, LIMIT_MAX + 5)
+        hot, next_one = found.hot_keys[:2]
+        assert (hot.key, hot.reads_per_s, hot.writes_per_s) == (b"hot", pytest.approx(500, rel=0.3), 0)
+        assert next_one.reads_per_s < 5
+        assert [(each.caller, each.operations_per_s) for each in found.heavy_callers] == [
+            ("10.0.0.1", pytest.approx(1_500, rel=0.3)),
+            ("10.0.0.2", pytest.approx(500, rel=0.3)),
+        ]
+
+        limited = await fronts[0].activity(Permissions("u", {Right.READ: (b"cold",)}))
+        assert {each.key[:4] for each in limited.hot_keys} == {b"cold"}
+        assert {(each.key, each.is_key_hidden) for each in limited.slow_requests} == {(b"", True)}
+        await pass_time(25)
+        assert not (await fronts[0].activity()).hot_keys
+
+    assert not run_script(script).violations
+
+
+def test_the_sketch_is_bounded() -> None:
+    """However many items there are, it keeps few, and among them one with 2 % of all."""
+    seen = HeavyHitters(0.0)
+    for number in range(20_000):
+        seen.add("hot" if number % 50 == 0 else number, 1, 1, 1.0)
+    rates = seen.rates(1.0)
+    assert len(rates) <= ITEMS_MAX
+    assert rates[0][0] == "hot"
+    assert 400 - 2 * 20_000 / ITEMS_MAX <= rates[0][1] <= 400
