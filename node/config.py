@@ -286,6 +286,10 @@ class NodeConfig(BaseModel):
     A longer time aborts fewer of them, but delays the restart."""
     stateful_set: Annotated[OptionalName, Help(PROCESS, default="the name without its number")] = ""
     """For `on_sigterm = "kubernetes"`: name of the pod's StatefulSet."""
+    peers_service: Annotated[OptionalName, Help(PROCESS, default="none")] = ""
+    """For `on_sigterm = "kubernetes"`: a Service that also has the pods that are not ready.
+
+    Without `zone`, the node takes the zone that this Service reports for `host`."""
     kubernetes_api: Annotated[
         Annotated[str, AfterValidator(check_kubernetes_api)] | None, Help(PROCESS, default="from the pod's environment")
     ] = None

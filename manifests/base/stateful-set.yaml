@@ -27,7 +27,7 @@ spec:
         app.kubernetes.io/name: ringhold
     spec:
       serviceAccountName: ringhold
-      automountServiceAccountToken: true # to read `replicas` on SIGTERM
+      automountServiceAccountToken: true # for the permissions in service-account.yaml
       enableServiceLinks: false # nodes find each other by DNS and ignore variables such as RINGHOLD_PORT
       # A restart takes seconds. A pod that is scaled away needs time to copy its data to the other nodes: allow 1 s for
       # every 32 MiB of all leaving volumes together (half of snapshot_bytes_per_s_max), plus 30 minutes.
@@ -94,6 +94,10 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
+            - name: RINGHOLD_PEERS_SERVICE # for the zone of the machine
+              value: $(PEERS_SERVICE)
+            - name: RINGHOLD_HTTP_HOST_NAMES # of the clients' Service, which has the name of the StatefulSet
+              value: $(STATEFUL_SET).$(POD_NAMESPACE),$(STATEFUL_SET).$(POD_NAMESPACE).svc.$(CLUSTER_DOMAIN)
           ports:
             - name: grpc
               containerPort: 50051

@@ -23,6 +23,7 @@ from ..shutdown.shutdown import (
 )
 from ..storage.checksums import Damaged
 from .environment import learned_addresses, make_node
+from .pod import start_pod_upkeep, with_zone
 from .servers import bind_grpc, make_grpc_server, start_servers
 from .startup import STARTUP_ERRORS, StartupError, open_cluster_secrets, open_storage, open_tls, prepare_process
 from .stopping import drain, install_signal_handlers, make_shutdown, wait_for_library_tasks
@@ -96,6 +97,7 @@ async def run_once(config: NodeConfig, signals: StopSignals, above_generation: i
         listeners = [stack.enter_context(listener) for listener in bind(config.http, "HTTP")]
         cluster_secrets = open_cluster_secrets(config)
         opened = open_storage(folder, config, above_generation, tls, stack)
+        config = await with_zone(config, opened)
         guard = ClusterGuard(config.cluster, opened.identity.cluster_id)
         refused_callers = UnauthenticatedCallers(warn=event_log(get_logger("node").warning), clock=BootClock())
         exchange = HttpGossipTransport(
@@ -112,6 +114,7 @@ async def run_once(config: NodeConfig, signals: StopSignals, above_generation: i
         node = make_node(config, opened, checks, exchange, health, note_damage_and_fail)
         direct = await start_servers(node, opened.engine, checks, config, server, listeners, stack)
         start_upkeep(node, opened, config, checks)
+        start_pod_upkeep(node, folder, config, signals.graceful)
         try:
             await node.start()
             freeze_existing_objects()

@@ -14,7 +14,7 @@ from ..node import RunningNode
 from ..runtime.clock import BootClock, Clock
 from ..runtime.signals import stop_signals
 from ..server.direct.front import DirectFront
-from ..shutdown.kubernetes import KubernetesPolicy, ServiceAccount, StatefulSetApi
+from ..shutdown.kubernetes import KubernetesPolicy
 from ..shutdown.policy import StopAction, parse_pod_name
 from ..shutdown.shutdown import (
     FixedPolicy,
@@ -25,6 +25,7 @@ from ..shutdown.shutdown import (
     StopPolicy,
     StopSignals,
 )
+from .pod import stateful_set_api
 
 LIBRARY_TASKS_S_MAX = 0.5
 """How long the process waits at its end for the tasks of libraries."""
@@ -75,13 +76,7 @@ def stop_policy(config: NodeConfig, clock: Clock) -> StopPolicy:
         return FixedPolicy(StopAction.DECOMMISSION if config.on_sigterm == "leave" else StopAction.RESTART)
     name = parse_pod_name(config.name or "")
     assert name is not None, "NodeConfig checks this"
-    assert config.kubernetes_api is not None, "NodeConfig checks this"
-    stateful_set, ordinal = name
-    account = ServiceAccount(config.kubernetes_account)
-    api = StatefulSetApi(
-        api=config.kubernetes_api, account=account, name=config.stateful_set or stateful_set, clock=clock
-    )
-    return KubernetesPolicy(ordinal, api)
+    return KubernetesPolicy(name[1], stateful_set_api(config, clock))
 
 
 async def drain(node: RunningNode, server: grpc.aio.Server, direct: DirectFront, drain_timeout_s: float) -> None:

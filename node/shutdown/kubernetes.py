@@ -1,9 +1,10 @@
-"""Reads the pod's own StatefulSet from the Kubernetes API server. This needs the permission `get`.
+"""What a pod asks of the Kubernetes API server. manifests/base/service-account.yaml has the permissions.
 
 The token and the certificates of the service account are read again for each request, because they are rotated.
 """
 
 import asyncio
+import json
 import ssl
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,11 +13,19 @@ from aiohttp import ClientError, ClientSession, ClientTimeout, DummyCookieJar, T
 
 from ...api.files import read_at_most
 from ..runtime.clock import Clock
-from .policy import MalformedAnswer, StatefulSet, StopAction, StopActionUnknown, decide_stop_action, parse_stateful_set
+from .policy import (
+    MalformedAnswer,
+    StatefulSet,
+    StopAction,
+    StopActionUnknown,
+    decide_stop_action,
+    parse_stateful_set,
+    parse_zones,
+)
 
 ATTEMPT_S_MAX = 3.0
 FETCH_S_MAX = 8.0
-"""Limit for all attempts together. A higher value tolerates a longer outage of the API server, but delays restarts."""
+"""Limit for all attempts at one request. A higher value delays the stop of a pod whose account has been deleted."""
 PAUSE_S_MIN = 0.25
 PAUSE_S_MAX = 2.0
 ANSWER_BYTES_MAX = 4 * 1024**2
@@ -26,6 +35,10 @@ TOKEN_BYTES_MAX = 64 * 1024
 
 class ApiUnreachable(StopActionUnknown):
     """The API server did not answer, or answered with an error that may be temporary."""
+
+    def __init__(self, message: str, *, is_outage: bool = True) -> None:
+        super().__init__(message)
+        self.is_outage = is_outage
 
 
 class ApiRefused(StopActionUnknown):
@@ -81,7 +94,7 @@ class ServiceAccount:
 
 
 class StatefulSetApi:
-    """Fetches one StatefulSet from the API server at `api` (`https://host:port`)."""
+    """One StatefulSet and its namespace, on the API server at `api` (`https://host:port`)."""
 
     def __init__(
         self, *, api: str, account: ServiceAccount, name: str, clock: Clock, fetch_s_max: float = FETCH_S_MAX
@@ -94,13 +107,33 @@ class StatefulSetApi:
 
     async def fetch(self) -> StatefulSet:
         """The current StatefulSet, as a quorum of etcd has it. Raises StopActionUnknown after `fetch_s_max` at most."""
+        namespace = self._account.namespace()
+        return parse_stateful_set(await self._request("GET", self._path(namespace)), namespace, self._name)
+
+    async def scale(self, found: StatefulSet, replicas: int) -> None:
+        """Set the number of pods, unless the StatefulSet has changed since it was fetched. Raises StopActionUnknown."""
+        patch = {"metadata": {"resourceVersion": found.version}, "spec": {"replicas": replicas}}
+        await self._request("PATCH", f"{self._path(self._account.namespace())}/scale", json.dumps(patch))
+
+    async def fetch_zones(self, service: str) -> dict[str, str]:
+        """The zones of the machines that run pods of a Service, by machine. Raises StopActionUnknown.
+
+        The machines themselves have them, too, but only a permission for the whole Kubernetes cluster can read those.
+        """
+        slices = f"/apis/discovery.k8s.io/v1/namespaces/{self._account.namespace()}/endpointslices"
+        return parse_zones(await self._request("GET", f"{slices}?labelSelector=kubernetes.io/service-name={service}"))
+
+    def _path(self, namespace: str) -> str:
+        return f"/apis/apps/v1/namespaces/{namespace}/statefulsets/{self._name}"
+
+    async def _request(self, method: str, path: str, patch: str | None = None) -> bytes:
         last = ApiUnreachable(f"{self._api} did not answer within {self._fetch_s_max:g} s")
         try:
             async with asyncio.timeout(self._fetch_s_max):
                 pause_s = PAUSE_S_MIN
                 while True:
                     try:
-                        return await self._fetch_once()
+                        return await self._request_once(method, path, patch)
                     except ApiUnreachable as error:
                         last = error
                     await self._clock.sleep(pause_s)
@@ -108,21 +141,20 @@ class StatefulSetApi:
         except TimeoutError as error:
             raise last from error
 
-    async def _fetch_once(self) -> StatefulSet:
-        namespace = self._account.namespace()
-        path = f"/apis/apps/v1/namespaces/{namespace}/statefulsets/{self._name}"
-        return parse_stateful_set(await self._get(path), namespace, self._name)
-
-    async def _get(self, path: str) -> bytes:
+    async def _request_once(self, method: str, path: str, patch: str | None) -> bytes:
         headers = {"Authorization": f"Bearer {self._account.token()}", "Accept": "application/json"}
+        if patch is not None:
+            headers["Content-Type"] = "application/merge-patch+json"
         tls = self._account.certificates() if self._api.startswith("https:") else False
         connector, timeout = TCPConnector(ssl=tls, force_close=True), ClientTimeout(total=ATTEMPT_S_MAX)
         try:
             async with (
                 ClientSession(connector=connector, cookie_jar=DummyCookieJar(), timeout=timeout) as session,
-                session.get(self._api + path, headers=headers, allow_redirects=False) as response,
+                session.request(
+                    method, self._api + path, data=patch, headers=headers, allow_redirects=False
+                ) as response,
             ):
-                check_status(response.status, path)
+                check_status(response.status, method, path)
                 body = bytearray()
                 async for chunk in response.content.iter_any():
                     body += chunk
@@ -133,13 +165,15 @@ class StatefulSetApi:
             raise ApiUnreachable(f"{self._api} can't be reached: {type(error).__name__} {error}".rstrip()) from error
 
 
-def check_status(status: int, path: str) -> None:
+def check_status(status: int, method: str, path: str) -> None:
     """Raise ApiUnreachable if a retry may help, for example after a token was rotated. Otherwise raise ApiRefused."""
+    message = f"the API server answered {status} to {method} {path}"
     if status in (401, 408, 429) or status >= 500:
-        raise ApiUnreachable(f"the API server answered {status} to GET {path}")
+        raise ApiUnreachable(message, is_outage=status != 401)  # the token of a deleted account is never valid again
     if status != 200:
-        hint = {403: ": the service account needs the permission `get`", 404: ": there is no such StatefulSet"}
-        raise ApiRefused(status, f"the API server answered {status} to GET {path}{hint.get(status, '')}")
+        verb = "list" if "?" in path else method.lower()
+        hint = {403: f": the service account needs the permission `{verb}`", 404: ": there is no such StatefulSet"}
+        raise ApiRefused(status, message + hint.get(status, ""))
 
 
 class KubernetesPolicy:

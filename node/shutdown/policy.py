@@ -5,7 +5,7 @@ See docs/operate/kubernetes.md.
 
 import json
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any
 
@@ -27,6 +27,9 @@ class StopAction(Enum):
 class StopActionUnknown(Exception):
     """The policy has no answer; the message says why. The node must not leave the cluster in this case."""
 
+    is_outage = False
+    """Whether there will be an answer later, because the API server is only away."""
+
 
 class MalformedAnswer(StopActionUnknown):
     """The API server's answer is not a valid StatefulSet."""
@@ -39,6 +42,8 @@ class StatefulSet:
     replicas: int
     start: int = 0
     is_deleted: bool = False
+    version: str = field(default="", compare=False)
+    """Its `resourceVersion`, on which a change is conditional."""
 
 
 def decide_stop_action(ordinal: int, stateful_set: StatefulSet) -> StopAction:
@@ -73,10 +78,7 @@ def parse_stateful_set(body: bytes, namespace: str, name: str) -> StatefulSet:
 
     `replicas` is required: the API server fills in defaults, so an answer without it is not complete.
     """
-    try:
-        answer = json.loads(body)
-    except (ValueError, RecursionError) as error:
-        raise MalformedAnswer("the answer is not JSON") from error
+    answer = _json(body)
     metadata, spec = _object(answer, "metadata"), _object(answer, "spec")
     identity = (answer.get("kind"), metadata.get("namespace"), metadata.get("name"))
     if identity != ("StatefulSet", namespace, name):
@@ -86,18 +88,39 @@ def parse_stateful_set(body: bytes, namespace: str, name: str) -> StatefulSet:
         replicas=_number(spec, "replicas"),
         start=_number(ordinals, "start") if "start" in ordinals else 0,
         is_deleted=metadata.get("deletionTimestamp") is not None,
+        version=str(metadata.get("resourceVersion", "")),
     )
 
 
-def _object(outer: Any, field: str) -> dict[str, Any]:
-    inner = outer.get(field) if isinstance(outer, dict) else None
+def parse_zones(body: bytes) -> dict[str, str]:
+    """The zones of the machines in a list of EndpointSlices. Raises MalformedAnswer.
+
+    >>> parse_zones(b'{"items": [{"endpoints": [{"nodeName": "m1", "zone": "a"}, {"nodeName": "m2"}]}, {}]}')
+    {'m1': 'a', 'm2': ''}
+    """
+    try:
+        endpoints = [endpoint for each in _json(body)["items"] for endpoint in each.get("endpoints") or ()]
+        return {str(each.get("nodeName")): str(each.get("zone") or "") for each in endpoints}
+    except (KeyError, TypeError, AttributeError) as error:
+        raise MalformedAnswer("the answer is not a list of EndpointSlices") from error
+
+
+def _json(body: bytes) -> Any:
+    try:
+        return json.loads(body)
+    except (ValueError, RecursionError) as error:
+        raise MalformedAnswer("the answer is not JSON") from error
+
+
+def _object(outer: Any, key: str) -> dict[str, Any]:
+    inner = outer.get(key) if isinstance(outer, dict) else None
     if not isinstance(inner, dict):
-        raise MalformedAnswer(f"the answer has no {field}")
+        raise MalformedAnswer(f"the answer has no {key}")
     return inner
 
 
-def _number(outer: dict[str, Any], field: str) -> int:
-    number = outer.get(field)
+def _number(outer: dict[str, Any], key: str) -> int:
+    number = outer.get(key)
     if type(number) is not int or not 0 <= number <= NUMBER_MAX:
-        raise MalformedAnswer(f"{field} is {number!r}, not a number")
+        raise MalformedAnswer(f"{key} is {number!r}, not a number")
     return number

@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from math import inf
 from typing import Protocol, TypeAlias
 
 from ...api.errors import RingholdError
@@ -18,6 +19,10 @@ from .policy import StopAction, StopActionUnknown
 
 POLICY_CHECK_INTERVAL_S = 5.0
 """How often a node that is being decommissioned asks its policy again. A lower value loads the API server more."""
+
+POLICY_RETRY_S = 1.0
+REFUSALS_AFTER_OUTAGE_S = 30.0
+"""An API server that has just started refuses requests until it has read accounts and roles."""
 
 
 class SelfDecommission(Protocol):
@@ -139,12 +144,24 @@ class Shutdown:
         self.publish(StopDecided(action))
 
     async def _ask_policy(self) -> StopAction:
-        """Without an answer the node only restarts, because a decommission gives up its data."""
-        try:
-            return await self.policy.stop_action()
-        except StopActionUnknown as unknown:
-            self.warn("stop_action_unknown", reason=str(unknown), action=StopAction.RESTART.value)
-            return StopAction.RESTART
+        """Without an answer the node only restarts, because a decommission gives up its data.
+
+        During an outage it serves and asks again, until it is killed. Nothing is lost by that: no pod can replace this
+        one before the API server is back, and a kill costs no more than a failover.
+        """
+        outage_at = -inf
+        while True:
+            try:
+                return await self.policy.stop_action()
+            except StopActionUnknown as unknown:
+                if unknown.is_outage and self.decommission.is_member:
+                    if outage_at == -inf:
+                        self.warn("stop_action_awaited", reason=str(unknown))
+                    outage_at = self.clock.now()
+                elif self.clock.now() - outage_at > REFUSALS_AFTER_OUTAGE_S:
+                    self.warn("stop_action_unknown", reason=str(unknown), action=StopAction.RESTART.value)
+                    return StopAction.RESTART
+            await self.clock.sleep(POLICY_RETRY_S)
 
     async def _recommission(self) -> StopAction:
         """Cancel the decommission, then ask the policy again, because its answer may have changed meanwhile."""

@@ -63,6 +63,7 @@ class Namespace:
         data = folder / pod.name
         create_cluster_secret(folder / SECRET_FILE)
         mounted = {
+            "/run/secrets/ringhold-tls/node": str(folder / "tls" / pod.name),
             "/run/secrets/ringhold-tls": str(folder / "tls"),
             "/run/secrets/ringhold": str(folder),
             "/data": str(data),
@@ -88,6 +89,7 @@ class Namespace:
         """Let the pods of a set use this API server, with the permissions of the Roles."""
         pods = self.sets[stateful_set]
         fake.scale(len(pods), stateful_set)
+        fake.endpoints[pods[0].service] = [{"nodeName": f"machine-{n}", "zone": f"zone-{n}"} for n in range(len(pods))]
         fake.permitted = set.intersection(*[sets_that_may_be_read(self.resources, pod) for pod in pods])
         for pod in pods:
             node = self.nodes[pod.name]
@@ -125,6 +127,7 @@ def test_two_clusters_in_one_namespace(namespace: Namespace) -> None:
         assert len(endpoints) == len(pods)
         with Client(endpoints[:1]) as client:  # outside of the namespace, where pod names can't be resolved
             assert {node.name for node in client.admin.topology().nodes} == {pod.name for pod in pods}
+            assert {node.zone for node in client.admin.topology().nodes} == {"zone-0", "zone-1", "zone-2"}
             for key in KEYS:
                 client.set(key, name)
     for name in namespace.sets:
@@ -153,7 +156,7 @@ def test_pods_with_tls(tmp_path: Path) -> None:
     (commands,) = re.findall(r"^```sh\n(ringhold certs .*?)^```", guide, re.DOTALL | re.MULTILINE)
     variables = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "SECRET": str(tmp_path / "secret")}
     subprocess.run(
-        ["sh", "-euc", commands.replace(".default.", f".{NAMESPACE}.")],
+        ["sh", "-euc", commands.replace(".default", f".{NAMESPACE}")],
         cwd=tmp_path,
         env={**os.environ, **variables},
         check=True,

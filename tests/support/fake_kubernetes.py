@@ -77,6 +77,8 @@ class FakeKubernetes:
     """If set, all requests fail in this way."""
     paths: list[str] = field(default_factory=list)
     """The paths of all requests."""
+    endpoints: dict[str, list[dict[str, str]]] = field(default_factory=dict)
+    """Those of each Service."""
 
     def scale(self, replicas: int, name: str = "ringhold", *, start: int | None = None) -> None:
         """Set the replicas of a StatefulSet, as `kubectl scale` does. The account may read a new set."""
@@ -84,6 +86,7 @@ class FakeKubernetes:
         known["spec"]["replicas"] = replicas
         if start is not None:
             known["spec"]["ordinals"] = {"start": start}
+        known["metadata"]["resourceVersion"] = str(int(known["metadata"].get("resourceVersion", 0)) + 1)
         self.permitted.add(name)
 
     def delete(self, name: str = "ringhold") -> None:
@@ -113,11 +116,20 @@ class FakeKubernetes:
             return await self.permanent_failure(request)
         if request.headers.get("Authorization") != f"Bearer {self.token}":
             return await status(401)(request)
+        if request.path.endswith("/endpointslices"):
+            service = request.query["labelSelector"].removeprefix("kubernetes.io/service-name=")
+            return web.json_response({"items": [{"endpoints": self.endpoints.get(service)}]})
         namespace, name = request.match_info["namespace"], request.match_info["name"]
-        if request.method != "GET" or namespace != NAMESPACE or name not in self.permitted:
+        allowed = "PATCH" if request.path.endswith("/scale") else "GET"
+        if request.method != allowed or namespace != NAMESPACE or name not in self.permitted:
             return await status(403)(request)
         if name not in self.sets:
             return await status(404)(request)
+        if request.method == "PATCH":
+            patch = await request.json()
+            if patch["metadata"]["resourceVersion"] != self.sets[name]["metadata"]["resourceVersion"]:
+                return await status(409)(request)
+            self.scale(patch["spec"]["replicas"], name)
         return web.Response(
             body=json.dumps({"kind": "StatefulSet", "apiVersion": "apps/v1", **self.sets[name]}).encode(),
             content_type="application/json",
@@ -150,6 +162,8 @@ async def serve(
 ) -> None:
     app = web.Application()
     app.router.add_route("*", "/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}", fake.answer)
+    app.router.add_route("*", "/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}/scale", fake.answer)
+    app.router.add_get(f"/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices", fake.answer)
     runner = web.AppRunner(app, access_log=None, shutdown_timeout=0.1)
     await runner.setup()
     site = web.TCPSite(runner, "127.0.0.1", 0, ssl_context=tls(certificates) if certificates else None)

@@ -47,9 +47,12 @@ class FakePolicy:
 
     action: StopAction | None
     calls: int = 0
+    is_outage: bool = False
 
     async def stop_action(self) -> StopAction:
         self.calls += 1
         if self.action is None:
-            raise StopActionUnknown("the policy has no answer")
+            unknown = StopActionUnknown("the policy has no answer")
+            unknown.is_outage = self.is_outage
+            raise unknown
         return self.action

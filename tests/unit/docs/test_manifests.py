@@ -15,9 +15,11 @@ from support.pods import pod_of
 from support.serve_settings import node_config
 
 from ringhold.api.cli.errors import CommandFailed
+from ringhold.api.errors import AccessDenied
 from ringhold.node.config import NodeConfig
 from ringhold.node.datadir.folder import Identity
 from ringhold.node.process.environment import node_settings
+from ringhold.node.server.rest.browsers import BrowserPolicy
 from ringhold.node.shutdown.policy import StatefulSet, StopAction, decide_stop_action, parse_pod_name
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -96,12 +98,25 @@ def test_pods_are_the_seeds() -> None:
 
 
 def test_variables_of_the_arguments_are_set() -> None:
-    """Each $(NAME) in the arguments is an environment variable of the pod. None of them is a setting of the node."""
+    """Each $(NAME) in the arguments is an environment variable of the pod. The others are settings of the node."""
     used = set(re.findall(r"\$\((\w+)\)", " ".join(container()["args"])))
     names = {variable["name"] for variable in container()["env"]}
-    assert used == names
-    assert not [name for name in names if name.startswith("RINGHOLD_")]
+    assert names - used == {"RINGHOLD_PEERS_SERVICE", "RINGHOLD_HTTP_HOST_NAMES"}
+    assert used == {name for name in names if not name.startswith("RINGHOLD_")}
     assert resource("StatefulSet")["spec"]["template"]["spec"]["enableServiceLinks"] is False
+
+
+def test_pods_know_their_services(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They ask that of the peers for their zone, and answer REST requests under each name of that of the clients."""
+    for name, value in pod_of(resource("StatefulSet"), 0).variables.items():
+        monkeypatch.setenv(name, value)
+    config = node_config(arguments(0))
+    assert config.peers_service == resource("StatefulSet")["spec"]["serviceName"]
+    browsers = BrowserPolicy(origins=(), host_names=config.http_host_names, is_open=lambda: True)
+    for host in ("ringhold", "ringhold.default", "ringhold.default.svc", "ringhold.default.svc.cluster.local"):
+        browsers.check_host(f"{host}:50052")
+    with pytest.raises(AccessDenied):
+        browsers.check_host("ringhold.example")
 
 
 def test_ports_agree() -> None:
@@ -143,11 +158,13 @@ def test_pods_are_unprivileged() -> None:
     assert instruction("USER") == "{runAsUser}:{runAsGroup}".format_map(template["securityContext"])
 
 
-def test_pods_may_only_get_their_own_stateful_set() -> None:
-    """The Role allows `get` of one StatefulSet and is bound to the pods' service account. Only pods mount its token."""
-    (rule,) = resource("Role")["rules"]
+def test_pods_have_three_permissions() -> None:
+    """They read and scale one StatefulSet, and list endpoints. The Role is bound to the pods' service account."""
+    read, scale, zones = resource("Role")["rules"]
     name = resource("StatefulSet")["metadata"]["name"]
-    assert rule == {"apiGroups": ["apps"], "resources": ["statefulsets"], "resourceNames": [name], "verbs": ["get"]}
+    assert read == {"apiGroups": ["apps"], "resources": ["statefulsets"], "resourceNames": [name], "verbs": ["get"]}
+    assert scale == {**read, "resources": ["statefulsets/scale"], "verbs": ["patch"]}
+    assert zones == {"apiGroups": ["discovery.k8s.io"], "resources": ["endpointslices"], "verbs": ["list"]}
     binding = resource("RoleBinding")
     account = resource("ServiceAccount")
     assert binding["roleRef"] == {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "ringhold"}

@@ -102,6 +102,16 @@ def test_pods_may_read_their_own_stateful_set(resources: Sequence[Resource]) -> 
             assert sets_that_may_be_read(resources, pod) == {name}
 
 
+def test_a_container_mounts_only_its_own_key() -> None:
+    """Each file of the node's TLS is a mount of one entry of the Secret."""
+    (stateful_set,) = of_kind(render(MANIFESTS / "overlays" / "tls"), "StatefulSet")
+    (container,) = stateful_set["spec"]["template"]["spec"]["containers"]
+    mounts = [each for each in container["volumeMounts"] if each["name"] == "tls"]
+    entries = {each["mountPath"]: each.get("subPath") or each["subPathExpr"] for each in mounts}
+    files = [pods_of(stateful_set)[0].variables[f"RINGHOLD_TLS_{kind}_FILE"] for kind in ("CA", "CERT", "KEY")]
+    assert entries == dict(zip(files, ["ca.crt", "$(POD_NAME).crt", "$(POD_NAME).key"], strict=True))
+
+
 def test_load_balancer_accepts_private_addresses_only() -> None:
     """The load balancer forwards the gRPC port to ready pods and accepts only private source addresses."""
     (service,) = [

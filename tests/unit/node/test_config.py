@@ -364,6 +364,7 @@ def test_flags_of_serve() -> None:
         "scrub_bytes_per_s",
         "sync_wait_ms_max",
         "stateful_set",
+        "peers_service",
         "kubernetes_api",
         "kubernetes_account",
     }

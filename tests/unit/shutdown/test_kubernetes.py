@@ -27,6 +27,7 @@ from ringhold.node.shutdown.kubernetes import (
     KubernetesPolicy,
     ServiceAccount,
     StatefulSetApi,
+    check_status,
 )
 from ringhold.node.shutdown.policy import MalformedAnswer, StatefulSet, StopAction, StopActionUnknown
 
@@ -95,6 +96,14 @@ async def test_retries_end_after_the_time_limit(fake: FakeKubernetes) -> None:
         fake.permanent_failure = failure
         with pytest.raises(ApiUnreachable):
             await api_of(fake, SHORT_TIMEOUT_S).fetch()
+
+
+@pytest.mark.parametrize(("code", "is_outage"), [(503, True), (401, False), (403, False)])
+def test_a_deleted_account_is_no_outage(code: int, is_outage: bool) -> None:
+    """`kubectl delete -k` deletes account and role, and the pods must not wait for them for their grace period."""
+    with pytest.raises(StopActionUnknown) as raised:
+        check_status(code, "GET", PATH)
+    assert raised.value.is_outage is is_outage
 
 
 async def test_an_unreachable_server_is_named(fake: FakeKubernetes) -> None:

@@ -85,6 +85,34 @@ async def test_a_restart_keeps_the_node_a_member(action: StopAction | None) -> N
     await node.end()
 
 
+@pytest.mark.parametrize("action", [StopAction.DECOMMISSION, StopAction.RESTART, None])
+@virtual_time
+async def test_a_node_serves_until_an_outage_of_its_policy_ends(action: StopAction | None) -> None:
+    """Refusals right after the outage are no answer either. If they last, the node only restarts."""
+    policy = FakePolicy(None, is_outage=True)
+    node = await started(policy)
+    await node.terminate()
+    await pass_time(600)
+    policy.is_outage = False
+    await pass_time(10)
+    assert node.events == ["stop_action_awaited"]
+    policy.action = action
+    await pass_time(30)
+    is_leaving = action is StopAction.DECOMMISSION
+    assert node.decommission.calls == ["decommission"] * is_leaving
+    assert node.events[-1] == ("node_decommissioning" if is_leaving else StopDecided(StopAction.RESTART))
+    await node.end()
+
+
+@virtual_time
+async def test_a_node_without_a_cluster_waits_for_no_outage() -> None:
+    """No answer would make a difference."""
+    node = await started(FakePolicy(None, is_outage=True), is_member=False)
+    await node.terminate()
+    assert node.stopped.is_set()
+    await node.end()
+
+
 @virtual_time
 async def test_a_decommissioned_node_stops_after_its_removal() -> None:
     """It serves until then, however long that takes. Its folder is marked before it stops."""

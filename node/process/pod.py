@@ -1,0 +1,143 @@
+"""What a node does as a pod of a StatefulSet, besides stopping. See docs/operate/kubernetes.md."""
+
+import asyncio
+from collections.abc import Callable, Collection
+
+from ...ring.topology import NodeState, Topology
+from ..config import NodeConfig, check_name
+from ..datadir.folder import DataFolder
+from ..datadir.folder_reuse import LEFT_PREFIX, delete_matching
+from ..logs import event_log, get_logger
+from ..node import RunningNode
+from ..own_records.topology_store import TOPOLOGY_KEY, stored_topology
+from ..runtime.clock import BootClock, Clock
+from ..runtime.events import EventLog
+from ..shutdown.kubernetes import ServiceAccount, StatefulSetApi
+from ..shutdown.policy import StatefulSet, StopActionUnknown, parse_pod_name
+from .startup import OpenedFolder
+
+ZONE_WAIT_S_MAX = 20.0
+"""How long a pod waits to appear in its Service, which it does once the kubelet has reported its IP address."""
+ZONE_RETRY_S = 0.25
+
+CHECK_INTERVAL_S = 5.0
+MISSING_CHECKS_MIN = 3
+"""How many checks in a row must miss a member. One that starts together with this node is found earlier."""
+
+
+def stateful_set_api(config: NodeConfig, clock: Clock) -> StatefulSetApi:
+    """Requires `on_sigterm = "kubernetes"`."""
+    name = parse_pod_name(config.name)
+    assert name is not None, "NodeConfig checks this"
+    assert config.kubernetes_api is not None, "NodeConfig checks this"
+    account = ServiceAccount(config.kubernetes_account)
+    return StatefulSetApi(api=config.kubernetes_api, account=account, name=config.stateful_set or name[0], clock=clock)
+
+
+async def with_zone(config: NodeConfig, opened: OpenedFolder) -> NodeConfig:
+    """The settings with the zone of the pod's machine, unless they have a zone, or do not ask for it."""
+    if config.zone or not config.peers_service or config.on_sigterm != "kubernetes":
+        return config
+    topology, clock = stored_topology(opened.engine, TOPOLOGY_KEY), BootClock()
+    own = topology and topology.node(opened.identity.node_id)
+    zone = own.zone if own else ""
+    if not (own and own.zone and own.host == config.host):
+        try:
+            zone = await find_zone(stateful_set_api(config, clock), config.peers_service, config.host, clock)
+        except StopActionUnknown as unknown:  # a volume rarely changes its zone, and a change would move replicas
+            get_logger("node").warning("zone_unknown", reason=str(unknown), zone=zone)
+    return config.model_copy(update={"zone": zone})
+
+
+async def find_zone(api: StatefulSetApi, service: str, machine: str, clock: Clock) -> str:
+    """The zone of a machine that runs a pod of the Service; empty if it has none. Raises StopActionUnknown."""
+    give_up_at = clock.now() + ZONE_WAIT_S_MAX
+    while (zone := (await api.fetch_zones(service)).get(machine)) is None:
+        if clock.now() >= give_up_at:
+            raise StopActionUnknown(f"the Service {service} has no pod on the machine {machine}")
+        await clock.sleep(ZONE_RETRY_S)
+    try:
+        return zone and check_name(zone[:128])
+    except ValueError as error:
+        raise StopActionUnknown(str(error)) from error
+
+
+def start_pod_upkeep(node: RunningNode, folder: DataFolder, config: NodeConfig, is_stopping: asyncio.Event) -> None:
+    """Start the loops of a pod under the node's supervisor, which ends them."""
+    if config.on_sigterm != "kubernetes":
+        return
+    clock, warn = BootClock(), event_log(get_logger("node").warning)
+    keeper = MissingPods(api=stateful_set_api(config, clock), pod=config.name, warn=warn)
+
+    async def look_for_missing_pods() -> None:
+        while True:
+            await clock.sleep(CHECK_INTERVAL_S)
+            # A node that is cut off may have missed that the others were removed.
+            if node.is_ready and not is_stopping.is_set() and not node.replication.liveness.is_isolated:
+                await keeper.check(node.topology_store.topology, node.replication.liveness.is_peer_alive)
+
+    node.supervisor.spawn("missing pods", look_for_missing_pods())
+    if any(folder.path.glob(f"{LEFT_PREFIX}*")):
+        node.supervisor.spawn("old engine", delete_old_engine(folder, node.reason_not_caught_up, clock, warn))
+
+
+async def delete_old_engine(folder: DataFolder, waiting_for: Callable[[], str], clock: Clock, warn: EventLog) -> None:
+    """Nobody looks into the volume of a pod, where the data of the node that has left would take the new one's room."""
+    while waiting_for():
+        await clock.sleep(CHECK_INTERVAL_S)
+    try:
+        await asyncio.to_thread(delete_matching, folder, LEFT_PREFIX)
+    except OSError as error:
+        warn("old_engine_not_deleted", reason=str(error))
+
+
+class MissingPods:
+    """Scales the StatefulSet up if members of the cluster are down because it has no pods for them.
+
+    A StatefulSet that is created again has the size in its manifest, not that of the cluster on its volumes.
+    """
+
+    def __init__(self, *, api: StatefulSetApi, pod: str, warn: EventLog) -> None:
+        self._api = api
+        self._pod = pod
+        self._warn = warn
+        self._misses: dict[str, int] = {}
+        self._problem = ""
+
+    async def check(self, topology: Topology, is_alive: Callable[[str], bool]) -> None:
+        """Asks the API server only while members are down."""
+        others = [node for node in topology.nodes if node.state is not NodeState.REMOVED and node.name != self._pod]
+        self._misses = {node.id: self._misses.get(node.id, 0) + 1 for node in others if not is_alive(node.id)}
+        down = {node_id for node_id, misses in self._misses.items() if misses >= MISSING_CHECKS_MIN}
+        if not down:
+            return
+        try:
+            found = await self._api.fetch()
+            if (needed := replicas_needed(topology, down, self._pod, found)) > found.replicas:
+                await self._api.scale(found, needed)
+                self._warn("stateful_set_scaled", before=found.replicas, replicas=needed)
+        except StopActionUnknown as error:
+            if str(error) != self._problem:
+                self._warn("stateful_set_not_checked", reason=str(error))
+            self._problem = str(error)
+
+
+def replicas_needed(topology: Topology, down: Collection[str], pod: str, found: StatefulSet) -> int:
+    """The size at which the StatefulSet of `pod` has a pod for each member that is down, and is still needed.
+
+    Nodes that are LEAVING are not needed if the others can complete their decommission.
+    """
+    own = parse_pod_name(pod)
+    if own is None or not found.replicas or found.is_deleted:
+        return found.replicas
+    sizes = {
+        node.id: name[1] - found.start + 1
+        for node in topology.nodes
+        if node.id in down and (name := parse_pod_name(node.name)) and name[0] == own[0]
+    }
+    outside = {node_id for node_id, size in sizes.items() if size > found.replicas}
+    leaving = {node.id for node in topology.nodes if node.state is NodeState.LEAVING}
+    voters = [holders for _, holders in topology.moving]
+    if all(2 * len(outside.intersection(each)) < len(each) for each in voters if each):
+        outside -= leaving
+    return max((sizes[node_id] for node_id in outside), default=found.replicas)
