@@ -1,5 +1,7 @@
 """One cluster from the overlay `tls`, set up with the commands of the guide."""
 
+from hashlib import sha256
+
 import pytest
 from kubernetes.manual import GUIDE, commands
 
@@ -8,9 +10,9 @@ from ringhold import Tls
 
 @pytest.fixture(scope="module")
 def store(new_namespace):
-    store = new_namespace("encrypted")
+    store = new_namespace("default")  # the guide names it in the certificates
     store.create_cluster_secret()
-    store.shell(commands(GUIDE, "Encrypt connections"), NAMESPACE=store.name)
+    store.shell(commands(GUIDE, "Encrypt connections"))
     certs = store.folder / "certs"
     store.client_options["tls"] = Tls(
         ca_file=certs / "ca.crt", cert_file=certs / "alice.crt", key_file=certs / "alice.key"
@@ -30,4 +32,4 @@ def test_grpc_and_rest_by_the_name_of_the_service(store):
 def test_a_pod_has_only_its_own_key(store):
     """No node can read the private key of another."""
     for name in store.pods():
-        assert store.private_keys(name) == {f"{name}.key"}
+        assert store.private_keys(name) == {sha256((store.folder / "certs" / f"{name}.key").read_bytes()).hexdigest()}

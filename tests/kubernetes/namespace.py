@@ -37,7 +37,7 @@ class Namespace:
     def create(self) -> None:
         labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")}
         body = {"metadata": {"name": self.name, "labels": labels}}
-        assert self.plane.request("POST", "/api/v1/namespaces", body)[0] == 201
+        assert self.name == "default" or self.plane.request("POST", "/api/v1/namespaces", body)[0] == 201
 
     def delete(self) -> None:
         self.plane.request("DELETE", f"/api/v1/namespaces/{self.name}")
@@ -72,9 +72,9 @@ class Namespace:
         return base64.b64decode(self.plane.get(f"/api/v1/namespaces/{self.name}/secrets/{name}")["data"][key])
 
     def private_keys(self, pod: str) -> set[str]:
-        """The names of the files with a private key that the node's container can read."""
-        search = "grep -Rls 'PRIVATE KEY' /run /etc /tmp /data || true"
-        return {Path(path).name for path in self.shell(f'kubectl exec {pod} -- sh -c "{search}"').split()}
+        """The SHA-256 of each file with a private key that the node's container can read."""
+        search = "grep -Rls 'PRIVATE KEY' /run /etc /tmp /data | xargs -r sha256sum"
+        return set(self.shell(f'kubectl exec {pod} -- sh -c "{search}"').split()[::2])
 
     def pods(self) -> dict[str, dict]:
         """Those of the StatefulSet, by name."""
