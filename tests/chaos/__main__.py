@@ -6,6 +6,7 @@ the network makes an operation fail.
 """
 
 import argparse
+import re
 import subprocess
 import sys
 import tempfile
@@ -19,7 +20,7 @@ from pathlib import Path
 from simulation.history import Completion, History
 from support.history_checks import check_final_state, log_tails
 from support.load import Load, running_load
-from support.nodes import NodeProcess, running_nodes, wait_until
+from support.nodes import NodeProcess, metrics_of, running_nodes, wait_until
 
 from ringhold import Client, Tls
 from ringhold.node.tls.creation import CertificateAuthority, create_authority
@@ -118,6 +119,14 @@ def wait_for_preferred_leaders(endpoint: str, tls: Tls | bool) -> None:
         )
 
 
+def wait_for_direct_connections(nodes: Sequence[NodeProcess]) -> None:
+    """So the faults meet the path that clients usually take. Those that cut it make them fall back to gRPC."""
+    wait_until(
+        lambda: all(re.search(r"^ringhold_direct_connections [1-9]", metrics_of(node), re.MULTILINE) for node in nodes),
+        "clients have direct connections to all nodes",
+    )
+
+
 def run_fault(name: str, cluster: Cluster, load: Load, readers: Readers, seconds: float) -> Effect:
     """Raises AssertionError if an operation fails under a fault of the network."""
     begin = time.monotonic()
@@ -168,6 +177,7 @@ def run(folder: Path, arguments: argparse.Namespace) -> None:
                 running_readers(endpoints, tls) as readers,
             ):
                 load.wait_for(OPERATIONS_BETWEEN, RECOVERY_TIMEOUT_S)
+                wait_for_direct_connections(nodes)
                 print(HEADER, flush=True)
                 for name in arguments.faults:
                     if arguments.settle:

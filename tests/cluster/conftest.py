@@ -4,6 +4,7 @@ from collections.abc import Generator, Iterator, Sequence
 from pathlib import Path
 
 import pytest
+from support.fronts import NodeFront
 from support.nodes import NodeProcess, node_processes, running_nodes
 
 LOG_LINES_MAX = 30
@@ -30,6 +31,12 @@ def node_logs(arguments: dict[str, object]) -> list[Path]:
     if isinstance(folder, Path):
         logs |= {path for path in folder.rglob("*.log") if not path.stem.isdigit()}  # RocksDB's logs are numbered
     return sorted(log for log in logs if log.exists())
+
+
+@pytest.fixture(scope="module", params=["grpc", pytest.param("direct", marks=pytest.mark.long)])
+def front(request: pytest.FixtureRequest) -> NodeFront:
+    """Runs tests over both fronts. Their nodes should depend on it, so that the second run finds no keys or users."""
+    return request.param
 
 
 @pytest.fixture(scope="module")

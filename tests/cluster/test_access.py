@@ -9,11 +9,13 @@ from urllib.error import HTTPError
 import grpc
 import pytest
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
+from support.fronts import NodeFront, channel_over, client_over
 from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
 
 from ringhold import AccessDenied, ChangeRefused, Client, DeleteUser, Get, Grant, RevokeToken, Right, Role, Set, User
 from ringhold.api.proto.api import distributed_storage_engine_pb2
 from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, indexes_pb2, kv_pb2
+from ringhold.api.status import from_rpc_error
 from ringhold.node.server.methods import METHODS
 
 SERVICES = {
@@ -26,8 +28,8 @@ OPEN_SERVICES = {"grpc.health.v1.Health", *(f"grpc.reflection.{v}.ServerReflecti
 
 
 @pytest.fixture(scope="module")
-def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequence[NodeProcess]]:
-    with running_nodes(node_processes(tmp_path_factory.mktemp("access"), 3)) as nodes:
+def nodes(front: NodeFront, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequence[NodeProcess]]:
+    with running_nodes(node_processes(tmp_path_factory.mktemp(front), 3)) as nodes:
         yield nodes
 
 
@@ -52,13 +54,37 @@ def test_each_served_method_has_a_rule(nodes: Sequence[NodeProcess]) -> None:
             assert f"{name}/{method.name}" in METHODS
 
 
-def test_rules_hold_on_every_node_when_the_change_returns(nodes: Sequence[NodeProcess], root: str) -> None:
+def test_both_fronts_refuse_each_method_alike(front: NodeFront, nodes: Sequence[NodeProcess], root: str) -> None:
+    """Without a valid token nothing is served, and a user without a role gets the same reason through either."""
+
+    def reason_of(channel: Any, method: str, token: str) -> str:
+        metadata = [("authorization", f"Bearer {token}")] if token else []
+        try:
+            channel.unary_unary(f"/{method}")(b"", timeout=30, metadata=metadata)
+        except grpc.RpcError as error:
+            return from_rpc_error(error).reason
+        return "OK"
+
+    with client_over(front, nodes[0], token=root) as admin:
+        token = admin.admin.create_user("without-role")
+    unary = [name for name, method in METHODS.items() if method.kind in {"unary", "change"}]
+    with channel_over("grpc", nodes[0]) as over_grpc, channel_over("direct", nodes[0]) as direct:
+        for channel in (over_grpc, direct):
+            assert {reason_of(channel, name, wrong) for name in unary for wrong in ("", "x")} == {"UNAUTHENTICATED"}
+        reasons = {name: reason_of(direct, name, token) for name in unary}
+        assert reasons == {name: reason_of(over_grpc, name, token) for name in unary}
+    assert {reasons[f"ringhold.v1.KV/{name}"] for name in ("Get", "Set", "Scan")} == {"PERMISSION_DENIED"}
+
+
+def test_rules_hold_on_every_node_when_the_change_returns(
+    front: NodeFront, nodes: Sequence[NodeProcess], root: str
+) -> None:
     """A new token works at once through any node, and a revoked one nowhere."""
     with Client([nodes[0].grpc], token=root) as admin:
         admin.admin.change_access(Role("shop", (Grant(Right.READ, b"orders/"), Grant(Right.WRITE, b"orders/"))))
         for number in range(5):
             token = admin.admin.create_user(f"shop-{number}", roles=["shop"])
-            clients = [Client([node.grpc], token=token) for node in nodes]
+            clients = [client_over(front, node, token=token) for node in nodes]
             for client in clients:
                 client.set("orders/1", "x")
                 with pytest.raises(AccessDenied, match="does not have the right read 'users/1'"):
@@ -71,14 +97,14 @@ def test_rules_hold_on_every_node_when_the_change_returns(nodes: Sequence[NodePr
                 client.close()
 
 
-def test_operations_of_a_batch_fail_on_their_own(nodes: Sequence[NodeProcess], root: str) -> None:
+def test_operations_of_a_batch_fail_on_their_own(front: NodeFront, nodes: Sequence[NodeProcess], root: str) -> None:
     """A query has only the keys that the user may read."""
     with Client([nodes[1].grpc], token=root) as admin:
         admin.set("a/1", "x", {"city": "Paris"})
         admin.set("b/1", "x", {"city": "Paris"})
         admin.admin.change_access(Role("a", (Grant(Right.READ, b"a/"), Grant(Right.QUERY, b"city"))))
         token = admin.admin.create_user("reader", roles=["a"])
-    with Client([nodes[1].grpc], token=token) as client:
+    with client_over(front, nodes[1], token=token) as client:
         allowed, other, write = client.batch([Get("a/1"), Get("b/1"), Set("a/1", "y")])
         assert not isinstance(allowed, Exception)
         assert isinstance(other, AccessDenied)
@@ -127,14 +153,16 @@ def test_the_rules_survive_a_restart(tmp_path: Path) -> None:
                 client.admin.status()
 
 
-def test_an_index_needs_rights_for_its_name_and_its_records(nodes: Sequence[NodeProcess], root: str) -> None:
+def test_an_index_needs_rights_for_its_name_and_its_records(
+    front: NodeFront, nodes: Sequence[NodeProcess], root: str
+) -> None:
     """Users see only the definitions that they may use, and the audit log has each change."""
     with Client([nodes[0].grpc], token=root, timeout=30) as admin:
         admin.create_index("own_wide", fields=["a"], prefix="secret/")
         admin.create_index("foreign", fields=["a"], prefix="own/")
         admin.admin.change_access(Role("own", (Grant(Right.READ, b"own/"), Grant(Right.INDEX, b"own_"))))
         token = admin.admin.create_user("indexer", roles=["own"])
-    with Client([nodes[0].grpc], token=token, timeout=30) as client:
+    with client_over(front, nodes[0], token=token, timeout=30) as client:
         for call in (
             lambda: client.create_index("other", fields=["a"], prefix="own/"),
             lambda: client.create_index("own_all", fields=["a"]),

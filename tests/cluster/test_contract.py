@@ -1,9 +1,10 @@
-"""The contract of a gateway over real gRPC: results, errors, the legacy contract, health and reflection."""
+"""The contract of a gateway over gRPC and direct connections: results, errors, the legacy contract and health."""
 
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from functools import partial
 from typing import Any
 
@@ -13,7 +14,8 @@ from google.rpc.error_details_pb2 import ErrorInfo
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 from grpc_status import rpc_status
-from support.nodes import NodeProcess, metrics_of, wait_until
+from support.fronts import NodeFront, channel_over, client_over
+from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_until
 
 from ringhold import Client, ConditionNotMet, InvalidRequest, MutationResult, RequestOutcome, Resolution
 from ringhold.api.errors import in_doubt
@@ -29,12 +31,15 @@ TIMEOUT_S = 10
 
 
 @pytest.fixture(scope="module")
-def channels(shared_three: Sequence[NodeProcess]) -> Iterator[list[grpc.Channel]]:
-    options = (("grpc.max_send_message_length", -1), ("grpc.max_receive_message_length", -1))
-    opened = [grpc.insecure_channel(node.grpc, options=options) for node in shared_three]
-    yield opened
-    for channel in opened:
-        channel.close()
+def nodes(front: NodeFront, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequence[NodeProcess]]:
+    with running_nodes(node_processes(tmp_path_factory.mktemp(front), 3)) as nodes:
+        yield nodes
+
+
+@pytest.fixture(scope="module")
+def channels(front: NodeFront, nodes: Sequence[NodeProcess]) -> Iterator[list[grpc.Channel]]:
+    with ExitStack() as stack:
+        yield [stack.enter_context(channel_over(front, node)) for node in nodes]
 
 
 @pytest.fixture(scope="module")
@@ -169,11 +174,11 @@ def add_by_version(client: Client, key: bytes, count: int) -> None:
         count -= 1
 
 
-def test_concurrent_changes_of_one_record_are_not_lost(shared_three: Sequence[NodeProcess]) -> None:
+def test_concurrent_changes_of_one_record_are_not_lost(front: NodeFront, nodes: Sequence[NodeProcess]) -> None:
     """Clients of two nodes count together, with Increments and with conditional Sets."""
     with (
-        Client([shared_three[0].grpc]) as one,
-        Client([shared_three[1].grpc]) as other,
+        client_over(front, nodes[0]) as one,
+        client_over(front, nodes[1]) as other,
         ThreadPoolExecutor(2) as pool,
     ):
         counts = pool.map(lambda client: [client.increment(b"sum") for _ in range(100)], (one, other))
@@ -212,9 +217,9 @@ def test_a_request_is_resolved_through_any_gateway(gateways: list[KVStub]) -> No
     assert gateways[2].Get(kv_pb2.GetRequest(key=b"resolved")).version == version
 
 
-def test_a_client_resolves_a_request(shared_three: Sequence[NodeProcess]) -> None:
+def test_a_client_resolves_a_request(front: NodeFront, nodes: Sequence[NodeProcess]) -> None:
     """The client resolves a request by its error, or by request id, anchor and key."""
-    with Client([node.grpc for node in shared_three]) as client:
+    with client_over(front, nodes[0]) as client:
         client.set("named", "0")
         unknown = in_doubt("the response was lost", b"of a program", 1, b"named")
         assert client.resolve(unknown).outcome is RequestOutcome.ABORTED
@@ -424,20 +429,21 @@ def test_the_legacy_contract_finds_keys_by_an_index(channels: list[grpc.Channel]
     assert (code, info.reason) == (grpc.StatusCode.INVALID_ARGUMENT, "INDEX_NAME_INVALID")
 
 
-def test_health_and_reflection(channels: list[grpc.Channel]) -> None:
-    """The health and reflection services are available."""
-    health: Any = health_pb2_grpc.HealthStub(channels[0])
-    for service in ("", "ringhold.v1.KV"):
-        status = health.Check(health_pb2.HealthCheckRequest(service=service)).status
-        assert status == health_pb2.HealthCheckResponse.SERVING
-    stub: Any = reflection_pb2_grpc.ServerReflectionStub(channels[0])
-    (answer,) = stub.ServerReflectionInfo(iter([reflection_pb2.ServerReflectionRequest(list_services="")]))
+def test_health_and_reflection(nodes: Sequence[NodeProcess]) -> None:
+    """The health and reflection services of gRPC are available."""
+    with channel_over("grpc", nodes[0]) as channel:
+        health: Any = health_pb2_grpc.HealthStub(channel)
+        for service in ("", "ringhold.v1.KV"):
+            status = health.Check(health_pb2.HealthCheckRequest(service=service)).status
+            assert status == health_pb2.HealthCheckResponse.SERVING
+        stub: Any = reflection_pb2_grpc.ServerReflectionStub(channel)
+        (answer,) = stub.ServerReflectionInfo(iter([reflection_pb2.ServerReflectionRequest(list_services="")]))
     names = {service.name for service in answer.list_services_response.service}
     assert {"ringhold.v1.KV", "ringhold.v1.Cluster", "api.DistributedStorageEngine", "grpc.health.v1.Health"} <= names
 
 
 def test_cluster_topology_status_and_explain(
-    channels: list[grpc.Channel], gateways: list[KVStub], shared_three: Sequence[NodeProcess]
+    channels: list[grpc.Channel], gateways: list[KVStub], nodes: Sequence[NodeProcess]
 ) -> None:
     """All nodes report the same nodes, leaders and location of a key."""
     gateways[0].Set(kv_pb2.SetRequest(key=b"explained", value=b"12345", indexes=[entry("e", b"1")]))
@@ -445,7 +451,7 @@ def test_cluster_topology_status_and_explain(
     for channel in channels:
         cluster = ClusterStub(channel)
         topology = cluster.Topology(cluster_pb2.TopologyRequest())
-        assert {node.grpc_address for node in topology.nodes} == {node.grpc for node in shared_three}
+        assert {node.grpc_address for node in topology.nodes} == {node.grpc for node in nodes}
         assert all(partition.HasField("leader") and partition.log_time_ms for partition in topology.partitions)
         status = cluster.Status(cluster_pb2.StatusRequest())
         assert all(node.reachable and node.node.state == cluster_pb2.NODE_STATE_NORMAL for node in status.nodes)
@@ -457,10 +463,10 @@ def test_cluster_topology_status_and_explain(
     assert len(explained) == 1
 
 
-def test_metrics_count_requests(shared_three: Sequence[NodeProcess], gateways: list[KVStub]) -> None:
+def test_metrics_count_requests(nodes: Sequence[NodeProcess], gateways: list[KVStub]) -> None:
     """/metrics counts finished calls by method and reason."""
     gateways[0].Set(RECORD)
-    text = metrics_of(shared_three[0])
+    text = metrics_of(nodes[0])
     assert 'ringhold_requests_total{method="ringhold.v1.KV/Set",reason="OK"}' in text
     assert 'ringhold_members{state="ALIVE"} 3.0' in text
 
@@ -494,9 +500,9 @@ ROUTES = ("ping", "ping-req", "push-pull", "push", "formation", "topology", "pin
 OURS = {"Ringhold-Cluster": "ringhold"}
 
 
-def test_gossip_routes_refuse_invalid_requests(shared_three: Sequence[NodeProcess]) -> None:
+def test_gossip_routes_refuse_invalid_requests(nodes: Sequence[NodeProcess]) -> None:
     """Requests from another cluster or without a proof, and too large or encoded bodies are refused on every route."""
-    http = shared_three[0].http
+    http = nodes[0].http
     refusals = [
         (400, b"", {}),
         (403, b"", {"Ringhold-Cluster": "other"}),
@@ -509,4 +515,4 @@ def test_gossip_routes_refuse_invalid_requests(shared_three: Sequence[NodeProces
     for route in ROUTES:
         for status, body, headers in refusals:
             assert posted(http, route, body, headers)[0] == status, route
-    assert shared_three[0].is_ready()
+    assert nodes[0].is_ready()

@@ -21,6 +21,7 @@ from ringhold.api.errors import (
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.node import RunningNode
+from ringhold.node.runtime.clock import BootClock
 from ringhold.node.server.dispatcher import RESPONSE_MARGIN_S
 from ringhold.node.server.http import live, readiness
 from ringhold.node.server.methods import KV, METHODS
@@ -151,6 +152,48 @@ async def test_requests_over_the_limit_are_rejected(front: Front) -> None:
         gate.set()
         await served.call(REQUEST)
         assert served.failures == []
+
+
+async def test_a_storm_of_cancellations_leaves_nothing_behind(front: Front) -> None:
+    """Calls are cancelled before, while and after their handlers begin, and the connection stays usable."""
+
+    async def answer(request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
+        if request.key == b"wait":
+            await asyncio.Event().wait()
+        return kv_pb2.GetResponse()
+
+    async def cancel_one(number: int) -> None:
+        request = kv_pb2.GetRequest(key=b"wait" if number % 2 else b"k").SerializeToString()
+        call = asyncio.create_task(served.call(request, None))
+        for _ in range(number % 7):
+            await asyncio.sleep(0)
+        call.cancel()
+        await asyncio.gather(call, return_exceptions=True)
+
+    async def is_empty() -> bool:
+        return served.calls.counters.in_flight == 0
+
+    async with call_server(answer, implementation=front) as served:
+        for _ in range(3):
+            await served.call(REQUEST)
+            await asyncio.gather(*map(cancel_one, range(70)))
+        await served.call(REQUEST)
+        await poll_until(is_empty)
+        assert served.failures == served.request_errors == []
+
+
+async def test_the_timeout_of_a_call_reaches_its_handler(front: Front) -> None:
+    """It replaces the default of 10 s."""
+    clock, deadlines = BootClock(), []
+
+    async def answer(request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
+        deadlines.append(deadline)
+        return kv_pb2.GetResponse()
+
+    async with call_server(answer, implementation=front) as served:
+        sent_at = clock.now()
+        await served.call(REQUEST, 40.0)
+        assert sent_at + 39 < deadlines[0] < clock.now() + 41  # gRPC rounds timeouts
 
 
 @pytest.mark.parametrize(

@@ -1,9 +1,12 @@
 """One caller can't keep out the others (P12)."""
 
 import asyncio
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 
-from support.call_server import SERVICE, CallServer, call_server
+import pytest
+from support.call_server import FRONTS, SERVICE, CallServer, Front, call_server
+from support.direct import RawDirect, request_frame
 from support.polling import poll_until
 from support.raw_http2 import UnreadingClient
 
@@ -26,7 +29,22 @@ async def wait_for_overload(served: CallServer, in_flight: int) -> None:
     await poll_until(is_overloaded)
 
 
-async def test_other_callers_are_served_while_one_is_refused() -> None:
+@asynccontextmanager
+async def greedy_caller(served: CallServer, front: Front, requests: int) -> AsyncIterator[None]:
+    """It sends requests from another address, and reads no answer."""
+    if front == "direct":
+        async with RawDirect.connected(int(served.address.rpartition(":")[2]), GREEDY) as raw:
+            method = raw.hello.methods.index(f"{SERVICE}/Get")
+            await raw.write(b"".join(request_frame(number + 1, method, REQUEST, 60) for number in range(requests)))
+            yield
+    else:
+        with UnreadingClient(served.address, window_bytes=0, source=GREEDY) as greedy:
+            greedy.ask(f"/{SERVICE}/Get", REQUEST, requests)
+            yield
+
+
+@pytest.mark.parametrize("front", FRONTS)
+async def test_other_callers_are_served_while_one_is_refused(front: Front) -> None:
     """A caller alone can use the whole limit, but not the reserve."""
     gate = asyncio.Event()
 
@@ -35,27 +53,26 @@ async def test_other_callers_are_served_while_one_is_refused() -> None:
             await gate.wait()
         return kv_pb2.GetResponse()
 
-    async with call_server(answer, Limits(requests_in_flight_max=40)) as served:
-        with UnreadingClient(served.address, window_bytes=0, source=GREEDY) as greedy:
-            greedy.ask(f"/{SERVICE}/Get", REQUEST, 200)
+    async with call_server(answer, Limits(requests_in_flight_max=40), implementation=front) as served:
+        async with greedy_caller(served, front, 200):
             await wait_for_overload(served, in_flight=40)
             for _ in range(10):
                 await served.call(kv_pb2.GetRequest(key=b"other").SerializeToString())
         gate.set()
 
 
-async def test_unread_answers_do_not_keep_out_others() -> None:
+@pytest.mark.parametrize("front", FRONTS)
+async def test_unread_answers_do_not_keep_out_others(front: Front) -> None:
     """They count as requests in flight of the caller that does not read them."""
 
     async def answer(request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
         return kv_pb2.GetResponse(value=bytes(8 * KIB))
 
-    async with call_server(answer, Limits(requests_in_flight_max=40)) as served:
-        with UnreadingClient(served.address, window_bytes=0, source=GREEDY) as greedy:
-            greedy.ask(f"/{SERVICE}/Get", REQUEST, 200)
-            await wait_for_overload(served, in_flight=40)
-            for _ in range(10):
-                await served.call(REQUEST)
+    limits = Limits(requests_in_flight_max=40)
+    async with call_server(answer, limits, implementation=front) as served, greedy_caller(served, front, 200):
+        await wait_for_overload(served, in_flight=40)
+        for _ in range(10):
+            await served.call(REQUEST)
 
 
 def fill(share: FairShare, caller: str, in_flight: int) -> int:
