@@ -5,6 +5,8 @@ Reads of single rows are the most frequent requests, and the engine call is half
 docs/internals/reasons.md.
 """
 
+from collections import OrderedDict
+
 from .engine import Engine, EngineFailed, WriteBatch
 
 CACHE_BYTES_MAX = 8 * 1024 * 1024
@@ -31,7 +33,8 @@ class CachedEngine:
         self.maintain = engine.maintain
         self._engine = engine
         self._bytes_max = bytes_max
-        self._rows: dict[bytes, bytes] = {}
+        self._rows: OrderedDict[bytes, bytes] = OrderedDict()
+        """To find its first key, a plain dict would walk over all that were evicted since it was last resized."""
         self._first_bytes: set[bytes] = set()
         """Of the keys that were ever kept: a range without any costs no look at all the others."""
         self._bytes = 0
