@@ -23,14 +23,19 @@ MACHINE_RATIO = 0.25
 
 @dataclass(frozen=True, slots=True)
 class MemoryBudget:
-    """What each part may hold. Caches only shrink with the budget, because larger ones gain little."""
+    """What each part may hold. Most caches only shrink with the budget, because larger ones gain little."""
 
     total_bytes: int = 2_048 * MIB
 
     @property
     def cache_bytes(self) -> int:
-        """Each of: the row cache, the engine's cache, and its write buffer."""
+        """Each of: the row cache, the caches of SQLite together, and a write buffer of RocksDB."""
         return min(8 * MIB, self.total_bytes // 64)
+
+    @property
+    def block_cache_bytes(self) -> int:
+        """RocksDB's filters, indexes and rows. The first two grow with the store, and every lookup needs them."""
+        return self.total_bytes // 16
 
     @property
     def log_cache_bytes(self) -> int:

@@ -18,7 +18,8 @@ def open_engine(kind: str, path: Path, memory: MemoryBudget | None = None) -> En
 
     Raises EngineUnavailable, FolderError (locked or read-only), or EngineFailed (damaged or device full).
     """
-    cache_bytes = (memory or MemoryBudget()).cache_bytes
+    memory = memory or MemoryBudget()
+    cache_bytes = memory.cache_bytes
     if kind == "sqlite":
         from .sqlite import SqliteEngine
         from .sqlite_settings import SqliteConfig
@@ -38,4 +39,6 @@ def open_engine(kind: str, path: Path, memory: MemoryBudget | None = None) -> En
         raise EngineUnavailable(
             "the engine 'rocksdb' needs the package rocksdict: run pip install 'ringhold[rocksdb]'"
         ) from error
-    return RocksdbEngine(path, RocksdbConfig(block_cache_bytes=cache_bytes, write_buffer_bytes=cache_bytes))
+    return RocksdbEngine(
+        path, RocksdbConfig(block_cache_bytes=memory.block_cache_bytes, write_buffer_bytes=cache_bytes)
+    )

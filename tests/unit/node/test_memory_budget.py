@@ -5,7 +5,7 @@ import pytest
 from ringhold.api.limits import MIB, Limits
 from ringhold.node import memory_budget
 from ringhold.node.cli.settings import Given, make_config
-from ringhold.node.memory_budget import default_budget_bytes
+from ringhold.node.memory_budget import MemoryBudget, default_budget_bytes
 
 GIB = 1024 * MIB
 V1, V2 = "sys/fs/cgroup/memory", "sys/fs/cgroup"
@@ -54,6 +54,11 @@ def test_a_large_budget_keeps_them():
     """From 2 GiB on, the documented defaults hold."""
     config = config_of({"memory_bytes": 2 * GIB})
     assert (config.row_cache_bytes, config.limits) == (8 * MIB, Limits())
+
+
+def test_the_block_cache_grows_with_the_budget():
+    """The filters and indexes of a large store would not fit into a fixed one."""
+    assert [MemoryBudget(total).block_cache_bytes for total in (256 * MIB, 16 * GIB)] == [16 * MIB, GIB]
 
 
 def test_given_settings_win_also_with_their_default_values():
