@@ -13,7 +13,11 @@ from collections.abc import Callable
 from ..memory_budget import resident_bytes
 from .clock import Clock
 
-CHECK_INTERVAL_S = 0.1
+CHECK_INTERVAL_S_MIN = 0.1
+CHECK_INTERVAL_S_MAX = 1.0
+GROWTH_BYTES_PER_S_MAX = 2**30
+"""The next check is due when a process that grows this fast needs it. So an idle node wakes up rarely."""
+
 START_RATIO = 0.5
 GROWTH_RATIO = 1 / 16
 """Shares of the budget: where reclaiming begins, and how far the process grows before the next time."""
@@ -47,7 +51,8 @@ async def reclaim_memory(budget_bytes: int, clock: Clock, measure: Callable[[], 
     """Run until cancelled. Returns at once if the system does not tell the size of the process."""
     lowest = 0
     while (resident := measure()) is not None:
-        pause_s, lowest = CHECK_INTERVAL_S, min(lowest, resident)
+        lowest, room_s = min(lowest, resident), (budget_bytes * START_RATIO - resident) / GROWTH_BYTES_PER_S_MAX
+        pause_s = min(CHECK_INTERVAL_S_MAX, max(CHECK_INTERVAL_S_MIN, room_s))
         if resident > max(budget_bytes * START_RATIO, lowest + budget_bytes * GROWTH_RATIO):
             began = clock.now()
             reclaim()

@@ -30,3 +30,15 @@ async def test_it_begins_at_half_of_the_budget_and_repeats_after_growth():
         gc.enable()
         await end_tasks([task])
     assert collected == [False, True, False, True, False, True]
+
+
+@virtual_time
+async def test_a_process_with_much_room_is_measured_rarely():
+    """Near half of its budget it is measured ten times as often."""
+    resident, sizes = 0, []
+    task = asyncio.ensure_future(reclaim_memory(2**32, LoopClock(), lambda: sizes.append(resident) or resident))
+    for resident in (2**27, 2**31 - 2**26):  # noqa: B007 - the task reads it
+        await pass_time(10.5)
+    await end_tasks([task])
+    assert sizes.count(2**27) == 11
+    assert sizes.count(2**31 - 2**26) >= 99
