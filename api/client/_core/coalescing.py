@@ -6,6 +6,7 @@ ones are collected and sent together in a Batch. Sharing must not change the res
 
 * every mutation keeps its own request_id and anchor, and is a command of its own at the node;
 * a Batch has at most one mutation of each key, and of each request_id;
+* the operations of a Batch have the same attempt timeout, which doubles with each refusal;
 * an operation is sent again alone if an error concerns the Batch as a whole.
 
 See docs/reference/python.md.
@@ -77,6 +78,7 @@ class OpenBatch:
     """Operations that will be sent together, and the keys and the request_ids of its mutations."""
 
     opened_at: float
+    attempt_s: float
     operations: list[CoalescedOperation] = field(default_factory=list)
     size_bytes: int = 0
     keys: set[bytes] = field(default_factory=set)
@@ -136,6 +138,8 @@ class CoalescingQueue:
         self._config = config
         self._wait_s_max = min(config.coalesced_wait_s_max, config.attempt_timeout_s * WAITING_SHARE_MAX)
         self._batches: deque[OpenBatch] = deque()
+        self._newest: dict[float, OpenBatch] = {}
+        """The last of `_batches` with each attempt timeout."""
         self._in_flight = 0
 
     def has_sendable_batch(self) -> bool:
@@ -152,7 +156,7 @@ class CoalescingQueue:
         if size > self._config.coalesced_operation_bytes_max:
             return None
         kind = OPERATION_KINDS[type(request)]
-        batch = self._batch_with_room(size, now)
+        batch = self._batch_with_room(size, self._attempt_s(timeout_s), now)
         if kind != "get" and not batch.claim_ids(request):
             return None
         operation = CoalescedOperation(request, kind, now + timeout_s, future)
@@ -168,6 +172,8 @@ class CoalescingQueue:
         calls: list[SharedCall] = []
         while self._batches and (self.has_sendable_batch() or self.overdue_in_s(now) <= 0):
             batch = self._batches.popleft()
+            if self._newest[batch.attempt_s] is batch:
+                del self._newest[batch.attempt_s]
             operations = [operation for operation in batch.operations if not operation.future.done()]
             if not operations:
                 continue
@@ -176,7 +182,7 @@ class CoalescingQueue:
                 operations[0].is_sent_alone = True
                 operations[0].complete(None)
             else:
-                calls.append(self._shared_call(operations, batch.opened_at, now))
+                calls.append(self._shared_call(operations, batch.attempt_s - (now - batch.opened_at), now))
         return calls
 
     def record_finished(self, operations: int) -> None:
@@ -185,27 +191,34 @@ class CoalescingQueue:
 
     def cancel(self) -> None:
         """Cancels all operations that have not been sent."""
+        self._newest.clear()
         while self._batches:
             for operation in self._batches.popleft().operations:
                 operation.future.cancel()
 
-    def _batch_with_room(self, size: int, now: float) -> OpenBatch:
-        if self._batches:
-            last = self._batches[-1]
+    def _attempt_s(self, timeout_s: float) -> float:
+        """The timeout of an attempt, doubled as often as fits. A node lets calls with a longer one wait for longer."""
+        attempt_s = self._config.attempt_timeout_s
+        while attempt_s < 2 * attempt_s <= timeout_s:  # 0 and infinity do not grow
+            attempt_s *= 2
+        return attempt_s
+
+    def _batch_with_room(self, size: int, attempt_s: float, now: float) -> OpenBatch:
+        if (last := self._newest.get(attempt_s)) is not None:
             bytes_max = self._config.coalesced_bytes_max
             if self._in_flight >= self._config.coalescing_threshold:
                 bytes_max = min(bytes_max, BUSY_BYTES_MAX)
             fits = last.size_bytes + size <= bytes_max
             if fits and len(last.operations) < self._config.coalesced_operations_max:
                 return last
-        self._batches.append(OpenBatch(now))
-        return self._batches[-1]
+        self._newest[attempt_s] = opened = OpenBatch(now, attempt_s)
+        self._batches.append(opened)
+        return opened
 
-    def _shared_call(self, operations: Sequence[CoalescedOperation], opened_at: float, now: float) -> SharedCall:
-        """Its timeout is that of an attempt, less the time in the queue, and ends at the latest deadline at most."""
+    def _shared_call(self, operations: Sequence[CoalescedOperation], attempt_s: float, now: float) -> SharedCall:
+        """Its timeout is what the queue has left of the attempt, and ends at the latest deadline at most."""
         for operation in operations:
             operation.is_sent = True
-        attempt_s = self._config.attempt_timeout_s - (now - opened_at)
         needed_s = max(operation.deadline for operation in operations) - now
         return SharedCall(operations, max(ATTEMPT_S_MIN, min(attempt_s, needed_s)))
 

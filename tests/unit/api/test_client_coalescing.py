@@ -337,6 +337,16 @@ def test_the_timeout_of_a_batch_is_that_of_an_attempt(
     assert call.timeout_s == pytest.approx(expected_s)
 
 
+def test_retries_keep_their_longer_timeouts() -> None:
+    """A node prefers them under overload, so they share calls only with each other. None gets more than its own."""
+    queue = busy_queue()
+    for number, timeout_s in enumerate([1.0, 2.0, 4.0, 0.5, 3.5, 7.9]):
+        add(queue, put(b"%d" % number), timeout_s=timeout_s)
+    calls = queue.take_sendable(WAIT_S)
+    assert [b"".join(each.request.key for each in call.operations) for call in calls] == [b"03", b"14", b"25"]
+    assert [call.timeout_s + WAIT_S for call in calls] == pytest.approx([1.0, 2.0, 4.0])
+
+
 def test_waiting_operations_are_cancelled_on_close() -> None:
     """They are not sent."""
     queue = busy_queue()
