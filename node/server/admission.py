@@ -179,11 +179,20 @@ class Lane:
     def _start_next(self) -> None:
         while self._turns and self.running_cost < self.concurrency.limit:
             self._turn, _, request = heapq.heappop(self._turns)
-            if not request.turn_has_come.done():  # else its caller has gone, or it has expired
-                self._remove(request)
-                self.running_cost += 1 + request.size // BYTES_PER_COST
-                self._bytes.used += request.size
-                request.turn_has_come.set_result(None)
+            if request.turn_has_come.done():  # its caller has gone, or it has expired
+                continue
+            if request.expires_at <= self._clock.now():  # the intervals of a busy node end late
+                self._expire(request)
+                continue
+            self._remove(request)
+            self.running_cost += 1 + request.size // BYTES_PER_COST
+            self._bytes.used += request.size
+            request.turn_has_come.set_result(None)
+
+    def _expire(self, request: WaitingRequest) -> None:
+        self._remove(request)
+        reason = "the request has waited for half of its timeout"
+        request.turn_has_come.set_exception(self._refusal("deadline", reason, RETRY_AFTER_S_MAX))
 
     def _measure_interval(self) -> None:
         asyncio.get_running_loop().call_later(INTERVAL_S, self._end_interval, self._clock.now(), self._idle_s())
@@ -192,9 +201,7 @@ class Lane:
         now = self._clock.now()
         self.concurrency.end_interval(now - began_at, self._idle_s() - idle_before_s, was_full=self._was_full)
         for request in [each for each in self.waiting if each.expires_at <= now and not each.turn_has_come.done()]:
-            self._remove(request)
-            reason = "the request has waited for half of its timeout"
-            request.turn_has_come.set_exception(self._refusal("deadline", reason, RETRY_AFTER_S_MAX))
+            self._expire(request)
         self._start_next()
         is_calm = not self._was_full and self.running_cost < self.concurrency.initial
         self._calm_intervals = self._calm_intervals + 1 if is_calm else 0

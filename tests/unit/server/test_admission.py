@@ -114,6 +114,20 @@ async def test_a_request_does_not_start_after_half_of_its_timeout() -> None:
     await running
 
 
+@virtual_time
+async def test_a_turn_that_comes_too_late_is_refused() -> None:
+    """Also before the interval has ended. The next request gets the turn."""
+    node = BusyNode(capacity=100)
+    assert node.lane.try_start(MIB)
+    late, patient = (asyncio.ensure_future(node.lane.wait(KIB, "a", timeout_s)) for timeout_s in (0.1, 10))
+    await pass_time(0.06)
+    node.lane.finish(MIB, now())
+    with pytest.raises(Overloaded, match="half of its timeout"):
+        await late
+    await patient
+    assert node.admission.bytes.used == KIB
+
+
 @pytest.mark.parametrize("has_turn", [False, True])
 @virtual_time
 async def test_a_request_whose_caller_has_gone_leaves_nothing(has_turn: bool) -> None:
