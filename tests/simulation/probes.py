@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from typing import Any
 
 from ringhold.node.gateway.queries.coverage import PageQuestion
@@ -39,6 +40,7 @@ RARE_PATHS = (
     "resolved: aborted",
     "resolved: applied",
     "resolved: unknown",
+    "first attempt at a settled leader",
     "follower caught up from storage",
     "quiesced group woken",
     "leadership transferred because of a stuck sync",
@@ -59,6 +61,7 @@ RARE_PATHS = (
     "retry of an aborted request",
     "leadership returned to the preferred leader",
     "session lost",
+    "shares merged by a client",
     "stale response with bound",
     "stale response without bound",
     "node stopped by disk failure",
@@ -153,6 +156,8 @@ def counting_paths() -> Iterator["Counter[str]"]:
         (seams.DEDUPE_TABLE_EVICT, count_evictions),
         (seams.PAGE_QUESTION_ASSIGN, count_asked_again),
         (seams.COVERAGE_MERGE_PAGE, count_cut_answers),
+        (seams.ROUTING_SETTLED_PARTITION, partial(count_results, "first attempt at a settled leader")),
+        (seams.PAGE_CALLS_MERGE_SHARES, partial(count_results, "shares merged by a client")),
         *RAFT_PROBES,
         *STORAGE_PROBES,
         *REBALANCE_PROBES,
@@ -161,6 +166,20 @@ def counting_paths() -> Iterator["Counter[str]"]:
         for seam, make in places:
             stack.enter_context(patched(seam, make(note)))
         yield counts
+
+
+def count_results(path: str, note: CountPath) -> Replace:
+    """For a short cut, which returns None if it can't be taken."""
+
+    def make(original: Any) -> Any:
+        def counted(*arguments: Any) -> Any:
+            if (result := original(*arguments)) is not None:
+                note(path)
+            return result
+
+        return counted
+
+    return make
 
 
 def count_failed_attempts(note: CountPath) -> Replace:

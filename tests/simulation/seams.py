@@ -13,6 +13,7 @@ from typing import Any
 
 from ringhold.api import merge, page_token
 from ringhold.api.client._core import page_calls, watch_stream
+from ringhold.api.client._core.routing import Routing
 from ringhold.api.merge import merge_page
 from ringhold.node.datadir import verification
 from ringhold.node.gateway import delete_matches
@@ -154,6 +155,7 @@ MERGE_UP_TO_FIRST_CUT = used_by(merge, merge._up_to_first_cut)
 NODE_ADMISSION_COMMIT_DIFFERENCES = method(NodeAdmission._commit_differences)
 PAGE_TOKEN_QUERY_CHECKSUM = used_by(page_token, page_token.query_checksum)
 PAGE_CALLS_HAS_EACH_PARTITION_ONCE = used_by(page_calls, page_calls.has_each_partition_once)
+PAGE_CALLS_MERGE_SHARES = used_by(page_calls, page_calls.merge_shares)
 PAGE_QUESTION_ASSIGN = method(PageQuestion.assign)
 PATCHES_GUARD_OF = used_by(patches, patches.guard_of)
 PLACEMENT_SERVICE_CHANGE_REPLICAS = method(PlacementService.change_replicas)
@@ -228,6 +230,7 @@ REPLICA_TICK_LEADER = method(Replica._tick_leader)
 REPLICA_TRANSFER_LEADERSHIP = method(Replica.transfer_leadership)
 REPLICA_TRUNCATE = method(Replica._truncate)
 ROUTER_READ = method(Router.read)
+ROUTING_SETTLED_PARTITION = method(Routing.settled_partition)
 SCRUBBER_FIRST_PASS_DELAY_S = constant(scrubber, "FIRST_PASS_DELAY_S")
 SCRUBBER_PASS_INTERVAL_S = constant(scrubber, "PASS_INTERVAL_S")
 SEQUENCED_ENGINE_SYNC = method(SequencedEngine.sync)
