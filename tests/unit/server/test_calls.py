@@ -23,7 +23,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.node import RunningNode
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.server.dispatcher import RESPONSE_MARGIN_S
-from ringhold.node.server.http import live, readiness
+from ringhold.node.server.http import health_check, live
 from ringhold.node.server.methods import KV, METHODS
 from ringhold.node.storage.engine import EngineFailed
 
@@ -235,9 +235,9 @@ async def test_readiness_returns_status_and_reason(
     """The status is for orchestrators, the reason for operators."""
     bootstrap = SimpleNamespace(waiting_for=waiting_for)
     membership = SimpleNamespace(bootstrap=bootstrap)
-    node = cast("RunningNode", SimpleNamespace(is_ready=ready, is_draining=draining, membership=membership))
+    node = cast("RunningNode", SimpleNamespace(_is_serving=ready, is_draining=draining, membership=membership))
     request = cast("web.Request", None)
-    answer = await readiness(node)(request)
+    answer = await health_check("ready", lambda: RunningNode.reason_not_ready(node))(request)
     assert isinstance(answer, web.Response)
     assert (answer.status, answer.text) == (status, text + "\n")
     assert (await live(request)).status == 200
