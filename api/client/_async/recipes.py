@@ -1,7 +1,7 @@
 """Locks, elections, counters and rate limiters. See docs/guide/recipes.md."""
 
 import asyncio
-import secrets
+import os
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -89,7 +89,7 @@ class AsyncLock:
         if self._renewals is not None:
             raise RuntimeError("this lock is acquired already: release it first, or create one for each holder")
         deadline = inf if wait is None else now_s() + check_seconds("wait", wait)
-        value = secrets.token_hex(16).encode() + b" " + to_bytes("name", name)
+        value = os.urandom(16).hex().encode() + b" " + to_bytes("name", name)
         waiter, is_settled = AsyncWaiter(self._client, self.key), False
         try:
             is_taken = await waiter.is_queue_empty() and await self._take(value)

@@ -8,7 +8,7 @@ tickets again, in the same order. So any number of failed waiters delay the lock
 """
 
 import asyncio
-import secrets
+import os
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -64,7 +64,7 @@ class AsyncWaiter:
     def _with_ticket(self, tickets: list[bytes]) -> list[bytes]:
         if not self._ticket:
             number = int(tickets[-1][:NUMBER_DIGITS]) + 1 if tickets else 0
-            self._ticket = b"%0*d-%s" % (NUMBER_DIGITS, number, secrets.token_hex(8).encode())
+            self._ticket = b"%0*d-%s" % (NUMBER_DIGITS, number, os.urandom(8).hex().encode())
         return sorted({*tickets, self._ticket})
 
     def _without_ticket(self, tickets: list[bytes]) -> list[bytes]:

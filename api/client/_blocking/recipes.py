@@ -1,7 +1,7 @@
 # Written by `make client` from _async/recipes.py: change that module instead.
 """Locks, elections, counters and rate limiters. See docs/guide/recipes.md."""
 
-import secrets
+import os
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -90,7 +90,7 @@ class Lock:
         if self._renewals is not None:
             raise RuntimeError("this lock is acquired already: release it first, or create one for each holder")
         deadline = inf if wait is None else now_s() + check_seconds("wait", wait)
-        value = secrets.token_hex(16).encode() + b" " + to_bytes("name", name)
+        value = os.urandom(16).hex().encode() + b" " + to_bytes("name", name)
         waiter, is_settled = Waiter(self._client, self.key), False
         try:
             is_taken = waiter.is_queue_empty() and self._take(value)

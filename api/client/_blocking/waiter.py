@@ -8,7 +8,7 @@ Only the first waiter renews the queue. If it fails, the whole queue expires, an
 tickets again, in the same order. So any number of failed waiters delay the lock by one TTL of the queue.
 """
 
-import secrets
+import os
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -65,7 +65,7 @@ class Waiter:
     def _with_ticket(self, tickets: list[bytes]) -> list[bytes]:
         if not self._ticket:
             number = int(tickets[-1][:NUMBER_DIGITS]) + 1 if tickets else 0
-            self._ticket = b"%0*d-%s" % (NUMBER_DIGITS, number, secrets.token_hex(8).encode())
+            self._ticket = b"%0*d-%s" % (NUMBER_DIGITS, number, os.urandom(8).hex().encode())
         return sorted({*tickets, self._ticket})
 
     def _without_ticket(self, tickets: list[bytes]) -> list[bytes]:

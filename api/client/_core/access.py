@@ -3,7 +3,6 @@
 See docs/operate/security.md.
 """
 
-import secrets
 import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -61,6 +60,8 @@ class AuthenticatedUser:
 
 def new_token() -> str:
     """A secret with 256 random bits."""
+    import secrets  # few programs create tokens
+
     return TOKEN_PREFIX + secrets.token_urlsafe(TOKEN_BYTES)
 
 
