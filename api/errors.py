@@ -132,6 +132,10 @@ class Reason(StrEnum):
     """The changes after the watch token are no longer kept; start a new watch, then read the records again."""
     LOCK_LOST = "LOCK_LOST"
     """A lock expired before its release; assume that another program has held it meanwhile."""
+    INSTANT_LOST = "INSTANT_LOST"
+    """The instant of a backup has ended, outlived its lease, or was given up for a full disk; begin a new backup."""
+    TOO_MANY_INSTANTS = "TOO_MANY_INSTANTS"
+    """The cluster keeps the instants of `limit` backups or exports already; wait until one ends, or its lease does."""
     SCRUB_RUNNING = "SCRUB_RUNNING"
     """The node is already running a scrub; wait until it has ended."""
     OTHER_NODE = "OTHER_NODE"
@@ -466,6 +470,8 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.NUMBER_OUT_OF_RANGE: Conflict,
     Reason.COMPACTED: Compacted,
     Reason.LOCK_LOST: Conflict,
+    Reason.INSTANT_LOST: Conflict,
+    Reason.TOO_MANY_INSTANTS: Conflict,
     Reason.SCRUB_RUNNING: Conflict,
     Reason.OTHER_NODE: InvalidRequest,
     Reason.CHANGE_INVALID: InvalidRequest,

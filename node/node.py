@@ -20,6 +20,7 @@ from ..ring.topology import NO_ACCESS_RULES, SYSTEM_GROUP, NodeState, Topology
 from .admin.administration import Administration
 from .admin.catching_up import CatchingUp
 from .admin.node_description import ConnectionSecurity, describe_node
+from .backups.service import BackupService
 from .context import NodeContext, NodeSettings
 from .datadir.disk_space import Device, DiskSpaceChanged, DiskSpaceMonitor
 from .datadir.folder import format_of_level
@@ -215,6 +216,7 @@ class RunningNode:
             context=context, replication=replication, is_alive=self.membership.gossip.is_reachable
         )
         self.indexes = IndexService(context=context, replication=replication, router=router)
+        self.backups = BackupService(context=context, replication=replication, router=router, pace=self.snapshots.pace)
         access = self.administration.access_commands
         self.topology_contact = TopologyContact(committed_epoch=access.committed_epoch, clock=context.clock)
         placements, changes = rebalancing.placements, rebalancing.topology_changes
@@ -235,6 +237,7 @@ class RunningNode:
             ),
             "change_topology": in_task(rebalancing.admin_commands.serve_forwarded),
             "change_access": in_task(access.serve_forwarded),
+            **self.backups.peer_handlers(),
         }
         self.peer_service = PeerService(handlers, self.supervisor)
 

@@ -41,6 +41,8 @@ class Right(StrEnum):
     CLUSTER_VIEW = "cluster.view"
     CLUSTER_CHANGE = "cluster.change"
     METRICS = "metrics"
+    BACKUP = "backup"
+    """Making backups, which have all records, users and hashes of tokens."""
     ADMIN = "admin"
     """All other rights for all keys and indexes, and changes of the rules themselves."""
 

@@ -35,6 +35,7 @@ AWAITABLE = re.compile(r"Awaitable\[((?:[^][]|\[\w+\])*)\]")
 
 CLASSES = (
     "Admin",
+    "BackupCalls",
     "BaseClient",
     "Client",
     "Collection",

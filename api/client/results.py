@@ -344,6 +344,16 @@ class HealthProblem:
 
 
 @dataclass(frozen=True, slots=True)
+class CompletedBackup:
+    """A backup as its client has reported it. `completed_at_ms` counts from the Unix epoch, by that client's clock."""
+
+    name: str
+    completed_at_ms: int
+    records: int
+    bytes: int
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterStatus:
     """The health and the load of the cluster and its nodes.
 
@@ -355,6 +365,7 @@ class ClusterStatus:
     configured), NOT_SERVING (some keys can't be read or written) or UNSPECIFIED. `problems` has the reasons, the most
     severe first. `effective_replication_factor` is the number of working replicas of the partition that has the fewest.
     `feature_level` determines which features the cluster uses; 0 if the node that was asked does not report it.
+    `last_backup` is None if none is known.
     """
 
     cluster_name: str
@@ -370,6 +381,7 @@ class ClusterStatus:
     problems: tuple[HealthProblem, ...] = ()
     effective_replication_factor: int = 0
     feature_level: int = 0
+    last_backup: CompletedBackup | None = None
 
 
 @dataclass(frozen=True, slots=True)

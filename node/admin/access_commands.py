@@ -27,7 +27,7 @@ from ..rebalance.authors import check_author
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
 from ..replication.pending import NotLeader
 from ..runtime.clock import Clock
-from ..statemachine.levels import INDEXES_LEVEL, not_enabled
+from ..statemachine.levels import BACKUPS_LEVEL, INDEXES_LEVEL, not_enabled
 
 
 class AccessCommands:
@@ -62,9 +62,11 @@ class AccessCommands:
         operations, level = operations_of(request), self._topology().feature_level
         if level < ROLE_LIMITS_LEVEL and any(isinstance(each, Role) and each.has_limits for each in operations):
             raise not_enabled(ROLE_LIMITS_LEVEL, level)  # here, because a leader of release 8549a2d may ignore them
-        granted = (grant.right for each in operations if isinstance(each, Role) for grant in each.grants)
+        granted = {grant.right for each in operations if isinstance(each, Role) for grant in each.grants}
         if level < INDEXES_LEVEL and Right.INDEX in granted:
             raise not_enabled(INDEXES_LEVEL, level)  # that release could not read the topology
+        if level < BACKUPS_LEVEL and Right.BACKUP in granted:
+            raise not_enabled(BACKUPS_LEVEL, level)
 
         async def forward(leader: str, timeout_s: float) -> int:
             forwarded = Request(change_access=ChangeAccessRequest(change=request.SerializeToString(), author=author))

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from ... import __version__
 from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, ScrubState, UnreachablePeer
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
+from ..backups.last_backup import last_backup
 from ..context import NodeSettings
 from ..own_records.topology_store import TopologyStore
 from ..peers.transport import Transport
@@ -55,6 +56,7 @@ def describe_node(
     led = groups.led_groups
     states = [groups.state_machine(group).state for group in led if group != SYSTEM_GROUP]
     topology, fullest = topology_store.current, find_fullest_table(groups, led)
+    backup_index, backup = last_backup(groups)
     return DescribeReply(
         led_groups=[
             LedGroup(group=group, term=groups.term(group), log_time_ms=groups.log_time_ms(group)) for group in led
@@ -86,6 +88,8 @@ def describe_node(
         fullest_outcomes_ratio=fullest.ratio,
         fullest_outcomes_partition=fullest.partition,
         fullest_outcomes_user=fullest.user,
+        last_backup=backup.SerializeToString(),
+        last_backup_index=backup_index,
     )
 
 

@@ -8,6 +8,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, group_of_partition, partition_of_group
+from ..backups.last_backup import newest_backup
 from ..gateway.routing.leader_cache import LeaderCache
 from ..gateway.routing.router import Router
 from ..gateway.routing.scatter import ask_nodes
@@ -149,6 +150,7 @@ class ClusterStatusCollector:
             problems=problems,
             effective_replication_factor=min(report.working_replicas),
             feature_level=topology.feature_level,
+            last_backup=newest_backup(descriptions.values()),
         )
 
     def _check_still_member(self, report: ClusterReport) -> None:

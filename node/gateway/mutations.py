@@ -13,6 +13,7 @@ from ...api.merge_patch import check_patch
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_operation_error
 from ..statemachine.encoding import (
+    ABOVE_REVISION,
     CONDITION_NOT_MET,
     NOT_A_NUMBER,
     NOT_FOUND,
@@ -180,6 +181,9 @@ def refusal_of(result: OperationResult, log_time_ms: int) -> RingholdError:
     if result.refusal == READS_TOO_LARGE:
         message = f"a transaction reads at most {READ_BYTES_MAX // MIB} MiB"
         return error_for(Reason.ANSWER_TOO_LARGE, message, {"limit": str(READ_BYTES_MAX)})
+    if result.refusal == ABOVE_REVISION:
+        message = f"a version is above the revision {result.version} of its partition: call PrepareRestore first"
+        return error_for(Reason.ARGUMENT_INVALID, message)
     reason, message = REFUSALS[result.refusal]
     present = f"the key has version {result.version}" if result.version else "there is no record under this key"
     details = {"current_version": str(result.version), "log_time_ms": str(log_time_ms)}

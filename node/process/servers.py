@@ -116,6 +116,7 @@ def backends_of(node: RunningNode, checks: ClusterChecks) -> Backends:
         admin=node.rebalancing.admin_commands,
         access=node.administration.access_commands,
         indexes=node.indexes,
+        backups=node.backups,
         scrubs=scrubs,
         secrets=checks.secrets,
         ip_of=checks.addresses.ip_of,

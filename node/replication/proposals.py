@@ -9,6 +9,7 @@ from xxhash import xxh3_64_digest
 from ...api.errors import Overloaded, Reason, Unavailable
 from ...api.index_derivation import Deriver
 from ...ring.topology import SYSTEM_GROUP
+from ..raft.replica import QueuedCommand
 from ..raft.support import Support
 from ..runtime.clock import Clock
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
@@ -28,6 +29,7 @@ from ..statemachine.operations import (
 from ..statemachine.records import RecordStateMachine
 from ..statemachine.rehearsal import PatchingRehearsal, Rehearsal
 from ..storage.checksums import Damaged
+from .holds import Holds
 from .leader_transfer import LeaderTransfers
 from .pending import (
     AnchorOutOfRange,
@@ -67,6 +69,7 @@ class Proposals:
         self._transfers = transfers
         self._write_loop = write_loop
         self._value_bytes_max = value_bytes_max
+        self.holds = Holds(replica_set=replica_set, admission=admission, write_loop=write_loop)
         self._predictions = Predictions(engine=replica_set.engine, clock=clock)
 
     def propose_request(
@@ -211,8 +214,11 @@ class Proposals:
         if not log_time_ms - DEDUPE_WINDOW_MS < anchor_ms <= log_time_ms + ahead_ms_max:
             raise AnchorOutOfRange(log_time_ms)
         pending = self._admission.admit(command_id, len(command), now)
-        replica.propose(command, pending, mutations)
-        self._write_loop.schedule(group)
+        if group in self.holds.by_group:
+            self.holds.by_group[group].commands.append(QueuedCommand(command, pending, mutations))
+        else:
+            replica.propose(command, pending, mutations)
+            self._write_loop.schedule(group)
         return pending.future
 
 

@@ -32,6 +32,7 @@ from .expiry import RecordExpiry
 from .groups import Groups
 from .heartbeats import Heartbeats
 from .inbox import RaftInbox
+from .instant_sweeper import InstantSweeper
 from .leader_transfer import DISK_FULL, DRAINING, SYNC_STUCK, LeaderTransfers
 from .liveness import Liveness
 from .membership_change import MembershipChanges
@@ -215,6 +216,7 @@ class Replication:
     async def run_ticks(self) -> None:
         """Tick the timers of all replicas, check for a stuck sync, and start leadership transfers, until cancelled."""
         look_at_logs_at = -inf
+        sweeper = InstantSweeper(replica_set=self.replica_set, proposals=self.proposals, support=self._support)
         while True:
             due_at = self._clock.now() + TICK_INTERVAL_S
             await self._clock.sleep(TICK_INTERVAL_S)
@@ -241,6 +243,7 @@ class Replication:
             self.write_loop.measure_backlog()
             self.write_loop.schedule_deferred()
             self._expiry.tick(now, self.admission.pending_commands)
+            sweeper.tick(now)
             for replica, ready in self.transfers.start_due_transfers(self._replicas.values(), now):
                 self.write_loop.carry_out(replica, ready)
 

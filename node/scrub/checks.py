@@ -20,6 +20,7 @@ from ..statemachine.catalog import DROPPING, MAINTAINED, READY, decode_catalog, 
 from ..statemachine.dedupe import SHARES_MINUTE, decode_share, decode_stored_outcome
 from ..statemachine.encoding import DERIVED, ROW_HEAD_BYTES, IndexEntry, decode_indexes, decode_row, split_expiry
 from ..statemachine.history import decode_change
+from ..statemachine.instants import decode_preserved
 from ..statemachine.records import record_bytes
 from ..storage import keyspace
 from ..storage.checksums import HEADER_BYTES, Damaged, decode_message, verify_checksum
@@ -99,6 +100,8 @@ def check_group(open_view: OpenView, now: Now, group: int, counted: RecordCount)
     yield from check_range(open_view, keyspace.kind_range(Kind.HISTORY, group), check_changes)
     check_catalog = content_check(decode_catalog, DamagedPart.ROWS, lambda _: "the catalog of indexes")
     yield from check_range(open_view, keyspace.kind_range(Kind.CATALOG, group), check_catalog)
+    check_preserved = content_check(decode_preserved, DamagedPart.ROWS, lambda _: "a row of an instant")
+    yield from check_range(open_view, keyspace.kind_range(Kind.PRESERVED, group), check_preserved)
 
 
 def check_log_and_vote(open_view: OpenView, group: int) -> ScrubSteps:

@@ -14,7 +14,7 @@ from ...api.access import grant_messages
 from ...api.errors import Reason
 from ...api.limits import Limits
 from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
-from ...api.proto.ringhold.v1 import auth_pb2, cluster_pb2, indexes_pb2, kv_pb2
+from ...api.proto.ringhold.v1 import auth_pb2, backups_pb2, cluster_pb2, indexes_pb2, kv_pb2
 from ...gossip.cluster_secrets import ClusterSecrets
 from ...ring.access import Grant, Permissions, Right
 from ..admin.access_commands import AccessCommands
@@ -22,6 +22,8 @@ from ..admin.activity import ActivityCollector
 from ..admin.explanation import KeyExplainer
 from ..admin.scrub_reports import ScrubReports
 from ..admin.status import ClusterStatusCollector
+from ..backups.restoring import check_restored_batch
+from ..backups.service import BackupService
 from ..gateway.batches import check_batch
 from ..gateway.gateway import Gateway
 from ..gateway.queries.selections import check_lengths
@@ -39,8 +41,9 @@ KV = "ringhold.v1.KV"
 CLUSTER = "ringhold.v1.Cluster"
 AUTH = "ringhold.v1.Auth"
 INDEXES = "ringhold.v1.Indexes"
+BACKUPS = "ringhold.v1.Backups"
 LEGACY = "api.DistributedStorageEngine"
-SERVICES = (KV, CLUSTER, AUTH, INDEXES, LEGACY)
+SERVICES = (KV, CLUSTER, AUTH, INDEXES, BACKUPS, LEGACY)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,6 +57,7 @@ class Backends:
     admin: AdminCommands
     access: AccessCommands
     indexes: IndexService
+    backups: BackupService
     scrubs: ScrubReports
     secrets: ClusterSecrets
     ip_of: Callable[[str], str] = lambda _: ""
@@ -91,8 +95,8 @@ async def describe_user(_request: Message, _deadline: float, user: Permissions |
     if user is None:
         return auth_pb2.WhoAmIResponse()
     grants = [Grant(right, prefix) for right, prefixes in user.prefixes.items() for prefix in prefixes]
-    if user.allows(Right.ADMIN):  # it includes this right, which clients of release 8549a2d can't read
-        grants = [grant for grant in grants if grant.right is not Right.INDEX]
+    if user.allows(Right.ADMIN):  # it includes these rights, which clients of release 8549a2d can't read
+        grants = [grant for grant in grants if grant.right not in (Right.INDEX, Right.BACKUP)]
     return auth_pb2.WhoAmIResponse(
         user=user.user,
         grants=grant_messages(grants),
@@ -189,6 +193,24 @@ METHODS: Final = {method.name: method for method in (
     # The handler checks the right to read, because the prefix is in the catalog.
     Method(f"{INDEXES}/DropIndex", indexes_pb2.DropIndexRequest, lambda node: node.indexes.drop, kind="change",
            check=lambda user, request: rights.require(user, Right.INDEX, request.name.encode()), lane="queries"),
+
+    administration(f"{BACKUPS}/BeginInstant", backups_pb2.BeginInstantRequest, lambda node: node.backups.begin,
+                   kind="change", check=needs(Right.BACKUP)),
+    # It has no lane, which would take its pauses for overload. The replicas limit their readers.
+    Method(f"{BACKUPS}/ReadInstant", backups_pb2.ReadInstantRequest, lambda node: node.backups.read,
+           check=needs(Right.BACKUP)),
+    administration(f"{BACKUPS}/KeepInstant", backups_pb2.KeepInstantRequest, lambda node: node.backups.keep,
+                   check=needs(Right.BACKUP)),
+    administration(f"{BACKUPS}/EndInstant", backups_pb2.EndInstantRequest, lambda node: node.backups.end,
+                   kind="change", check=needs(Right.BACKUP)),
+    administration(f"{BACKUPS}/RecordBackup", backups_pb2.RecordBackupRequest, lambda node: node.backups.record,
+                   kind="change", check=needs(Right.BACKUP)),
+    # Restoring chooses versions, which no right to write allows.
+    administration(f"{BACKUPS}/PrepareRestore", backups_pb2.PrepareRestoreRequest,
+                   lambda node: node.backups.prepare_restore, kind="change", check=needs(Right.ADMIN)),
+    mutation(f"{BACKUPS}/RestoreRecords", backups_pb2.RestoreRecordsRequest, lambda node: node.backups.restore,
+             check=needs(Right.ADMIN), lane="batches",
+             check_lists=check_restored_batch, long_list_reason=Reason.BATCH_TOO_LARGE),
 
     Method(f"{LEGACY}/Get", legacy_pb2.GetRequest, lambda node: LegacyService(node.gateway).get, check=READS),
     mutation(f"{LEGACY}/Set", legacy_pb2.SetRequest, lambda node: LegacyService(node.gateway).set, check=WRITES),

@@ -7,7 +7,8 @@ Numbers are unsigned and big-endian.
                 The size has the bit DERIVED if the entry is one of a declared index. Those follow the explicit ones.
     row         kind (1) | version (8) | create version (8) | content | expiry in ms (8) if EXPIRING_ROW
     outcome     verdict (1) | log time in ms (8) | fingerprint (8) | version (8) | branch (1) if any | effects
-    effect      kind (1) | new number (8) if COUNTED, version (8) if refused or EXPIRY_SET, size (8) and row if FOUND
+    effect      kind (1) | new number (8) if COUNTED, version (8) if refused, EXPIRY_SET or RESTORED,
+                size (8) and row if FOUND
 
 The fingerprint is the xxh3_64 of the operations. The version of an outcome is that of its first change. Each further
 change has the next one.
@@ -38,13 +39,25 @@ READS_TOO_LARGE = 8
 NOT_INDEXABLE = 11
 NOT_PATCHABLE = 12
 PATCHES_TOO_LARGE = 13
+ABOVE_REVISION = 15
 REFUSED_WITH_MESSAGE = (NOT_INDEXABLE, NOT_PATCHABLE, PATCHES_TOO_LARGE)
-REFUSED = (CONDITION_NOT_MET, NOT_A_NUMBER, NUMBER_OUT_OF_RANGE, NOT_FOUND, READS_TOO_LARGE, *REFUSED_WITH_MESSAGE)
+REFUSED = (
+    CONDITION_NOT_MET,
+    NOT_A_NUMBER,
+    NUMBER_OUT_OF_RANGE,
+    NOT_FOUND,
+    READS_TOO_LARGE,
+    ABOVE_REVISION,
+    *REFUSED_WITH_MESSAGE,
+)
 """The effects of operations that were refused and changed nothing. A message follows its size (8)."""
 
 EXPIRY_SET = 9
 FOUND = 10
 """Only the expiry of a record was set; a READ has found its record. After a DELETE_RANGE, FOUND has the next key."""
+
+RESTORED = 14
+"""A RESTORE has kept the version of its record, which follows. It is a change, and takes a revision."""
 
 THEN = b"\x20"
 OTHERWISE = b"\x21"
@@ -353,7 +366,7 @@ def decode_outcome(encoded: bytes) -> Outcome:
         else:
             value = encoded[position : position + NUMBER_BYTES]
             results.append(_rare_result(effect, value, version))
-            version += effect & COUNTED != 0
+            version += effect & COUNTED != 0 or effect == RESTORED
             position += NUMBER_BYTES
     return Outcome(Verdict(verdict), log_time_ms, fingerprint, results, succeeded)
 
@@ -364,7 +377,7 @@ def _rare_result(effect: int, value: bytes, version: int) -> OperationResult:
         raise ValueError("an effect is incomplete")
     if effect in (CREATED | COUNTED, CHANGED | COUNTED):
         return OperationResult(version, effect == CHANGED | COUNTED, int.from_bytes(value, "big", signed=True))
-    if effect == EXPIRY_SET:
+    if effect in (EXPIRY_SET, RESTORED):
         return OperationResult(int.from_bytes(value, "big"), existed=True)
     if effect in REFUSED:
         present = int.from_bytes(value, "big")

@@ -14,10 +14,12 @@ from .encoding import (
     NOT_FOUND,
     NUMBER_BYTES,
     NUMBER_OUT_OF_RANGE,
+    ROW,
     ROW_HEAD_BYTES,
     encode_effect,
     encode_refusal,
     value_of,
+    without_derived,
 )
 from .entry_conditions import meets_conditions
 from .operations import (
@@ -29,6 +31,8 @@ from .operations import (
     INCREMENT_WITH_TTL,
     OPCODES,
     PATCH,
+    RESTORE,
+    RESTORED_HEAD,
     SET,
     SET_KEEPING_TTL,
     SET_WITH_TTL,
@@ -54,15 +58,17 @@ class PlainOperation(NamedTuple):
     """What becomes of a record. `kind` is SET or DELETE, or None if the record keeps its content and its version.
 
     `ttl_ms` is 0 for no TTL, and None if the expiry stays as it is. `number` is the new number of an increment.
+    `versions` are those of a restored record, as a row has them.
     """
 
     kind: int | None
     content: bytes
     ttl_ms: int | None
     number: bytes = b""
+    versions: bytes = b""
 
 
-def to_plain_operation(kind: int, rest: bytes, row: bytes) -> PlainOperation | None:
+def to_plain_operation(kind: int, rest: bytes, row: bytes) -> PlainOperation | None:  # noqa: C901 - one case each
     """What a valid operation does to its record; None for nothing. Raises Refused, and OtherBase for a PATCH.
 
     `row` is the payload of the present row without its expiry, empty if there is none.
@@ -76,6 +82,8 @@ def to_plain_operation(kind: int, rest: bytes, row: bytes) -> PlainOperation | N
         return PlainOperation(SET, operand, ttl_ms)
     if kind == DELETE:
         return PlainOperation(DELETE, b"", 0)
+    if kind == RESTORE:
+        return restored(operand, ttl_ms, row, version)
     if kind == DELETE_MATCHING:
         return PlainOperation(DELETE, b"", 0) if row and meets_conditions(row, operand) else None
     if kind in (SET_KEEPING_TTL, PATCH):
@@ -93,6 +101,19 @@ def to_plain_operation(kind: int, rest: bytes, row: bytes) -> PlainOperation | N
     # No assertion against ON_GROUP: another node can send such an operation in a place where it does not act (P11).
     assert OPCODES[kind].acts in (Acts.NEVER, Acts.ON_GROUP), f"the kind {kind} has a row of OPCODES, but no effect"
     return None
+
+
+def restored(operand: bytes, ttl_ms: int, row: bytes, version: int) -> PlainOperation | None:
+    """A record that is there already is not written again, so a restore can be repeated. Raises Refused."""
+    overwrites, restored_version, _ = RESTORED_HEAD.unpack_from(operand)
+    versions, content = operand[1 : RESTORED_HEAD.size], operand[RESTORED_HEAD.size :]
+    if row:
+        old, new = without_derived((row, ROW + versions + content))
+        if old[ROW_HEAD_BYTES:] == new[ROW_HEAD_BYTES:] and version >= restored_version:
+            return PlainOperation(None, b"", ttl_ms, versions=versions) if overwrites else None
+        if not overwrites:
+            raise Refused(CONDITION_NOT_MET, version)
+    return PlainOperation(SET, content, ttl_ms, versions=versions)
 
 
 def patched(operand: bytes, row: bytes, version: int) -> bytes:

@@ -155,19 +155,23 @@ class History:
         while state.history_bytes > self.bytes_max(state.log_time_ms) or state.history_changes > changes_max:
             if staged.must_pause:
                 return False
-            key = history_key(self._group, self.compacted + 1)
-            stored = staged.get(key)
-            if stored is None:
-                raise Damaged("a change is missing in the history")
-            size = max(CHANGE_BYTES_MIN, len(stored) - HEADER_BYTES)
-            if size > state.history_bytes or not state.history_changes:
-                raise Damaged("the history is larger than the state of the group says")
-            staged.changes[key] = None
-            state.history_changes -= 1
-            state.history_bytes -= size
+            self.delete_oldest(staged)
         if not is_wanted and not state.history_changes:
             state.history_until_ms = state.history_excess_until_ms = 0
         return True
+
+    def delete_oldest(self, staged: StagedBatch) -> None:
+        """Raises Damaged."""
+        state, key = self._state, history_key(self._group, self.compacted + 1)
+        stored = staged.get(key)
+        if stored is None:
+            raise Damaged("a change is missing in the history")
+        size = max(CHANGE_BYTES_MIN, len(stored) - HEADER_BYTES)
+        if size > state.history_bytes or not state.history_changes:
+            raise Damaged("the history is larger than the state of the group says")
+        staged.changes[key] = None
+        state.history_changes -= 1
+        state.history_bytes -= size
 
     def changes_after(self, revision: int, engine: Reader) -> Iterator[bytes]:
         """The encoded changes, in order; none if the first one is compacted. Raises Damaged."""

@@ -16,6 +16,9 @@ OWNER_LEVEL = 2
 INDEXES_LEVEL = 2
 """Declared indexes, and the right to create them."""
 
+BACKUPS_LEVEL = 2
+"""Instants, restoring, and the right to make backups."""
+
 
 def owner_at(feature_level: int, user: Permissions | None) -> bytes | None:
     """The `Command.owner` for a request. `user` is None if the cluster has no users."""

@@ -24,7 +24,8 @@ import msgspec
 from xxhash import xxh3_64_digest
 
 from ...api.limits import TTL_MS_MAX
-from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, IndexCommand
+from .backup_commands import BACKUP_COMMAND, parse_backup_command
 from .catalog import INDEX_COMMAND, parse_index_command
 from .contract import UnknownCommand
 from .encoding import (
@@ -32,6 +33,7 @@ from .encoding import (
     NUMBER_BYTES,
     PATCHES_TOO_LARGE,
     IndexEntry,
+    StoredRecord,
     encode_content,
     encode_refusal,
     is_valid_content,
@@ -46,11 +48,13 @@ OWNED_MUTATE = 3
 OWNED_RESOLVE = 4
 WRAPPED = 5
 PATCHING = 7
-"""The kinds of commands, besides INDEX_COMMAND. Never reuse a value. PATCHING is an OWNED_MUTATE that may have patches,
-so that no other command is searched for them."""
+"""The kinds of commands, besides INDEX_COMMAND and BACKUP_COMMAND. Never reuse a value. PATCHING is an OWNED_MUTATE
+that may have patches, so that no other command is searched for them."""
 
-LEADER_KINDS = (bytes([WRAPPED]), INDEX_COMMAND)
+LEADER_KINDS = (bytes([WRAPPED]), INDEX_COMMAND, BACKUP_COMMAND)
 """The first bytes of the commands that only the leader of their group makes."""
+
+_MESSAGE_KINDS = (INDEX_COMMAND, BACKUP_COMMAND)
 
 ENTRIES = 1
 REFUSAL = 2
@@ -83,6 +87,7 @@ INCREMENT_WITH_TTL = 13
 KEEP_ELASTIC_HISTORY = 14
 DELETE_MATCHING = 15
 PATCH = 16
+RESTORE = 17
 """The kinds of operations. Never reuse a value. Their order means nothing."""
 
 REFUSE = 0x7F
@@ -98,6 +103,8 @@ _HEAD_BYTES = _COMMAND_HEAD.size
 _OPERATION_HEAD = Struct(">BII")
 _ADDITION_HEAD = Struct(">IBI")
 _CONDITION = Struct(">BQ")
+RESTORED_HEAD = Struct(">?QQ")
+"""Whether a RESTORE replaces another record, and the version and the create version of its own."""
 BRANCH_SIZES = Struct(">HH")
 """The numbers of comparisons and of operations for THEN, which follow a TRANSACT. The rest is for OTHERWISE."""
 
@@ -121,7 +128,8 @@ class Operand(Enum):
     """What an operation has after its condition and its TTL.
 
     `CONTENT` is that of a record, `NUMBER` is signed (8), `BRANCHES` are the BRANCH_SIZES. `BYTES` are the value that
-    is compared, or the end of a range that starts with the key. patches.py describes `PATCH`.
+    is compared, or the end of a range that starts with the key. patches.py describes `PATCH`. `RESTORED` is the
+    RESTORED_HEAD and a content.
     """
 
     NONE = auto()
@@ -130,6 +138,7 @@ class Operand(Enum):
     BRANCHES = auto()
     BYTES = auto()
     PATCH = auto()
+    RESTORED = auto()
 
 
 _OPERAND_SIZES = {Operand.NONE: 0, Operand.NUMBER: NUMBER_BYTES, Operand.BRANCHES: BRANCH_SIZES.size}
@@ -167,6 +176,7 @@ OPCODES: Mapping[int, Opcode] = {
     KEEP_ELASTIC_HISTORY: Opcode(Acts.ON_GROUP, Operand.NONE, level=2, has_ttl=False, needs_space=False),
     DELETE_MATCHING: Opcode(Acts.ON_RECORD, Operand.BYTES, level=2, has_ttl=False, needs_space=False),
     PATCH: Opcode(Acts.ON_RECORD, Operand.PATCH, level=2, has_ttl=True, needs_space=True),
+    RESTORE: Opcode(Acts.ON_RECORD, Operand.RESTORED, level=2, has_ttl=True, needs_space=True),
 }
 
 PLAIN_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts is Acts.PLAINLY)
@@ -241,6 +251,7 @@ class ParsedCommand(msgspec.Struct, frozen=True):
     index_command: IndexCommand | None = None
     has_patches: bool = False
     predecessor: "ParsedCommand | None" = None
+    backup_command: BackupCommand | None = None
 
     @property
     def operation_count(self) -> int:
@@ -254,10 +265,8 @@ def parse_command(encoded: bytes) -> ParsedCommand:
     Leaders call it before they append the command of another node, because a command in the log that can't be parsed
     stops every replica.
     """
-    if encoded[:1] == INDEX_COMMAND:
-        parsed = parse_index_command(encoded)
-        keys = [(CHECK, record.key, b"") for record in parsed.step.records]
-        return ParsedCommand(b"", 0, keys, bytes(8), is_resolve=False, index_command=parsed)
+    if encoded[:1] in _MESSAGE_KINDS:
+        return _parse_message(encoded)
     stamp, additions, predecessor = 0, b"", None
     try:
         kind, anchor_ms, size = _COMMAND_HEAD.unpack_from(encoded)
@@ -286,6 +295,15 @@ def parse_command(encoded: bytes) -> ParsedCommand:
     return ParsedCommand(
         request_id, anchor_ms, operations, fingerprint, kind == RESOLVE, owner, stamp, None, has_patches, predecessor
     )
+
+
+def _parse_message(encoded: bytes) -> ParsedCommand:
+    """A command that is a protobuf message. Raises UnknownCommand."""
+    if encoded[:1] == BACKUP_COMMAND:
+        return ParsedCommand(b"", 0, (), bytes(8), is_resolve=False, backup_command=parse_backup_command(encoded))
+    parsed = parse_index_command(encoded)
+    keys = [(CHECK, record.key, b"") for record in parsed.step.records]
+    return ParsedCommand(b"", 0, keys, bytes(8), is_resolve=False, index_command=parsed)
 
 
 def wrap_command(encoded: bytes, catalog_stamp: int, additions: Iterable[Addition]) -> bytes:
@@ -379,6 +397,11 @@ def is_valid_operation(kind: int, rest: bytes) -> bool:
         return is_valid_content(operand)
     if expected is Operand.PATCH:
         return is_valid_requested(operand)
+    if expected is Operand.RESTORED:
+        if not is_valid_content(operand[RESTORED_HEAD.size :]):
+            return False
+        _, version, create_version = RESTORED_HEAD.unpack_from(operand)
+        return bool(0 < create_version <= version)
     return expected is Operand.BYTES or len(operand) == _OPERAND_SIZES[expected]
 
 
@@ -401,7 +424,10 @@ def split_operation(kind: int, rest: bytes) -> tuple[Condition | None, int, byte
 
 def record_content(kind: int, rest: bytes) -> bytes:
     """The content of a record that a valid operation carries; no bytes if it carries none."""
-    return split_operation(kind, rest)[2] if OPCODES[kind & ~CONDITIONAL].operand is Operand.CONTENT else b""
+    operand = OPCODES[kind & ~CONDITIONAL].operand
+    if operand is Operand.RESTORED:
+        return split_operation(kind, rest)[2][RESTORED_HEAD.size :]
+    return split_operation(kind, rest)[2] if operand is Operand.CONTENT else b""
 
 
 def needs_space(operations: Sequence[Operation]) -> bool:
@@ -466,6 +492,13 @@ def encode_touch(key: bytes, ttl_ms: int, condition: Condition | None = None) ->
 def encode_patch(key: bytes, requested: bytes, condition: Condition | None = None, ttl_ms: int = 0) -> bytes:
     """The operation that changes fields of a record. See `encode_requested`. `ttl_ms` is for a new one."""
     return encode_operation(PATCH, key, ttl_ms.to_bytes(NUMBER_BYTES, "big") + requested, condition)
+
+
+def encode_restore(key: bytes, record: StoredRecord, *, overwrites: bool) -> bytes:
+    """The operation that stores a record of a backup. Its `expiry_ms` is the TTL."""
+    head = RESTORED_HEAD.pack(overwrites, record.version, record.create_version)
+    ttl = record.expiry_ms.to_bytes(NUMBER_BYTES, "big")
+    return encode_operation(RESTORE, key, ttl + head + encode_content(record.value, record.indexes))
 
 
 def encode_transaction(key: bytes, when: Sequence[bytes], then: Sequence[bytes], otherwise: Sequence[bytes]) -> bytes:

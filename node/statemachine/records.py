@@ -9,7 +9,7 @@ from itertools import accumulate
 from operator import itemgetter
 
 from ...api.limits import KIB, MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState, LogEntry
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import WriteBatch
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, prefix, row_ranges
@@ -17,6 +17,7 @@ from .contract import advance, stage_state
 from .declared_indexes import DeclaredIndexes
 from .dedupe import DEDUPE_BYTES_MAX, DEDUPE_RECORDS_MAX, DedupeTable
 from .encoding import (
+    ABOVE_REVISION,
     CHANGED,
     COUNTED,
     CREATED,
@@ -26,6 +27,7 @@ from .encoding import (
     OTHERWISE,
     READS_TOO_LARGE,
     REFUSED,
+    RESTORED,
     ROW,
     ROW_HEAD_BYTES,
     SIZE_BYTES,
@@ -42,9 +44,10 @@ from .encoding import (
     without_rows,
 )
 from .entry_progress import EntryProgress
-from .evaluation import Refused, to_plain_operation
+from .evaluation import PlainOperation, Refused, to_plain_operation
 from .expiry import ExpiryIndex, ReadTime
 from .history import KEEPING_HISTORY, NO_EXPIRIES, Expiries, History
+from .instants import Instants
 from .operations import (
     BRANCH_SIZES,
     CHECK,
@@ -62,6 +65,7 @@ from .operations import (
     parse_command,
 )
 from .patches import OtherBase
+from .skipped_versions import may_keep_version, note_deleted, raise_revision
 from .staged import StagedBatch
 
 NO_EFFECT = bytes([UNCHANGED])
@@ -99,6 +103,7 @@ class RecordStateMachine:
         self.expiry_index = ExpiryIndex(group, state)
         self.history = History(group, state)
         self.indexes = DeclaredIndexes(group, state)
+        self.instants = Instants(group, state)
         self.dedupe = DedupeTable(group=group, state=state, records_max=dedupe_records_max, bytes_max=dedupe_bytes_max)
         self._group = group
         self._row_prefix = prefix(Kind.ROW, group)
@@ -166,6 +171,8 @@ class RecordStateMachine:
         if command.index_command is not None:
             self.indexes.apply(command.index_command, staged)
             return encode_outcome(Verdict.APPLIED, self.state.log_time_ms)
+        if command.backup_command is not None:
+            return self._run_for_backup(command.backup_command, staged)
         key = self.dedupe.key(command, staged)
         known = self.dedupe.find_outcome(key, command, staged)
         if known is not None and not must_run_anyway(command, known):
@@ -192,6 +199,15 @@ class RecordStateMachine:
             kept = without_rows(outcome) if is_large and is_read_only(command.operations) else outcome
             self.dedupe.record(key, kept, command.owner, staged)
         return outcome
+
+    def _run_for_backup(self, command: BackupCommand, staged: StagedBatch) -> bytes:
+        """These commands need no stored outcome, because they can be repeated."""
+        is_done = True
+        if command.HasField("revision_floor"):
+            is_done = raise_revision(self.state, command.revision_floor, self.history, staged)
+        else:
+            self.instants.apply(command, staged)
+        return encode_outcome(Verdict.APPLIED if is_done else Verdict.OTHER_BASE, self.state.log_time_ms)
 
     def _may_follow(self, predecessor: ParsedCommand, staged: StagedBatch) -> bool:
         """Whether a request has an outcome. It is the same after a pause, because an entry evicts only before that."""
@@ -258,6 +274,7 @@ class RecordStateMachine:
         """Remove a record if it has expired. That is a revision."""
         row, expiry_ms = split_expiry(self._row(key, staged))
         if 0 < expiry_ms <= self.state.log_time_ms:
+            self.instants.preserve(key, staged)
             self.expiry_index.detach(key, row, expiry_ms, staged)
             self._change_records([(DELETE, key, b"")], staged, Expiries(old_ms=self.state.log_time_ms))
 
@@ -326,12 +343,17 @@ class RecordStateMachine:
             return refused.effect
         if plain is None:
             return NO_EFFECT
+        if plain.versions and int.from_bytes(plain.versions[:8], "big") > self.state.revision:
+            return encode_effect(ABOVE_REVISION, self.state.revision)
+        self.instants.preserve(key, staged, is_restored=bool(plain.versions))
         expiry_ms = old_expiry_ms if plain.ttl_ms is None else plain.ttl_ms and self.state.log_time_ms + plain.ttl_ms
         if old_expiry_ms:
             self.expiry_index.detach(key, row, old_expiry_ms, staged)
         if plain.kind is None:
             assert row, "only a record that exists can keep its content"
-            effect = encode_effect(EXPIRY_SET, version_of(row))
+            effect = NO_EFFECT if plain.versions else encode_effect(EXPIRY_SET, version_of(row))
+        elif plain.versions:
+            effect = self._restore(key, plain, row, Expiries(old_expiry_ms, expiry_ms), staged)
         else:
             expiries = Expiries(old_expiry_ms, expiry_ms)
             effect = self._change_records([(plain.kind, key, plain.content)], staged, expiries)
@@ -339,17 +361,31 @@ class RecordStateMachine:
             self.expiry_index.attach(key, self._row(key, staged), expiry_ms, staged)
         return bytes([effect[0] | COUNTED]) + plain.number if plain.number else effect
 
+    def _restore(self, key: bytes, plain: PlainOperation, row: bytes, expiries: Expiries, staged: StagedBatch) -> bytes:
+        """Store a record of a backup over `row`, with its own versions if that is safe. Returns the effect."""
+        version = int.from_bytes(plain.versions[:8], "big")
+        if not may_keep_version(self.state, version, version_of(row) if row else 0):
+            return self._change_records([(SET, key, plain.content)], staged, expiries)
+        self._change_records([(SET, key, plain.content)], staged, expiries, plain.versions)
+        return encode_effect(RESTORED, version)
+
     def _change_records(
-        self, operations: Sequence[Operation], staged: StagedBatch, expiries: Expiries = NO_EXPIRIES
+        self,
+        operations: Sequence[Operation],
+        staged: StagedBatch,
+        expiries: Expiries = NO_EXPIRIES,
+        versions: bytes = b"",
     ) -> bytes:
         """Apply plain Sets and Deletes to rows without an expiry, in their order. Returns the effect of each.
 
         Ends early, after at least one, if `staged.must_pause`.
         `expiries` are for the history: those that the caller has detached, and will attach.
+        `versions` are those that a restored record keeps.
         """
         state = self.state
         revision, keys, size, has_history = state.revision, state.keys, state.bytes, state.history_until_ms
         effects: list[int] = []
+        has_instants = len(state.instants)
         for kind, key, content in operations:
             row_key = self._row_prefix + key
             stored = staged.get(row_key)
@@ -363,18 +399,21 @@ class RecordStateMachine:
                 size += record_bytes(key, NO_INDEXES)
             else:
                 effects.append(CHANGED)
+                if has_instants:
+                    self.instants.preserve(key, staged)
                 old = verify_checksum(stored)
                 old_content = old[ROW_HEAD_BYTES:]
             revision += 1
             if kind == SET:
                 version = revision.to_bytes(8, "big")
                 create_version = version if stored is None else old[9:ROW_HEAD_BYTES]
-                new = ROW + version + create_version + content
+                new = ROW + (versions or version + create_version) + content
                 staged.changes[row_key] = add_checksum(new)
                 size += len(content) - len(old_content)
             else:
                 new = b""
                 staged.changes[row_key] = None
+                note_deleted(state, old)
                 keys -= 1
                 size -= record_bytes(key, old_content)
             if has_history:

@@ -12,13 +12,14 @@ from enum import StrEnum
 import msgspec
 from msgspec import UNSET
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, GroupState, IndexCommand, LogEntry
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupCatalog, GroupState, IndexCommand, LogEntry
 from ...ring.changes import TopologyChange
 from ...ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader, WriteBatch
 from ..storage.keyspace import catalog_key, row_key
 from ..storage.replica_records import put_initial_replica
+from .backup_commands import BACKUP_COMMAND, parse_backup_command
 from .catalog import INDEX_COMMAND, load_catalog, parse_index_command
 from .contract import UnknownCommand, advance, initial_state, stage_state
 from .encoding import StoredRecord, decode_row, encode_content
@@ -99,10 +100,7 @@ class TopologyStateMachine:
         commands = [_parse(encoded) for encoded in entry.commands]
         before = self.topology
         advance(self.state, index, entry)
-        outcomes = [
-            (self._replace_catalog(each, staged) if isinstance(each, IndexCommand) else self._change(each)).encode()
-            for each in commands
-        ]
+        outcomes = [self._run(each, staged).encode() for each in commands]
         if self.topology is not before:
             _count(self.state, self.topology)
             staged.changes[_ROW_KEY] = _stored(self.topology, self.state)
@@ -112,6 +110,16 @@ class TopologyStateMachine:
     def after_write(self) -> None:
         """See `StateMachine`."""
         self._publish(TopologyWritten())
+
+    def _run(self, command: TopologyChange | IndexCommand | BackupCommand, staged: StagedBatch) -> TopologyOutcome:
+        if isinstance(command, TopologyChange):
+            return self._change(command)
+        if isinstance(command, IndexCommand):
+            return self._replace_catalog(command, staged)
+        if command.HasField("last_backup"):  # it keeps no instants: its leader hands out all that they need
+            self.state.last_backup.CopyFrom(command.last_backup)
+            self.state.last_backup.index = self.state.applied_index
+        return TopologyOutcome(TopologyVerdict.APPLIED, self.topology.epoch)
 
     def _replace_catalog(self, command: IndexCommand, staged: StagedBatch) -> TopologyOutcome:
         version = load_catalog(staged, SYSTEM_GROUP).catalog.version
@@ -135,7 +143,9 @@ class TopologyStateMachine:
         return TopologyOutcome(TopologyVerdict.APPLIED, self.topology.epoch)
 
 
-def _parse(encoded: bytes) -> TopologyChange | IndexCommand:
+def _parse(encoded: bytes) -> TopologyChange | IndexCommand | BackupCommand:
+    if encoded.startswith(BACKUP_COMMAND):
+        return parse_backup_command(encoded)
     return parse_index_command(encoded) if encoded.startswith(INDEX_COMMAND) else decode_change(encoded)
 
 

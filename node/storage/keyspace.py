@@ -32,6 +32,7 @@ class Kind(IntEnum):
     REPLICA = 0x09
     HISTORY = 0x0A
     CATALOG = 0x0B
+    PRESERVED = 0x0C
 
     @property
     def bounds(self) -> "Bounds":
@@ -47,7 +48,9 @@ END = b"\x00\x01"
 AFTER_END = b"\x00\x02"
 
 _NODE = bytes([Kind.NODE])
-_STATE, _VOTE, _LOG, _ROW, _INDEX, _DEDUPE, _EXPIRY, _REPLICA, _HISTORY, _CATALOG = (k << 32 for k in GROUP_KINDS)
+_STATE, _VOTE, _LOG, _ROW, _INDEX, _DEDUPE, _EXPIRY, _REPLICA, _HISTORY, _CATALOG, _PRESERVED = (
+    kind << 32 for kind in GROUP_KINDS
+)
 
 
 class Bounds(NamedTuple):
@@ -129,6 +132,11 @@ def expiry_key(group: int, expiry_ms: int, key: bytes) -> bytes:
 
 def history_key(group: int, revision: int) -> bytes:
     return (_HISTORY | group).to_bytes(5, "big") + revision.to_bytes(8, "big")
+
+
+def preserved_key(group: int, marker: int, key: bytes) -> bytes:
+    """The key of a row as it was at the instant whose marker has this index."""
+    return (_PRESERVED | group).to_bytes(5, "big") + marker.to_bytes(8, "big") + key
 
 
 def split_expiry_key(stored: bytes) -> tuple[int, bytes]:

@@ -11,6 +11,7 @@ from typing import Any, cast
 import grpc
 from support.call_server import dispatcher_of
 from support.events import ignore_level
+from support.rest import Unused
 from support.small_cluster import SmallCluster, small_cluster
 
 from ringhold.api.limits import Limits
@@ -149,6 +150,7 @@ def dispatcher_for(cluster: SmallCluster, rules: AccessRules, errors: list[BaseE
     indexes = IndexService(context=context, replication=replication, router=node.gateway.router)
     backends = Backends(
         indexes=indexes,
+        backups=cast("Any", Unused()),  # targets/backup_calls.py calls those of a whole node
         gateway=node.gateway,
         status=cast("Any", None),
         activity=ActivityCollector(

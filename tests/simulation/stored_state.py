@@ -32,7 +32,16 @@ from ringhold.node.storage.replica_records import GONE, load_replica_record
 
 SCAN_MAX = 1_000_000
 
-REPLICATED_KINDS = (Kind.STATE, Kind.ROW, Kind.INDEX, Kind.DEDUPE, Kind.EXPIRY, Kind.HISTORY, Kind.CATALOG)
+REPLICATED_KINDS = (
+    Kind.STATE,
+    Kind.ROW,
+    Kind.INDEX,
+    Kind.DEDUPE,
+    Kind.EXPIRY,
+    Kind.HISTORY,
+    Kind.CATALOG,
+    Kind.PRESERVED,
+)
 """Rows that replicas with the same applied index hold byte for byte. Votes and logs differ."""
 
 

@@ -113,7 +113,8 @@ def set_role(
     """Create a role, or replace its rights and limits.
 
     Rights: read, write and watch for keys with a prefix, query for indexes whose name has a prefix, cluster.view,
-    cluster.change, metrics and admin. Without a colon and a prefix, the right is granted for all keys or indexes.
+    cluster.change, metrics, backup and admin. Without a colon and a prefix, the right is granted for all keys or
+    indexes.
     """
     from ....ring.access import InvalidAccessRules, Role
 

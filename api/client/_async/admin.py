@@ -1,6 +1,7 @@
 """The administration of a cluster, which is `client.admin`."""
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from ....ring.access import AccessOperation
 from ...arguments import Duration, Text, check_int, to_bytes, wrong_type
@@ -30,6 +31,9 @@ from .._core.cluster_operations import (
 from ..results import ClusterChange, ClusterStatus, ClusterTopology, Explanation
 from .base_client import AsyncRun
 
+if TYPE_CHECKING:
+    from .backups import AsyncBackupCalls
+
 
 class AsyncAdmin:
     """Shows and changes the nodes of a cluster, and its users, roles and tokens. Programs get it as `client.admin`.
@@ -40,6 +44,13 @@ class AsyncAdmin:
     def __init__(self, core: ClientCore, run: AsyncRun) -> None:
         self._core = core
         self._run = run
+
+    @property
+    def backups(self) -> "AsyncBackupCalls":
+        """The calls on which `ringhold backup` is built. They have the messages of backups.proto."""
+        from .backups import AsyncBackupCalls
+
+        return AsyncBackupCalls(self._core, self._run)
 
     async def topology(self, *, timeout: Duration | None = None) -> ClusterTopology:
         """Returns the nodes, and the replicas and the leader of each partition, as one of the nodes knows them."""

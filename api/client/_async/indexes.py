@@ -40,7 +40,7 @@ class AsyncIndexMethods(AsyncPatchMethods):
         """
         check_bool("wait", wait)
         request = create_request(name, prefix, fields)
-        response = await self._run(self._core.change_indexes(request, timeout))
+        response = await self._run(self._core.repeatable_change(request, timeout))
         index: DeclaredIndex | None = declared_index_of(response.index)
         pauses = iter(PAUSES_S)
         while wait and index is not None and index.state in MAY_BE_BUILDING:
@@ -52,7 +52,7 @@ class AsyncIndexMethods(AsyncPatchMethods):
     async def drop_index(self, name: str, *, wait: bool = True, timeout: Duration | None = None) -> bool:
         """Drops a declared index, and returns whether it existed. With `wait` it returns when the name is free."""
         check_bool("wait", wait)
-        response = await self._run(self._core.change_indexes(DropIndexRequest(name=checked_name(name)), timeout))
+        response = await self._run(self._core.repeatable_change(DropIndexRequest(name=checked_name(name)), timeout))
         pauses = iter(PAUSES_S)
         while wait and response.existed:
             index = await self._index_after_pause(name, pauses, timeout)

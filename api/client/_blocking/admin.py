@@ -2,6 +2,7 @@
 """The administration of a cluster, which is `client.admin`."""
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from ....ring.access import AccessOperation
 from ...arguments import Duration, Text, check_int, to_bytes, wrong_type
@@ -31,6 +32,9 @@ from .._core.cluster_operations import (
 from ..results import ClusterChange, ClusterStatus, ClusterTopology, Explanation
 from .base_client import Run
 
+if TYPE_CHECKING:
+    from .backups import BackupCalls
+
 
 class Admin:
     """Shows and changes the nodes of a cluster, and its users, roles and tokens. Programs get it as `client.admin`.
@@ -41,6 +45,13 @@ class Admin:
     def __init__(self, core: ClientCore, run: Run) -> None:
         self._core = core
         self._run = run
+
+    @property
+    def backups(self) -> "BackupCalls":
+        """The calls on which `ringhold backup` is built. They have the messages of backups.proto."""
+        from .backups import BackupCalls
+
+        return BackupCalls(self._core, self._run)
 
     def topology(self, *, timeout: Duration | None = None) -> ClusterTopology:
         """Returns the nodes, and the replicas and the leader of each partition, as one of the nodes knows them."""

@@ -41,7 +41,7 @@ class IndexMethods(PatchMethods):
         """
         check_bool("wait", wait)
         request = create_request(name, prefix, fields)
-        response = self._run(self._core.change_indexes(request, timeout))
+        response = self._run(self._core.repeatable_change(request, timeout))
         index: DeclaredIndex | None = declared_index_of(response.index)
         pauses = iter(PAUSES_S)
         while wait and index is not None and index.state in MAY_BE_BUILDING:
@@ -53,7 +53,7 @@ class IndexMethods(PatchMethods):
     def drop_index(self, name: str, *, wait: bool = True, timeout: Duration | None = None) -> bool:
         """Drops a declared index, and returns whether it existed. With `wait` it returns when the name is free."""
         check_bool("wait", wait)
-        response = self._run(self._core.change_indexes(DropIndexRequest(name=checked_name(name)), timeout))
+        response = self._run(self._core.repeatable_change(DropIndexRequest(name=checked_name(name)), timeout))
         pauses = iter(PAUSES_S)
         while wait and response.existed:
             index = self._index_after_pause(name, pauses, timeout)

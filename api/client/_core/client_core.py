@@ -188,8 +188,8 @@ class ClientCore:
             retries=ChangeRetryState(),
         )
 
-    def change_indexes(self, request: Any, timeout: Duration | None) -> Call[Any]:
-        """Create or drop a declared index, which can be repeated without harm."""
+    def repeatable_change(self, request: Any, timeout: Duration | None) -> Call[Any]:
+        """A change that can be repeated without harm, such as the creation of a declared index."""
         timeout_s, attempt_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
         retries = ChangeRetryState()
         return ReadCall(

@@ -30,6 +30,7 @@ from ..results import (
     Change,
     ChangeKind,
     ClusterTopology,
+    CompletedBackup,
     Explanation,
     HealthProblem,
     Match,
@@ -439,6 +440,7 @@ def _value_of(message: Message, field: Any) -> object:
 NESTED: Mapping[str, type[Any]] = {
     kind.__name__: kind
     for kind in (
+        CompletedBackup,
         HealthProblem,
         Move,
         Node,

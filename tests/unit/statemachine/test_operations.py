@@ -25,6 +25,7 @@ OPERANDS = {
     Operand.BRANCHES: bytes(4),
     Operand.BYTES: b"z",
     Operand.PATCH: encode_requested(b'{"a":1}', {}, upsert=False),
+    Operand.RESTORED: operations.RESTORED_HEAD.pack(True, 1, 1) + encode_content(b"a longer value"),
 }
 UNUSED_KIND = CONDITIONAL - 2
 
@@ -42,10 +43,11 @@ def test_the_kinds_keep_their_numbers() -> None:
     """Logs store them. A kind without a row is not valid, and a row needs no level that this release lacks."""
     stored = (
         "SET DELETE INCREMENT SET_WITH_TTL TOUCH CHECK CHECK_VALUE READ TRANSACT DELETE_RANGE KEEP_HISTORY "
-        "SET_KEEPING_TTL INCREMENT_WITH_TTL KEEP_ELASTIC_HISTORY DELETE_MATCHING PATCH"
+        "SET_KEEPING_TTL INCREMENT_WITH_TTL KEEP_ELASTIC_HISTORY DELETE_MATCHING PATCH RESTORE"
     )
     assert [getattr(operations, name) for name in stored.split()] == list(OPCODES) == list(range(1, len(OPCODES) + 1))
     valid = {kind for kind in range(CONDITIONAL) for size in range(17) if is_valid_operation(kind, bytes(size))}
+    valid |= {kind for kind in range(CONDITIONAL) if is_valid_operation(kind, rest_of(OPCODES[operations.RESTORE]))}
     assert valid == OPCODES.keys()
     assert all(1 <= opcode.level <= FEATURE_LEVEL for opcode in OPCODES.values())
 

@@ -209,7 +209,7 @@ class UnhealthyReplica(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., health: _Optional[_Union[ReplicaHealth, str]] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster_name", "cluster_id", "epoch", "nodes", "unavailable_partitions", "lost_partitions", "replication_factor", "is_settled", "moves", "health", "problems", "effective_replication_factor", "feature_level")
+    __slots__ = ("cluster_name", "cluster_id", "epoch", "nodes", "unavailable_partitions", "lost_partitions", "replication_factor", "is_settled", "moves", "health", "problems", "effective_replication_factor", "feature_level", "last_backup")
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -223,6 +223,7 @@ class StatusResponse(_message.Message):
     PROBLEMS_FIELD_NUMBER: _ClassVar[int]
     EFFECTIVE_REPLICATION_FACTOR_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
+    LAST_BACKUP_FIELD_NUMBER: _ClassVar[int]
     cluster_name: str
     cluster_id: str
     epoch: int
@@ -236,7 +237,8 @@ class StatusResponse(_message.Message):
     problems: _containers.RepeatedCompositeFieldContainer[HealthProblem]
     effective_replication_factor: int
     feature_level: int
-    def __init__(self, cluster_name: _Optional[str] = ..., cluster_id: _Optional[str] = ..., epoch: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., unavailable_partitions: _Optional[_Iterable[int]] = ..., lost_partitions: _Optional[_Iterable[int]] = ..., replication_factor: _Optional[int] = ..., is_settled: bool = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., health: _Optional[_Union[ClusterHealth, str]] = ..., problems: _Optional[_Iterable[_Union[HealthProblem, _Mapping]]] = ..., effective_replication_factor: _Optional[int] = ..., feature_level: _Optional[int] = ...) -> None: ...
+    last_backup: CompletedBackup
+    def __init__(self, cluster_name: _Optional[str] = ..., cluster_id: _Optional[str] = ..., epoch: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., unavailable_partitions: _Optional[_Iterable[int]] = ..., lost_partitions: _Optional[_Iterable[int]] = ..., replication_factor: _Optional[int] = ..., is_settled: bool = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., health: _Optional[_Union[ClusterHealth, str]] = ..., problems: _Optional[_Iterable[_Union[HealthProblem, _Mapping]]] = ..., effective_replication_factor: _Optional[int] = ..., feature_level: _Optional[int] = ..., last_backup: _Optional[_Union[CompletedBackup, _Mapping]] = ...) -> None: ...
 
 class HealthProblem(_message.Message):
     __slots__ = ("reason", "message")
@@ -563,3 +565,15 @@ class HeavyCaller(_message.Message):
     caller: str
     operations_per_s: float
     def __init__(self, caller: _Optional[str] = ..., operations_per_s: _Optional[float] = ...) -> None: ...
+
+class CompletedBackup(_message.Message):
+    __slots__ = ("name", "completed_at_ms", "records", "bytes")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    COMPLETED_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    completed_at_ms: int
+    records: int
+    bytes: int
+    def __init__(self, name: _Optional[str] = ..., completed_at_ms: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ...) -> None: ...

@@ -221,7 +221,7 @@ class StoredRow(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class Request(_message.Message):
-    __slots__ = ("id", "timeout_ms", "stages_from_us", "traceparent", "read", "propose", "query", "describe", "placement", "change_replicas", "membership", "change_topology", "change_access", "relay", "history", "epoch", "catalog", "activity_limit")
+    __slots__ = ("id", "timeout_ms", "stages_from_us", "traceparent", "read", "propose", "query", "describe", "placement", "change_replicas", "membership", "change_topology", "change_access", "relay", "history", "epoch", "catalog", "hold", "release", "backup", "instant_page", "activity_limit")
     ID_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     STAGES_FROM_US_FIELD_NUMBER: _ClassVar[int]
@@ -239,6 +239,10 @@ class Request(_message.Message):
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     CATALOG_FIELD_NUMBER: _ClassVar[int]
+    HOLD_FIELD_NUMBER: _ClassVar[int]
+    RELEASE_FIELD_NUMBER: _ClassVar[int]
+    BACKUP_FIELD_NUMBER: _ClassVar[int]
+    INSTANT_PAGE_FIELD_NUMBER: _ClassVar[int]
     ACTIVITY_LIMIT_FIELD_NUMBER: _ClassVar[int]
     id: int
     timeout_ms: int
@@ -257,8 +261,12 @@ class Request(_message.Message):
     history: HistoryRequest
     epoch: EpochRequest
     catalog: CatalogRequest
+    hold: HoldRequest
+    release: ReleaseRequest
+    backup: BackupRequest
+    instant_page: InstantPageRequest
     activity_limit: int
-    def __init__(self, id: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., stages_from_us: _Optional[int] = ..., traceparent: _Optional[str] = ..., read: _Optional[_Union[ReadRequest, _Mapping]] = ..., propose: _Optional[_Union[ProposeRequest, _Mapping]] = ..., query: _Optional[_Union[QueryRequest, _Mapping]] = ..., describe: _Optional[_Union[DescribeRequest, _Mapping]] = ..., placement: _Optional[_Union[PlacementRequest, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasRequest, _Mapping]] = ..., membership: _Optional[_Union[MembershipRequest, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyRequest, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessRequest, _Mapping]] = ..., relay: _Optional[_Union[RelayRequest, _Mapping]] = ..., history: _Optional[_Union[HistoryRequest, _Mapping]] = ..., epoch: _Optional[_Union[EpochRequest, _Mapping]] = ..., catalog: _Optional[_Union[CatalogRequest, _Mapping]] = ..., activity_limit: _Optional[int] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., stages_from_us: _Optional[int] = ..., traceparent: _Optional[str] = ..., read: _Optional[_Union[ReadRequest, _Mapping]] = ..., propose: _Optional[_Union[ProposeRequest, _Mapping]] = ..., query: _Optional[_Union[QueryRequest, _Mapping]] = ..., describe: _Optional[_Union[DescribeRequest, _Mapping]] = ..., placement: _Optional[_Union[PlacementRequest, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasRequest, _Mapping]] = ..., membership: _Optional[_Union[MembershipRequest, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyRequest, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessRequest, _Mapping]] = ..., relay: _Optional[_Union[RelayRequest, _Mapping]] = ..., history: _Optional[_Union[HistoryRequest, _Mapping]] = ..., epoch: _Optional[_Union[EpochRequest, _Mapping]] = ..., catalog: _Optional[_Union[CatalogRequest, _Mapping]] = ..., hold: _Optional[_Union[HoldRequest, _Mapping]] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., backup: _Optional[_Union[BackupRequest, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageRequest, _Mapping]] = ..., activity_limit: _Optional[int] = ...) -> None: ...
 
 class RelayRequest(_message.Message):
     __slots__ = ("node_id", "request")
@@ -269,7 +277,7 @@ class RelayRequest(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., request: _Optional[_Union[Request, _Mapping]] = ...) -> None: ...
 
 class Reply(_message.Message):
-    __slots__ = ("id", "stages_us", "read", "propose", "query", "describe", "failure", "placement", "change_replicas", "membership", "change_topology", "change_access", "history", "epoch", "catalog", "activity")
+    __slots__ = ("id", "stages_us", "read", "propose", "query", "describe", "failure", "placement", "change_replicas", "membership", "change_topology", "change_access", "history", "epoch", "catalog", "hold", "release", "backup", "instant_page", "activity")
     ID_FIELD_NUMBER: _ClassVar[int]
     STAGES_US_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
@@ -285,6 +293,10 @@ class Reply(_message.Message):
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     CATALOG_FIELD_NUMBER: _ClassVar[int]
+    HOLD_FIELD_NUMBER: _ClassVar[int]
+    RELEASE_FIELD_NUMBER: _ClassVar[int]
+    BACKUP_FIELD_NUMBER: _ClassVar[int]
+    INSTANT_PAGE_FIELD_NUMBER: _ClassVar[int]
     ACTIVITY_FIELD_NUMBER: _ClassVar[int]
     id: int
     stages_us: _containers.RepeatedScalarFieldContainer[int]
@@ -301,8 +313,12 @@ class Reply(_message.Message):
     history: HistoryReply
     epoch: EpochReply
     catalog: CatalogReply
+    hold: HoldReply
+    release: ReleaseReply
+    backup: BackupReply
+    instant_page: InstantPageReply
     activity: bytes
-    def __init__(self, id: _Optional[int] = ..., stages_us: _Optional[_Iterable[int]] = ..., read: _Optional[_Union[ReadReply, _Mapping]] = ..., propose: _Optional[_Union[ProposeReply, _Mapping]] = ..., query: _Optional[_Union[QueryReply, _Mapping]] = ..., describe: _Optional[_Union[DescribeReply, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., placement: _Optional[_Union[PlacementReply, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasReply, _Mapping]] = ..., membership: _Optional[_Union[MembershipReply, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyReply, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessReply, _Mapping]] = ..., history: _Optional[_Union[HistoryReply, _Mapping]] = ..., epoch: _Optional[_Union[EpochReply, _Mapping]] = ..., catalog: _Optional[_Union[CatalogReply, _Mapping]] = ..., activity: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., stages_us: _Optional[_Iterable[int]] = ..., read: _Optional[_Union[ReadReply, _Mapping]] = ..., propose: _Optional[_Union[ProposeReply, _Mapping]] = ..., query: _Optional[_Union[QueryReply, _Mapping]] = ..., describe: _Optional[_Union[DescribeReply, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., placement: _Optional[_Union[PlacementReply, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasReply, _Mapping]] = ..., membership: _Optional[_Union[MembershipReply, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyReply, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessReply, _Mapping]] = ..., history: _Optional[_Union[HistoryReply, _Mapping]] = ..., epoch: _Optional[_Union[EpochReply, _Mapping]] = ..., catalog: _Optional[_Union[CatalogReply, _Mapping]] = ..., hold: _Optional[_Union[HoldReply, _Mapping]] = ..., release: _Optional[_Union[ReleaseReply, _Mapping]] = ..., backup: _Optional[_Union[BackupReply, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageReply, _Mapping]] = ..., activity: _Optional[bytes] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
     __slots__ = ("group", "keys", "stale", "bytes_max")
@@ -531,6 +547,68 @@ class CatalogReply(_message.Message):
     has_entries: bool
     def __init__(self, catalog: _Optional[bytes] = ..., has_entries: bool = ...) -> None: ...
 
+class HoldRequest(_message.Message):
+    __slots__ = ("instant", "groups")
+    INSTANT_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
+    instant: bytes
+    groups: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, instant: _Optional[bytes] = ..., groups: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class HoldReply(_message.Message):
+    __slots__ = ("number",)
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    def __init__(self, number: _Optional[int] = ...) -> None: ...
+
+class ReleaseRequest(_message.Message):
+    __slots__ = ("instant", "groups", "number", "lease_ms")
+    INSTANT_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+    instant: bytes
+    groups: _containers.RepeatedScalarFieldContainer[int]
+    number: int
+    lease_ms: int
+    def __init__(self, instant: _Optional[bytes] = ..., groups: _Optional[_Iterable[int]] = ..., number: _Optional[int] = ..., lease_ms: _Optional[int] = ...) -> None: ...
+
+class ReleaseReply(_message.Message):
+    __slots__ = ("part",)
+    PART_FIELD_NUMBER: _ClassVar[int]
+    part: bytes
+    def __init__(self, part: _Optional[bytes] = ...) -> None: ...
+
+class BackupRequest(_message.Message):
+    __slots__ = ("group", "instant", "command")
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    INSTANT_FIELD_NUMBER: _ClassVar[int]
+    COMMAND_FIELD_NUMBER: _ClassVar[int]
+    group: int
+    instant: bytes
+    command: bytes
+    def __init__(self, group: _Optional[int] = ..., instant: _Optional[bytes] = ..., command: _Optional[bytes] = ...) -> None: ...
+
+class BackupReply(_message.Message):
+    __slots__ = ("is_kept", "has_room")
+    IS_KEPT_FIELD_NUMBER: _ClassVar[int]
+    HAS_ROOM_FIELD_NUMBER: _ClassVar[int]
+    is_kept: bool
+    has_room: bool
+    def __init__(self, is_kept: bool = ..., has_room: bool = ...) -> None: ...
+
+class InstantPageRequest(_message.Message):
+    __slots__ = ("request",)
+    REQUEST_FIELD_NUMBER: _ClassVar[int]
+    request: bytes
+    def __init__(self, request: _Optional[bytes] = ...) -> None: ...
+
+class InstantPageReply(_message.Message):
+    __slots__ = ("page",)
+    PAGE_FIELD_NUMBER: _ClassVar[int]
+    page: bytes
+    def __init__(self, page: _Optional[bytes] = ...) -> None: ...
+
 class DescribeRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
@@ -546,7 +624,7 @@ class LedGroup(_message.Message):
     def __init__(self, group: _Optional[int] = ..., term: _Optional[int] = ..., log_time_ms: _Optional[int] = ...) -> None: ...
 
 class DescribeReply(_message.Message):
-    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user")
+    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index")
     LED_GROUPS_FIELD_NUMBER: _ClassVar[int]
     REPLICAS_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
@@ -567,6 +645,8 @@ class DescribeReply(_message.Message):
     FULLEST_OUTCOMES_RATIO_FIELD_NUMBER: _ClassVar[int]
     FULLEST_OUTCOMES_PARTITION_FIELD_NUMBER: _ClassVar[int]
     FULLEST_OUTCOMES_USER_FIELD_NUMBER: _ClassVar[int]
+    LAST_BACKUP_FIELD_NUMBER: _ClassVar[int]
+    LAST_BACKUP_INDEX_FIELD_NUMBER: _ClassVar[int]
     led_groups: _containers.RepeatedCompositeFieldContainer[LedGroup]
     replicas: int
     keys: int
@@ -587,7 +667,9 @@ class DescribeReply(_message.Message):
     fullest_outcomes_ratio: float
     fullest_outcomes_partition: int
     fullest_outcomes_user: str
-    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ...) -> None: ...
+    last_backup: bytes
+    last_backup_index: int
+    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ...) -> None: ...
 
 class UnreachablePeer(_message.Message):
     __slots__ = ("node_id", "address", "error")

@@ -51,7 +51,7 @@ class Configuration(_message.Message):
     def __init__(self, voters: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., learners: _Optional[_Iterable[_Union[Member, _Mapping]]] = ...) -> None: ...
 
 class GroupState(_message.Message):
-    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp", "has_unfinished_index")
+    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup")
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     APPLIED_TERM_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -71,6 +71,10 @@ class GroupState(_message.Message):
     CATALOGS_ADOPTED_FIELD_NUMBER: _ClassVar[int]
     CATALOG_STAMP_FIELD_NUMBER: _ClassVar[int]
     HAS_UNFINISHED_INDEX_FIELD_NUMBER: _ClassVar[int]
+    INSTANTS_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_AFTER_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_UNTIL_FIELD_NUMBER: _ClassVar[int]
+    LAST_BACKUP_FIELD_NUMBER: _ClassVar[int]
     applied_index: int
     applied_term: int
     revision: int
@@ -90,7 +94,81 @@ class GroupState(_message.Message):
     catalogs_adopted: int
     catalog_stamp: int
     has_unfinished_index: bool
-    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ...) -> None: ...
+    instants: _containers.RepeatedCompositeFieldContainer[KeptInstant]
+    skipped_after: int
+    skipped_until: int
+    last_backup: LastBackup
+    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ...) -> None: ...
+
+class KeptInstant(_message.Message):
+    __slots__ = ("id", "marker", "revision", "log_time_ms", "keys", "bytes", "until_ms", "preserved_bytes", "has_ended", "swept_until")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    MARKER_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    LOG_TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
+    PRESERVED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    HAS_ENDED_FIELD_NUMBER: _ClassVar[int]
+    SWEPT_UNTIL_FIELD_NUMBER: _ClassVar[int]
+    id: bytes
+    marker: int
+    revision: int
+    log_time_ms: int
+    keys: int
+    bytes: int
+    until_ms: int
+    preserved_bytes: int
+    has_ended: bool
+    swept_until: bytes
+    def __init__(self, id: _Optional[bytes] = ..., marker: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., until_ms: _Optional[int] = ..., preserved_bytes: _Optional[int] = ..., has_ended: bool = ..., swept_until: _Optional[bytes] = ...) -> None: ...
+
+class LastBackup(_message.Message):
+    __slots__ = ("name", "completed_at_ms", "records", "bytes", "index")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    COMPLETED_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    completed_at_ms: int
+    records: int
+    bytes: int
+    index: int
+    def __init__(self, name: _Optional[str] = ..., completed_at_ms: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ..., index: _Optional[int] = ...) -> None: ...
+
+class BackupCommand(_message.Message):
+    __slots__ = ("instant", "barrier", "marker", "keep_ms", "end", "sweep", "revision_floor", "last_backup")
+    class Marker(_message.Message):
+        __slots__ = ("log_time_ms", "lease_ms")
+        LOG_TIME_MS_FIELD_NUMBER: _ClassVar[int]
+        LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+        log_time_ms: int
+        lease_ms: int
+        def __init__(self, log_time_ms: _Optional[int] = ..., lease_ms: _Optional[int] = ...) -> None: ...
+    class Sweep(_message.Message):
+        __slots__ = ("is_disk_full",)
+        IS_DISK_FULL_FIELD_NUMBER: _ClassVar[int]
+        is_disk_full: bool
+        def __init__(self, is_disk_full: bool = ...) -> None: ...
+    INSTANT_FIELD_NUMBER: _ClassVar[int]
+    BARRIER_FIELD_NUMBER: _ClassVar[int]
+    MARKER_FIELD_NUMBER: _ClassVar[int]
+    KEEP_MS_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    SWEEP_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FLOOR_FIELD_NUMBER: _ClassVar[int]
+    LAST_BACKUP_FIELD_NUMBER: _ClassVar[int]
+    instant: bytes
+    barrier: bool
+    marker: BackupCommand.Marker
+    keep_ms: int
+    end: bool
+    sweep: BackupCommand.Sweep
+    revision_floor: int
+    last_backup: LastBackup
+    def __init__(self, instant: _Optional[bytes] = ..., barrier: bool = ..., marker: _Optional[_Union[BackupCommand.Marker, _Mapping]] = ..., keep_ms: _Optional[int] = ..., end: bool = ..., sweep: _Optional[_Union[BackupCommand.Sweep, _Mapping]] = ..., revision_floor: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ...) -> None: ...
 
 class Catalog(_message.Message):
     __slots__ = ("version", "entries")

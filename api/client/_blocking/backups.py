@@ -1,0 +1,70 @@
+# Written by `make client` from _async/backups.py: change that module instead.
+"""The calls of the service Backups, which are `client.admin.backups`."""
+
+import os
+from collections.abc import Iterable
+
+from ...arguments import Duration, check_seconds
+from ...commands import REQUEST_ID_BYTES
+from ...proto.ringhold.v1 import backups_pb2 as pb2
+from .._core.client_core import ClientCore
+from .base_client import Run
+
+LEASE_S = 300.0
+
+
+class BackupCalls:
+    """Each call is repeated, at any endpoint, until its timeout. backups.proto describes them and their messages."""
+
+    def __init__(self, core: ClientCore, run: Run) -> None:
+        self._core = core
+        self._run = run
+
+    def begin(self, lease_s: float = LEASE_S, *, timeout: Duration | None = None) -> pb2.BeginInstantResponse:
+        """Takes an instant of the whole cluster, which keeps it for `lease_s`."""
+        request = pb2.BeginInstantRequest(request_id=os.urandom(REQUEST_ID_BYTES), lease_ms=lease_ms(lease_s))
+        response: pb2.BeginInstantResponse = self._run(self._core.bulk_read(request, timeout))
+        return response
+
+    def read(
+        self,
+        instant: bytes,
+        partition: int,
+        after: bytes = b"",
+        prefix: bytes = b"",
+        *,
+        timeout: Duration | None = None,
+    ) -> pb2.ReadInstantResponse:
+        """Returns the page of a partition after a key. Raises Conflict (INSTANT_LOST)."""
+        request = pb2.ReadInstantRequest(instant=instant, partition=partition, after=after, prefix=prefix)
+        response: pb2.ReadInstantResponse = self._run(self._core.bulk_read(request, timeout))
+        return response
+
+    def keep(self, instant: bytes, lease_s: float = LEASE_S, *, timeout: Duration | None = None) -> None:
+        """Renews the lease of an instant. Raises Conflict (INSTANT_LOST)."""
+        request = pb2.KeepInstantRequest(instant=instant, lease_ms=lease_ms(lease_s))
+        self._run(self._core.bulk_read(request, timeout))
+
+    def end(self, instant: bytes, *, timeout: Duration | None = None) -> None:
+        """Ends an instant, unless it has ended."""
+        self._run(self._core.repeatable_change(pb2.EndInstantRequest(instant=instant), timeout))
+
+    def record(self, backup: pb2.RecordBackupRequest, *, timeout: Duration | None = None) -> None:
+        """Reports a completed backup, which the status of the cluster then shows."""
+        self._run(self._core.repeatable_change(backup, timeout))
+
+    def prepare_restore(self, revisions: Iterable[int], *, timeout: Duration | None = None) -> None:
+        """Raises the revisions of the cluster to those of the partitions of a backup."""
+        self._run(self._core.repeatable_change(pb2.PrepareRestoreRequest(revisions=revisions), timeout))
+
+    def restore(
+        self, records: Iterable[pb2.BackupRecord], overwrite: bool = False, *, timeout: Duration | None = None
+    ) -> pb2.RestoreRecordsResponse:
+        """Writes a batch of records. What an attempt without an answer has written counts as unchanged."""
+        request = pb2.RestoreRecordsRequest(records=records, overwrite=overwrite)
+        response: pb2.RestoreRecordsResponse = self._run(self._core.repeatable_change(request, timeout))
+        return response
+
+
+def lease_ms(lease_s: float) -> int:
+    return max(1, round(check_seconds("lease_s", lease_s) * 1000))

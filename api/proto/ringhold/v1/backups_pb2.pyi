@@ -1,0 +1,174 @@
+from google.protobuf.internal import containers as _containers
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class BackupRecord(_message.Message):
+    __slots__ = ("key", "value", "version", "create_version", "indexes", "ttl_ms", "expiry_ms")
+    class Entry(_message.Message):
+        __slots__ = ("name", "value")
+        NAME_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        name: str
+        value: bytes
+        def __init__(self, name: _Optional[str] = ..., value: _Optional[bytes] = ...) -> None: ...
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    CREATE_VERSION_FIELD_NUMBER: _ClassVar[int]
+    INDEXES_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    EXPIRY_MS_FIELD_NUMBER: _ClassVar[int]
+    key: bytes
+    value: bytes
+    version: int
+    create_version: int
+    indexes: _containers.RepeatedCompositeFieldContainer[BackupRecord.Entry]
+    ttl_ms: int
+    expiry_ms: int
+    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., version: _Optional[int] = ..., create_version: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[BackupRecord.Entry, _Mapping]]] = ..., ttl_ms: _Optional[int] = ..., expiry_ms: _Optional[int] = ...) -> None: ...
+
+class PartitionAtInstant(_message.Message):
+    __slots__ = ("marker", "revision", "log_time_ms", "keys", "bytes")
+    MARKER_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    LOG_TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    marker: int
+    revision: int
+    log_time_ms: int
+    keys: int
+    bytes: int
+    def __init__(self, marker: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ...) -> None: ...
+
+class BackupDefinition(_message.Message):
+    __slots__ = ("name", "prefix", "fields")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    FIELDS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    prefix: bytes
+    fields: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class RestoreFailure(_message.Message):
+    __slots__ = ("key", "reason")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    key: bytes
+    reason: str
+    def __init__(self, key: _Optional[bytes] = ..., reason: _Optional[str] = ...) -> None: ...
+
+class BeginInstantRequest(_message.Message):
+    __slots__ = ("request_id", "lease_ms")
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+    request_id: bytes
+    lease_ms: int
+    def __init__(self, request_id: _Optional[bytes] = ..., lease_ms: _Optional[int] = ...) -> None: ...
+
+class BeginInstantResponse(_message.Message):
+    __slots__ = ("instant", "partitions", "definitions", "access")
+    INSTANT_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    DEFINITIONS_FIELD_NUMBER: _ClassVar[int]
+    ACCESS_FIELD_NUMBER: _ClassVar[int]
+    instant: bytes
+    partitions: _containers.RepeatedCompositeFieldContainer[PartitionAtInstant]
+    definitions: _containers.RepeatedCompositeFieldContainer[BackupDefinition]
+    access: bytes
+    def __init__(self, instant: _Optional[bytes] = ..., partitions: _Optional[_Iterable[_Union[PartitionAtInstant, _Mapping]]] = ..., definitions: _Optional[_Iterable[_Union[BackupDefinition, _Mapping]]] = ..., access: _Optional[bytes] = ...) -> None: ...
+
+class ReadInstantRequest(_message.Message):
+    __slots__ = ("instant", "partition", "after", "prefix")
+    INSTANT_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    instant: bytes
+    partition: int
+    after: bytes
+    prefix: bytes
+    def __init__(self, instant: _Optional[bytes] = ..., partition: _Optional[int] = ..., after: _Optional[bytes] = ..., prefix: _Optional[bytes] = ...) -> None: ...
+
+class ReadInstantResponse(_message.Message):
+    __slots__ = ("records", "next_after")
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_AFTER_FIELD_NUMBER: _ClassVar[int]
+    records: _containers.RepeatedCompositeFieldContainer[BackupRecord]
+    next_after: bytes
+    def __init__(self, records: _Optional[_Iterable[_Union[BackupRecord, _Mapping]]] = ..., next_after: _Optional[bytes] = ...) -> None: ...
+
+class KeepInstantRequest(_message.Message):
+    __slots__ = ("instant", "lease_ms")
+    INSTANT_FIELD_NUMBER: _ClassVar[int]
+    LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+    instant: bytes
+    lease_ms: int
+    def __init__(self, instant: _Optional[bytes] = ..., lease_ms: _Optional[int] = ...) -> None: ...
+
+class KeepInstantResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class EndInstantRequest(_message.Message):
+    __slots__ = ("instant",)
+    INSTANT_FIELD_NUMBER: _ClassVar[int]
+    instant: bytes
+    def __init__(self, instant: _Optional[bytes] = ...) -> None: ...
+
+class EndInstantResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class RecordBackupRequest(_message.Message):
+    __slots__ = ("name", "completed_at_ms", "records", "bytes")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    COMPLETED_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    completed_at_ms: int
+    records: int
+    bytes: int
+    def __init__(self, name: _Optional[str] = ..., completed_at_ms: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ...) -> None: ...
+
+class RecordBackupResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class PrepareRestoreRequest(_message.Message):
+    __slots__ = ("revisions",)
+    REVISIONS_FIELD_NUMBER: _ClassVar[int]
+    revisions: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, revisions: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class PrepareRestoreResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class RestoreRecordsRequest(_message.Message):
+    __slots__ = ("records", "overwrite")
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    OVERWRITE_FIELD_NUMBER: _ClassVar[int]
+    records: _containers.RepeatedCompositeFieldContainer[BackupRecord]
+    overwrite: bool
+    def __init__(self, records: _Optional[_Iterable[_Union[BackupRecord, _Mapping]]] = ..., overwrite: bool = ...) -> None: ...
+
+class RestoreRecordsResponse(_message.Message):
+    __slots__ = ("restored", "renumbered", "unchanged", "conflicts", "failures")
+    RESTORED_FIELD_NUMBER: _ClassVar[int]
+    RENUMBERED_FIELD_NUMBER: _ClassVar[int]
+    UNCHANGED_FIELD_NUMBER: _ClassVar[int]
+    CONFLICTS_FIELD_NUMBER: _ClassVar[int]
+    FAILURES_FIELD_NUMBER: _ClassVar[int]
+    restored: int
+    renumbered: int
+    unchanged: int
+    conflicts: int
+    failures: _containers.RepeatedCompositeFieldContainer[RestoreFailure]
+    def __init__(self, restored: _Optional[int] = ..., renumbered: _Optional[int] = ..., unchanged: _Optional[int] = ..., conflicts: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[RestoreFailure, _Mapping]]] = ...) -> None: ...

@@ -1,0 +1,1 @@
+"""The instants that backups read, and restoring. See docs/internals/backup.md."""

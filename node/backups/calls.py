@@ -1,0 +1,76 @@
+"""Sends the requests of backups to the leaders and replicas of groups, on this node or another one."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from typing import Any, TypeAlias, TypeVar
+
+from google.protobuf.message import DecodeError, Message
+
+from ...api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, BackupRequest, Reply, Request
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
+from ..gateway.routing.router import Router
+from ..peers.exchange import RequestLost
+
+GROUPS_AT_ONCE = 64
+
+Answer = TypeVar("Answer")
+Decoded = TypeVar("Decoded", bound=Message)
+Handlers: TypeAlias = Mapping[str, Callable[[Request], Awaitable[Reply]]]
+
+
+class BackupPeers:
+    """`handlers` serve the requests to this node, by their field in `Request.body`."""
+
+    def __init__(self, router: Router, handlers: Handlers) -> None:
+        self.router = router
+        self.handlers = handlers
+
+    async def call(self, node: str, group: int, request: Request, timeout_s: float) -> Reply:
+        """One attempt. Raises the errors of routing/failures.py."""
+        kind = request.WhichOneof("body") or ""
+        if node == self.router.node_id:
+            request.timeout_ms = max(1, int(timeout_s * 1000))
+            return await self.handlers[kind](request)
+        reply = await self.router.request(node, group, request, timeout_s)
+        if reply.WhichOneof("body") != kind:
+            raise RequestLost("the reply is of another kind")
+        return reply
+
+    async def ask_leader(
+        self, group: int, instant: bytes, deadline: float, command: BackupCommand | None = None
+    ) -> tuple[str, BackupReply]:
+        """The leader of a group, and what it keeps after it has logged the command. Raises RingholdError."""
+        router = self.router
+        asked = BackupRequest(group=group, instant=instant)
+        if command is not None:
+            asked.command = command.SerializeToString()
+
+        async def ask(leader: str, _: float = 0.0) -> tuple[str, BackupReply]:
+            reply = await self.call(leader, group, Request(backup=asked), router.retry_policy.timeout_s(deadline))
+            return leader, reply.backup
+
+        return await router.call_leader(group, deadline, lambda: ask(router.node_id), ask)
+
+
+async def for_groups(groups: Iterable[int], run: Callable[[int], Coroutine[Any, Any, Answer]]) -> dict[int, Answer]:
+    """Run something for each group, some at a time. One that fails holds up no other, and its error is raised last."""
+    listed, turns = list(groups), asyncio.Semaphore(GROUPS_AT_ONCE)
+
+    async def in_turn(group: int) -> Answer:
+        async with turns:
+            return await run(group)
+
+    answers: dict[int, Answer] = {}
+    for group, answer in zip(listed, await asyncio.gather(*map(in_turn, listed), return_exceptions=True), strict=True):
+        if isinstance(answer, BaseException):
+            raise answer
+        answers[group] = answer
+    return answers
+
+
+def decode_reply(kind: type[Decoded], encoded: bytes) -> Decoded:
+    """Raises RequestLost, so that another attempt is made."""
+    try:
+        return kind.FromString(encoded)
+    except DecodeError as error:
+        raise RequestLost("the reply can't be decoded") from error

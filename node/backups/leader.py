@@ -1,0 +1,181 @@
+"""What the leader of a group does for backups: it holds the group, logs markers and other commands, and answers.
+
+The methods raise the errors of routing/failures.py. Each gets a request of another node, or the same of this one.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+
+from ...api.access import message_of
+from ...api.errors import Overloaded, Reason, RingholdError, error_for
+from ...api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, HoldReply, ReleaseReply, Reply, Request
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
+from ...api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
+from ...api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse
+from ...ring.access import ADMIN_ROLE, AccessOperation, AccessRules
+from ...ring.topology import SYSTEM_GROUP
+from ..context import NodeContext
+from ..gateway.routing.failures import PEER_ERRORS
+from ..peers.exchange import RequestLost
+from ..replication.pending import Applied, LeadershipLost
+from ..replication.replication import Replication
+from ..statemachine.backup_commands import BACKUP_COMMAND, encode_backup_command, parse_backup_command
+from ..statemachine.catalog import load_catalog
+from ..statemachine.contract import UnknownCommand
+from ..statemachine.encoding import Verdict
+from ..statemachine.levels import BACKUPS_LEVEL
+from ..statemachine.records import RecordStateMachine
+from ..statemachine.topology import TopologyStateMachine
+from ..storage.checksums import Damaged
+from .pages import after_damage
+
+HOLD_S_MAX = 0.2
+"""It leaves room for a late timer within the 250 ms that a write may be held. It grows with the timeouts."""
+
+
+class BackupLeader:
+    """Serves the groups that this node leads."""
+
+    def __init__(self, context: NodeContext, replication: Replication) -> None:
+        self.hold_s_max = HOLD_S_MAX * context.settings.timeout_factor
+        self._context = context
+        self._groups = replication.groups
+        self._proposals = replication.proposals
+        self._holds = replication.proposals.holds
+        self._replica_set = replication.replica_set
+
+    async def hold(self, sent: Request) -> Reply:
+        """Hold groups, and return when they have applied every command that came before."""
+        groups, number = sent.hold.groups, self._context.rng.getrandbits(63)
+        barrier = self._checked(encode_backup_command(BackupCommand(instant=sent.hold.instant, barrier=True)))
+        barriers, holds = [], []
+        try:
+            for group in groups:
+                if group in self._holds.by_group:
+                    raise Overloaded(Reason.OVERLOADED, "another instant is being taken", {"retry_after_ms": "250"})
+                barriers.append(self._propose(group, barrier))
+                holds.append(self._holds.begin(group, number, self.hold_s_max))
+            async with answered_within(self.hold_s_max):
+                for hold, applied in zip(holds, await asyncio.gather(*barriers), strict=True):
+                    hold.log_time_ms = applied.log_time_ms
+        except PEER_ERRORS:
+            self._release_all(groups, number)
+            raise
+        finally:
+            abandon(barriers)
+        return Reply(hold=HoldReply(number=number))
+
+    async def release(self, sent: Request) -> Reply:
+        """End holds. With a lease, each group first logs a marker, and this returns when all of them are applied."""
+        request, part, markers = sent.release, BeginInstantResponse(), []
+        rules = AccessRules()
+        try:
+            for group in request.groups if request.lease_ms else ():
+                hold = self._holds.find_unbroken(group, request.number)
+                if hold is None or not hold.log_time_ms:
+                    raise RequestLost("the hold has ended, or its leader has changed")
+                if group == SYSTEM_GROUP:
+                    rules = self._read_system_group(part)
+                marker = BackupCommand.Marker(log_time_ms=hold.log_time_ms, lease_ms=request.lease_ms)
+                command = self._checked(encode_backup_command(BackupCommand(instant=request.instant, marker=marker)))
+                held = len(hold.commands)
+                markers.append(self._propose(group, command))
+                if len(hold.commands) == held:
+                    raise RequestLost("the marker of another hold is pending")
+                self._holds.release(group, request.number, last_first=True)
+            async with answered_within(sent.timeout_ms / 1000):
+                await asyncio.gather(*markers)
+        finally:
+            self._release_all(request.groups, request.number)
+            abandon(markers)
+        for group in request.groups if request.lease_ms else ():
+            if group != SYSTEM_GROUP:
+                self._describe_partition(group, request.instant, part)
+        part.access = access_change(rules).SerializeToString()
+        return Reply(release=ReleaseReply(part=part.SerializeToString()))
+
+    async def answer(self, sent: Request) -> Reply:
+        """Log the command of a request if it has one, and say what the group keeps. The answer is linearizable."""
+        request, groups = sent.backup, self._groups
+        async with answered_within(sent.timeout_ms / 1000):
+            if request.HasField("command"):
+                command = self._checked(BACKUP_COMMAND + request.command)
+                if parse_backup_command(command).HasField("marker"):
+                    raise RingholdError("UNKNOWN_REQUEST", "only a hold ends with a marker")
+                while (await self._propose(request.group, command)).outcome[0] == Verdict.OTHER_BASE:
+                    pass  # it has deleted a part of the history
+            if not groups.has_read_lease(request.group):
+                await groups.confirm_leadership(request.group)
+        if not groups.is_leader(request.group):
+            raise self._replica_set.not_leader(request.group)
+        machine = groups.state_machine(request.group)
+        if not isinstance(machine, RecordStateMachine):
+            return Reply(backup=BackupReply(has_room=True))
+        is_kept = machine.instants.find(request.instant) is not None
+        return Reply(backup=BackupReply(is_kept=is_kept, has_room=machine.instants.has_room(request.instant)))
+
+    def _checked(self, command: bytes) -> bytes:
+        """A command that a replica can't read would stop it (P11)."""
+        topology = self._context.topology_store.current
+        if topology is None or topology.feature_level < BACKUPS_LEVEL:  # the sender has learned of the level first
+            raise error_for(Reason.NOT_READY, f"a leader does not know feature level {BACKUPS_LEVEL} yet")
+        try:
+            return encode_backup_command(parse_backup_command(command))
+        except UnknownCommand as error:
+            raise RingholdError("UNKNOWN_REQUEST", str(error)) from error
+
+    def _propose(self, group: int, command: bytes) -> "asyncio.Future[Applied]":
+        if not self._groups.is_leader(group):
+            raise self._replica_set.not_leader(group)
+        return self._proposals.propose(group, command, self._groups.log_time_ms(group))
+
+    def _release_all(self, groups: Sequence[int], number: int) -> None:
+        for group in groups:
+            self._holds.release(group, number)
+
+    def _read_system_group(self, part: BeginInstantResponse) -> AccessRules:
+        """Add the definitions to `part`, and return the rules."""
+        machine = self._groups.state_machine(SYSTEM_GROUP)
+        assert isinstance(machine, TopologyStateMachine)
+        try:
+            entries = load_catalog(self._context.engine, SYSTEM_GROUP).catalog.entries
+        except Damaged as error:
+            raise after_damage(self._replica_set, SYSTEM_GROUP, error) from error
+        for entry in entries:
+            if not entry.is_dropped:
+                part.definitions.add(name=entry.name, prefix=entry.prefix, fields=entry.fields)
+        return machine.topology.access
+
+    def _describe_partition(self, group: int, instant_id: bytes, part: BeginInstantResponse) -> None:
+        machine = self._replica_set.state_machines.get(group)
+        kept = machine.instants.find(instant_id) if isinstance(machine, RecordStateMachine) else None
+        if kept is None:
+            raise RequestLost("a partition does not keep the instant")
+        part.partitions.add(
+            marker=kept.marker, revision=kept.revision, log_time_ms=kept.log_time_ms, keys=kept.keys, bytes=kept.bytes
+        )
+
+
+@asynccontextmanager
+async def answered_within(seconds: float) -> AsyncIterator[None]:
+    """Raises RequestLost, so that the sender tries again."""
+    try:
+        async with asyncio.timeout(seconds):
+            yield
+    except (TimeoutError, LeadershipLost) as error:
+        raise RequestLost("no majority has answered in time") from error
+
+
+def abandon(outcomes: Sequence["asyncio.Future[Applied]"]) -> None:
+    """Stop waiting for commands. Their errors do not matter after the first one."""
+    for outcome in outcomes:
+        if not outcome.cancel() and not outcome.cancelled():
+            outcome.exception()
+
+
+def access_change(rules: AccessRules) -> ChangeAccessRequest:
+    """The operations that create the rules, in an order in which they can be divided among several changes."""
+    users = sorted(rules.users, key=lambda user: ADMIN_ROLE.name not in user.roles)
+    operations: list[AccessOperation] = [*rules.roles, *users, *rules.tokens]
+    return ChangeAccessRequest(operations=map(message_of, operations))

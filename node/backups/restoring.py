@@ -1,0 +1,99 @@
+"""Writes a batch of records from a backup, with one command for the records of each partition."""
+
+from collections.abc import Sequence
+from random import Random
+
+from ...api.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES
+from ...api.errors import InvalidRequest, Reason, RingholdError, format_key
+from ...api.limits import Limits, too_large
+from ...api.proto.ringhold.v1.backups_pb2 import BackupRecord, RestoreRecordsRequest, RestoreRecordsResponse
+from ...ring.hashing import partition_of
+from ...ring.topology import group_of_partition
+from ..gateway.mutations import checked_ttl, refusal_of
+from ..gateway.outcomes import applied_outcome
+from ..gateway.routing.router import Router
+from ..replication.pending import Applied
+from ..runtime.event_loop import next_slice
+from ..statemachine.encoding import CONDITION_NOT_MET, NOT_INDEXABLE, StoredRecord
+from ..statemachine.operations import Command, encode_restore
+
+RECORDS_PER_SLICE = 128
+
+Restored = tuple[BackupRecord, bytes]
+"""A record with its operation."""
+
+
+def check_restored_batch(request: RestoreRecordsRequest, limits: Limits) -> None:
+    """Raises InvalidRequest if the batch as a whole exceeds a limit."""
+    limits.check_batch_length(len(request.records))
+    if (size := request.ByteSize()) > limits.batch_bytes_max:
+        raise too_large(Reason.BATCH_TOO_LARGE, "the batch", size, limits.batch_bytes_max)
+
+
+class Restoring:
+    """Serves RestoreRecords."""
+
+    def __init__(self, *, router: Router, limits: Limits, rng: Random) -> None:
+        self._router = router
+        self._limits = limits
+        self._rng = rng
+
+    async def restore(
+        self, request: RestoreRecordsRequest, partitions: int, owner: bytes | None, deadline: float
+    ) -> RestoreRecordsResponse:
+        """Raises RingholdError. If a record is invalid, none is written."""
+        by_partition: dict[int, list[Restored]] = {}
+        keys: set[bytes] = set()
+        for record in request.records:
+            if (key := record.key) in keys:
+                raise InvalidRequest(Reason.ARGUMENT_INVALID, f"the batch has the key {format_key(key)} twice")
+            keys.add(key)
+            operation = encode_restore(key, self._checked(record), overwrites=request.overwrite)
+            by_partition.setdefault(partition_of(key, partitions), []).append((record, operation))
+            if len(keys) % RECORDS_PER_SLICE == 0:
+                await next_slice()
+        parts = [
+            (group_of_partition(partition), restored[start : start + MUTATIONS_PER_COMMAND_MAX])
+            for partition, restored in by_partition.items()
+            for start in range(0, len(restored), MUTATIONS_PER_COMMAND_MAX)
+        ]
+        commands = [(group, self._command(part, owner)) for group, part in parts]
+        response = RestoreRecordsResponse()
+        for (_, part), applied in zip(parts, await self._router.propose_many(commands, deadline), strict=True):
+            if isinstance(applied, RingholdError):
+                raise applied
+            count_results(part, applied, response)
+        return response
+
+    def _checked(self, record: BackupRecord) -> StoredRecord:
+        """Raises InvalidRequest."""
+        limits, value, version, create_version = self._limits, record.value, record.version, record.create_version
+        limits.check_key(record.key)
+        limits.check_value(value)
+        entries = [(each.name, each.value) for each in record.indexes[: limits.index_entries_max + 1]]
+        limits.check_indexes(entries)
+        if not 0 < create_version <= version:
+            message = f"the create version of {format_key(record.key)} must be from 1 to its version"
+            raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
+        return StoredRecord(value, version, create_version, entries, checked_ttl(record.ttl_ms))
+
+    def _command(self, part: Sequence[Restored], owner: bytes | None) -> Command:
+        operations = b"".join([operation for _, operation in part])
+        return Command(self._rng.randbytes(REQUEST_ID_BYTES), 0, operations, len(part), owner=owner)
+
+
+def count_results(part: Sequence[Restored], applied: Applied, response: RestoreRecordsResponse) -> None:
+    """Raises RingholdError if the command was not applied, or the restore was not prepared."""
+    for (record, _), result in zip(part, applied_outcome(applied, len(part)).results, strict=True):
+        if result.refusal == CONDITION_NOT_MET:
+            response.conflicts += 1
+        elif result.refusal == NOT_INDEXABLE:
+            response.failures.add(key=record.key, reason=result.message)
+        elif result.refusal:
+            raise refusal_of(result, applied.log_time_ms)
+        elif result.version == record.version:
+            response.restored += 1
+        elif result.version:
+            response.renumbered += 1
+        else:
+            response.unchanged += 1

@@ -1,0 +1,65 @@
+"""Keeps the commands of a group out of its log for a moment, while an instant is taken (P17).
+
+Held commands are admitted as usual, and reach the replica in their order when the hold ends. Reads and changes of
+members go on. See docs/internals/backup.md.
+"""
+
+import asyncio
+from dataclasses import dataclass, field
+
+from ..raft.replica import QueuedCommand
+from .pending import CommandAdmission, PendingCommand
+from .replicas import ReplicaSet
+from .write_loop import WriteLoop
+
+
+@dataclass(slots=True)
+class Hold:
+    """`number` is chosen by its owner. `term` is the one in which it began, and `log_time_ms` that of its barrier."""
+
+    number: int
+    term: int
+    timer: asyncio.TimerHandle
+    log_time_ms: int = 0
+    commands: list[QueuedCommand[PendingCommand]] = field(default_factory=list)
+
+
+class Holds:
+    """The holds of this node's groups. `Proposals` adds to the commands in `by_group`."""
+
+    def __init__(self, *, replica_set: ReplicaSet, admission: CommandAdmission, write_loop: WriteLoop) -> None:
+        self.by_group: dict[int, Hold] = {}
+        self._replica_set = replica_set
+        self._admission = admission
+        self._write_loop = write_loop
+
+    def begin(self, group: int, number: int, seconds_max: float) -> Hold:
+        """Hold a group that this node leads. The hold ends by itself, so that no other node can stop the group."""
+        assert group not in self.by_group, "a group is held twice"
+        timer = asyncio.get_running_loop().call_later(seconds_max, self.release, group, number)
+        hold = self.by_group[group] = Hold(number, self._replica_set.replicas[group].term, timer)
+        return hold
+
+    def find_unbroken(self, group: int, number: int) -> Hold | None:
+        """The hold, if this node has led the group and kept every command out of its log since it began."""
+        hold, replica = self.by_group.get(group), self._replica_set.replicas.get(group)
+        if hold is None or hold.number != number or replica is None:
+            return None
+        return hold if replica.is_leader and replica.is_healthy and replica.term == hold.term else None
+
+    def release(self, group: int, number: int, *, last_first: bool = False) -> None:
+        """End a hold, unless it has ended. With `last_first`, the last command overtakes the others."""
+        hold = self.by_group.get(group)
+        if hold is None or hold.number != number:
+            return
+        replica = self._replica_set.replicas[group] if self.find_unbroken(group, number) else None
+        del self.by_group[group]
+        hold.timer.cancel()
+        if last_first:
+            hold.commands.insert(0, hold.commands.pop())
+        for each in hold.commands:
+            if replica is None:
+                self._admission.complete(each.pending, self._replica_set.not_leader(group))
+            else:
+                replica.propose(each.command, each.pending, each.weight)
+                self._write_loop.schedule(group)

@@ -1,0 +1,60 @@
+"""Leaders propose the commands that end the instants whose lease is over, and delete their preserved rows."""
+
+import asyncio
+from contextlib import suppress
+from functools import partial
+from math import inf
+
+from ...api.errors import Overloaded, Unavailable
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
+from ..raft.support import Support
+from ..statemachine.backup_commands import encode_backup_command
+from ..statemachine.instants import SWEPT_ROWS_MAX
+from ..statemachine.records import RecordStateMachine
+from .pending import Applied
+from .proposals import Proposals
+from .replicas import ReplicaSet
+
+IDLE_INTERVAL_S = 0.5
+"""How often the groups are looked at while none needs a sweep."""
+
+SWEEPS_MAX = 2
+"""In progress on one node. Raising it frees space sooner, and delays the commands of clients."""
+
+
+class InstantSweeper:
+    """The instants in all groups of a node."""
+
+    def __init__(self, *, replica_set: ReplicaSet, proposals: Proposals, support: Support) -> None:
+        self._replica_set = replica_set
+        self._proposals = proposals
+        self._support = support
+        self._due_at = -inf
+        self._sweeping: set[int] = set()
+
+    def tick(self, now: float) -> None:
+        """Propose sweeps for the first groups that need one."""
+        if now < self._due_at:
+            return
+        self._due_at = now + IDLE_INTERVAL_S
+        is_disk_full = self._support.is_disk_full or bool(self._support.full_disks)
+        for group, machine in self._replica_set.state_machines.items():
+            if not machine.state.instants or not isinstance(machine, RecordStateMachine):
+                continue
+            replica = self._replica_set.replicas[group]
+            log_time_ms = replica.log_time_ms(now)
+            if replica.is_leader and machine.instants.needs_sweep(log_time_ms, is_disk_full=is_disk_full):
+                self._due_at = now
+                if len(self._sweeping) < SWEEPS_MAX and group not in self._sweeping:
+                    with suppress(Overloaded, Unavailable):  # the next tick tries again
+                        self._propose(group, log_time_ms, is_disk_full)
+
+    def _propose(self, group: int, log_time_ms: int, is_disk_full: bool) -> None:
+        command = encode_backup_command(BackupCommand(sweep=BackupCommand.Sweep(is_disk_full=is_disk_full)))
+        outcome = self._proposals.propose(group, command, log_time_ms, SWEPT_ROWS_MAX)
+        self._sweeping.add(group)
+        outcome.add_done_callback(partial(self._end_sweep, group))
+
+    def _end_sweep(self, group: int, outcome: "asyncio.Future[Applied]") -> None:
+        self._sweeping.remove(group)
+        outcome.exception()  # the leadership may be lost: then the next leader sweeps

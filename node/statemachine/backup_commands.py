@@ -1,0 +1,49 @@
+"""The commands for backups, which leaders make. See docs/internals/backup.md."""
+
+from google.protobuf.message import DecodeError
+
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, LastBackup
+from .contract import UnknownCommand
+
+BACKUP_COMMAND = b"\x08"
+"""The first byte of a command that is a BackupCommand. operations.py has the other kinds."""
+
+REQUEST_BYTES = 16
+INSTANT_BYTES = 32
+"""The id of an instant is that of its request, and random bytes for each attempt."""
+
+LEASE_MS_MAX = 3_600_000
+
+NUMBER_MAX = 2**52
+"""Of a revision to restore, a time and a count. JSON readers take the versions that follow it as exact numbers."""
+
+NAME_CHARACTERS_MAX = 200
+
+
+def encode_backup_command(command: BackupCommand) -> bytes:
+    return BACKUP_COMMAND + command.SerializeToString()
+
+
+def parse_backup_command(encoded: bytes) -> BackupCommand:
+    """Raises UnknownCommand."""
+    try:
+        command = BackupCommand.FromString(encoded[len(BACKUP_COMMAND) :])
+    except DecodeError as error:
+        raise UnknownCommand(f"invalid command for backups: {error}") from error
+    command.DiscardUnknownFields()
+    kind = command.WhichOneof("kind")
+    names_instant = kind in ("barrier", "marker", "keep_ms", "end")
+    if (
+        kind is None
+        or len(command.instant) != (INSTANT_BYTES if names_instant else 0)
+        or max(command.marker.lease_ms, command.keep_ms) > LEASE_MS_MAX
+        or max(command.marker.log_time_ms, command.revision_floor) > NUMBER_MAX
+        or not is_valid_backup(command.last_backup)
+    ):
+        raise UnknownCommand("invalid command for backups")
+    return command
+
+
+def is_valid_backup(backup: LastBackup) -> bool:
+    has_valid_name = len(backup.name) <= NAME_CHARACTERS_MAX and backup.name.isprintable()
+    return has_valid_name and max(backup.completed_at_ms, backup.records, backup.bytes) <= NUMBER_MAX

@@ -1,0 +1,176 @@
+"""The instants that a partition keeps for backups (P17), by copy on write. See docs/internals/backup.md.
+
+Before a row that an instant has is first changed, it is *preserved* under another key. Preserved rows belong to the
+replicated state, so every replica can read the instant, also after a restart or a snapshot. A row with a version above
+the revision of the instant was written later, so new records need no preserved row.
+"""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from ...api.keys import prefix_end
+from ...api.limits import KIB, MIB
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState, KeptInstant
+from ..storage.checksums import Damaged, add_checksum, verify_checksum
+from ..storage.engine import Reader, Row
+from ..storage.keyspace import preserved_key, row_key
+from .backup_commands import REQUEST_BYTES
+from .encoding import StoredRecord, decode_row
+from .staged import StagedBatch
+
+INSTANTS_MAX = 4
+"""Each may make the first write of a record store it once more."""
+
+LISTED_MAX = 16
+"""With those that have ended and are not swept yet."""
+
+FULL_DISK_BYTES_MAX = MIB
+"""On a full disk an instant ends when it has preserved this much, because deletes must free space."""
+
+SWEPT_ROWS_MAX = 128
+SWEPT_BYTES_MAX = MIB
+
+STEP_ROWS_MAX = 96
+STEP_BYTES_MAX = 64 * KIB
+"""One step of reading takes about a millisecond. Raising them delays the requests that arrive meanwhile."""
+
+ABSENT = add_checksum(b"")
+"""Preserved for a key that had no record at the instant."""
+
+
+class ReadStep(NamedTuple):
+    """Records with their keys, the key after which the next step begins (empty at the end), and the bytes read."""
+
+    records: Sequence[tuple[bytes, StoredRecord]]
+    next_after: bytes
+    size: int
+
+
+class Instants:
+    """The instants of one partition."""
+
+    def __init__(self, group: int, state: GroupState) -> None:
+        self._group = group
+        self._state = state
+        self._row_prefix = row_key(group, b"")
+
+    def find(self, instant_id: bytes) -> KeptInstant | None:
+        """The instant, unless it has ended."""
+        return next((each for each in self._state.instants if each.id == instant_id and not each.has_ended), None)
+
+    def has_room(self, instant_id: bytes) -> bool:
+        """Whether a marker for this instant would be accepted."""
+        instants = self._state.instants
+        others = sum(not each.has_ended and not is_same_request(each.id, instant_id) for each in instants)
+        return others < INSTANTS_MAX and len(instants) < LISTED_MAX
+
+    def needs_sweep(self, log_time_ms: int, *, is_disk_full: bool) -> bool:
+        """Whether a sweep at this time would have something to do."""
+        return any(each.has_ended or is_over(each, log_time_ms, is_disk_full) for each in self._state.instants)
+
+    def apply(self, command: BackupCommand, staged: StagedBatch) -> None:
+        """Commands of other kinds change nothing."""
+        state, kept = self._state, self.find(command.instant)
+        match command.WhichOneof("kind"):
+            case "marker":
+                self._begin(command.instant, command.marker)
+            case "keep_ms" if kept is not None:
+                kept.until_ms = state.log_time_ms + command.keep_ms
+            case "end" if kept is not None:
+                kept.has_ended = True
+            case "sweep":
+                for instant in state.instants:
+                    instant.has_ended |= is_over(instant, state.log_time_ms, command.sweep.is_disk_full)
+                self._sweep(staged)
+        for position in reversed(range(len(state.instants))):
+            if state.instants[position].has_ended and not state.instants[position].preserved_bytes:
+                del state.instants[position]
+
+    def _begin(self, instant_id: bytes, marker: BackupCommand.Marker) -> None:
+        state = self._state
+        if not self.has_room(instant_id) or any(each.marker == state.applied_index for each in state.instants):
+            return
+        for earlier in state.instants:
+            earlier.has_ended |= is_same_request(earlier.id, instant_id)
+        state.instants.add(
+            id=instant_id,
+            marker=state.applied_index,
+            revision=state.revision,
+            log_time_ms=marker.log_time_ms,
+            keys=state.keys,
+            bytes=state.bytes,
+            until_ms=state.log_time_ms + marker.lease_ms,
+        )
+
+    def _sweep(self, staged: StagedBatch) -> None:
+        """Delete the next preserved rows of an instant that has ended."""
+        instant = next((each for each in self._state.instants if each.has_ended), None)
+        if instant is None:
+            return
+        prefix = preserved_key(self._group, instant.marker, b"")
+        start = prefix + instant.swept_until  # RocksDB is slow on ranges of deleted rows
+        rows = staged.scan(start, prefix_end(prefix), limit=SWEPT_ROWS_MAX, bytes_max=SWEPT_BYTES_MAX)
+        staged.changes.update((key, None) for key, _ in rows)
+        if is_cut(rows, SWEPT_ROWS_MAX, SWEPT_BYTES_MAX):
+            instant.swept_until = rows[-1][0].removeprefix(prefix) + b"\x00"
+        else:
+            instant.preserved_bytes = 0
+
+    def preserve(self, key: bytes, staged: StagedBatch, *, is_restored: bool = False) -> None:
+        """Call this before any change of a record or of its expiry. Raises Damaged.
+
+        `is_restored`: the new row may have an old version, which would not show that it was written later.
+        """
+        if not self._state.instants:
+            return
+        stored = staged.get(self._row_prefix + key) or ABSENT
+        version = int.from_bytes(verify_checksum(stored)[1:9], "big")
+        for instant in self._state.instants:
+            is_old = 0 < version <= instant.revision
+            if not instant.has_ended and (is_old or is_restored):
+                place = preserved_key(self._group, instant.marker, key)
+                if staged.get(place) is None:
+                    staged.changes[place] = preserved = stored if is_old else ABSENT
+                    instant.preserved_bytes += len(place) + len(preserved)
+
+    def read_step(self, engine: Reader, instant: KeptInstant, prefix: bytes, after: bytes) -> ReadStep:
+        """The first records of an instant after a key. The engine must have all that was applied. Raises Damaged."""
+        start = max(prefix, after + b"\x00")
+        rows: dict[bytes, bytes] = {}
+        last = b""
+        for place in (self._row_prefix, preserved_key(self._group, instant.marker, b"")):
+            end = place + last + b"\x00" if last else prefix_end(place + prefix)
+            if place + start < end:
+                found = engine.scan(place + start, end, limit=STEP_ROWS_MAX, bytes_max=STEP_BYTES_MAX)
+                rows.update([(key[len(place) :], stored) for key, stored in found])
+                if is_cut(found, STEP_ROWS_MAX, STEP_BYTES_MAX):
+                    last = found[-1][0][len(place) :]
+        records, revision, log_time_ms = [], instant.revision, instant.log_time_ms
+        for key in sorted(rows):
+            if last and key > last:  # its preserved row was not read
+                break
+            try:
+                record = decode_preserved(verify_checksum(rows[key]))
+            except ValueError as error:
+                raise Damaged(f"a row can't be read: {error}") from error
+            if record is not None and record.version <= revision and not 0 < record.expiry_ms <= log_time_ms:
+                records.append((key, record))
+        return ReadStep(records, last, sum(map(len, rows)) + sum(map(len, rows.values())))
+
+
+def decode_preserved(payload: bytes) -> StoredRecord | None:
+    """None for ABSENT. Raises ValueError if it can't be read."""
+    return decode_row(payload) if payload else None
+
+
+def is_same_request(one_id: bytes, other_id: bytes) -> bool:
+    return one_id[:REQUEST_BYTES] == other_id[:REQUEST_BYTES]
+
+
+def is_over(instant: KeptInstant, log_time_ms: int, is_disk_full: bool) -> bool:
+    return instant.until_ms <= log_time_ms or (is_disk_full and instant.preserved_bytes >= FULL_DISK_BYTES_MAX)
+
+
+def is_cut(rows: Sequence[Row], limit: int, bytes_max: int) -> bool:
+    """Whether a scan has ended at one of its limits, so that its range may have more rows."""
+    return len(rows) == limit or sum([len(value) for _, value in rows]) >= bytes_max
