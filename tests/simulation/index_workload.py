@@ -469,7 +469,7 @@ class IndexAdministrator(IndexClient):
         await self._change(name, indexes_pb2.DropIndexRequest(name=name))
 
     async def _change(self, name: str, request: Any) -> Any:
-        answer = await self._outcome(name.encode(), self._core.change_indexes(request, self._settings.timeout_s))
+        answer = await self._outcome(name.encode(), self._core.repeatable_change(request, self._settings.timeout_s))
         if not isinstance(answer, RingholdError):
             return answer
         if not has_reason(answer, "CHANGE_REFUSED"):
