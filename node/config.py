@@ -204,6 +204,10 @@ class NodeConfig(BaseModel):
 
     Then a node that is cut off while the first user is created can't go on serving without a token. With TLS this is
     the rule anyway, unless `tls_client_auth` or `insecure` is set."""
+    first_users_dir: Annotated[Folder | None, Help(SECURITY, default="none")] = None
+    """Folder with the tokens of [the first users](../operate/security.md#users).
+
+    The node creates them if the cluster has no users when it starts."""
     insecure: Annotated[bool, Help(SECURITY)] = False
     """Serve other machines without TLS, or without users.
 

@@ -23,6 +23,7 @@ from ..shutdown.shutdown import (
 )
 from ..storage.checksums import Damaged
 from .environment import learned_addresses, make_node
+from .first_users import create_first_users, read_first_users
 from .pod import start_pod_upkeep, with_zone
 from .servers import bind_grpc, make_grpc_server, start_servers
 from .startup import STARTUP_ERRORS, StartupError, open_cluster_secrets, open_storage, open_tls, prepare_process
@@ -88,6 +89,7 @@ async def run_once(config: NodeConfig, signals: StopSignals, above_generation: i
     result = RunResult()
     async with AsyncExitStack() as stack:
         tls = open_tls(config)
+        first_users = read_first_users(config.first_users_dir) if config.first_users_dir else None
         FolderDevice(config.data_dir, config.disk_reserve_bytes).release_ballast()
         folder = DataFolder(config.data_dir)
         stack.callback(folder.close)
@@ -115,6 +117,9 @@ async def run_once(config: NodeConfig, signals: StopSignals, above_generation: i
         direct = await start_servers(node, opened.engine, checks, config, server, listeners, stack)
         start_upkeep(node, opened, config, checks)
         start_pod_upkeep(node, folder, config, signals.graceful)
+        if first_users is not None:
+            warn = event_log(get_logger("node").warning)
+            node.supervisor.spawn("first users", create_first_users(node, first_users, BootClock(), warn))
         try:
             await node.start()
             freeze_existing_objects()

@@ -1,6 +1,7 @@
 """Creates the certificates of a cluster: that of its certificate authority (CA), and those that the CA signs.
 
-All keys are on the curve P-256, which every TLS library supports, and whose handshakes cost little. The files are PEM.
+All keys that it creates are on the curve P-256, which every TLS library supports, and whose handshakes cost little.
+The files are PEM.
 """
 
 import ipaddress
@@ -9,11 +10,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from pathlib import Path
-from typing import Self
+from typing import Self, TypeVar
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from ...api.addresses import is_host
@@ -34,6 +35,7 @@ LABEL_LENGTH_MAX = 63
 LOCAL_HOSTS = ("localhost", "127.0.0.1", "::1")
 
 Key = ec.EllipticCurvePrivateKey
+Extension = TypeVar("Extension", bound=x509.ExtensionType)
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,16 +77,16 @@ def create_authority(folder: Path, cluster: str, days: int = AUTHORITY_DAYS) -> 
 
 @dataclass(frozen=True, slots=True)
 class CertificateAuthority:
-    """The CA of a cluster, with its key."""
+    """The CA of a cluster, with its key. `folder` gets the certificates that it signs."""
 
     folder: Path
     cluster: str
     certificate: x509.Certificate
-    key: Key
+    key: Key | rsa.RSAPrivateKey
 
     @classmethod
-    def load(cls, folder: Path) -> Self:
-        """The CA that `create_authority` has created in `folder`. Raises CertificateError."""
+    def load(cls, folder: Path, cluster: str | None = None) -> Self:
+        """The CA in `folder`. `cluster` is needed unless `create_authority` has created it. Raises CertificateError."""
         files = CertificateFiles.of(folder, "ca")
         try:
             certificate = x509.load_pem_x509_certificate(read_pem(files.certificate))
@@ -97,12 +99,19 @@ class CertificateAuthority:
             raise CertificateError(f"{error.filename} can't be read: {error.strerror}") from error
         except (ValueError, TypeError) as error:
             raise CertificateError(f"{files.certificate} or {files.key} is not an unencrypted PEM file") from error
-        cluster = next(filter(None, map(AUTHORITY_URI.fullmatch, uris_of(certificate))), None)
-        if cluster is None or not isinstance(key, Key):
-            raise CertificateError(f"{files.certificate} was not created by `ringhold certs create-ca`")
+        named = next((found[1] for found in map(AUTHORITY_URI.fullmatch, uris_of(certificate)) if found), None)
+        cluster = cluster or named
+        if cluster is None:
+            raise CertificateError(f"{files.certificate} was not created by `ringhold certs create-ca`: set --cluster")
+        if named not in (None, cluster):
+            raise CertificateError(f"{files.certificate} is the CA of the cluster {named}, not of {cluster}")
+        check_labels(cluster)
+        constraints = extension_of(certificate, x509.BasicConstraints)
+        if not (constraints and constraints.ca and isinstance(key, Key | rsa.RSAPrivateKey)):
+            raise CertificateError(f"{files.certificate} is not the certificate of a CA with an RSA or ECDSA key")
         if key.public_key() != certificate.public_key():
             raise CertificateError(f"{files.key} is not the key of {files.certificate}")
-        return cls(folder, cluster[1], certificate, key)
+        return cls(folder, cluster, certificate, key)
 
     def create_node(
         self, name: str, hosts: Sequence[str], days: int = CERTIFICATE_DAYS, *, replace: bool = False
@@ -147,7 +156,10 @@ class CertificateAuthority:
         if authority_end <= now:
             raise CertificateError(f"the CA in {self.folder} has expired on {authority_end:%Y-%m-%d}: create a new one")
         names = [x509.UniformResourceIdentifier(subject.uri), *alternatives]
-        authority_key = x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key())
+        key_id = extension_of(self.certificate, x509.SubjectKeyIdentifier)  # tools derive it in different ways
+        authority_key = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(
+            key_id or x509.SubjectKeyIdentifier.from_public_key(self.key.public_key())
+        )
         owner = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, subject.name[:64])])  # X.509 allows 64 characters
         end = min(now + timedelta(days=days), authority_end)
         builder = (
@@ -190,13 +202,17 @@ def key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
     )
 
 
+def extension_of(certificate: x509.Certificate, kind: type[Extension]) -> Extension | None:
+    try:
+        return certificate.extensions.get_extension_for_class(kind).value
+    except x509.ExtensionNotFound:
+        return None
+
+
 def uris_of(certificate: x509.Certificate) -> Sequence[str]:
     """The URIs among the alternative names of a certificate."""
-    try:
-        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except x509.ExtensionNotFound:
-        return []
-    return names.get_values_for_type(x509.UniformResourceIdentifier)
+    names = extension_of(certificate, x509.SubjectAlternativeName)
+    return names.get_values_for_type(x509.UniformResourceIdentifier) if names else []
 
 
 def hosts_in(path: Path) -> Sequence[x509.GeneralName]:

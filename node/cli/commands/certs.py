@@ -1,5 +1,6 @@
 """`certs`: creates the certificates for TLS. See docs/operate/security.md."""
 
+import dataclasses
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
 Folder = Annotated[Path, option("--dir DIR", "Directory of the CA and the certificates.")]
 Days = Annotated[int, option("--days N", "Days until it expires.", min=1, max=36_500)]
 Replace = Annotated[bool, option("--replace", "Replace an existing certificate and its key.")]
+Cluster = Annotated[str | None, option("--cluster NAME", "Name of the cluster, if another tool has created the CA.")]
 
 app = Commands("Nodes")
 certs = app.group(
@@ -70,13 +72,16 @@ def create_node(
     folder: Folder = Path("certs"),
     days: Days = 365,
     replace: Replace = False,
+    cluster: Cluster = None,
+    out_dir: Annotated[Path | None, option("--out-dir DIR", "Write the files here, not next to the CA.")] = None,
 ) -> None:
     """Create the certificate of a node.
 
     With `--replace` and without HOST, the new certificate has the same hosts as the old one. The node uses it without a
     restart.
     """
-    with authority(folder, name) as signer:
+    with authority(folder, name, cluster) as loaded:
+        signer = dataclasses.replace(loaded, folder=out_dir or folder)
         created = signer.create_node(name, hosts or [], days, replace=replace)
     report(f"the certificate of the node {name}", created, certificate="", key="keep it secret")
 
@@ -87,18 +92,19 @@ def create_user(
     folder: Folder = Path("certs"),
     days: Days = 365,
     replace: Replace = False,
+    cluster: Cluster = None,
 ) -> None:
     """Create the certificate of a user, for clients.
 
     Nodes that run with `--tls-client-auth` accept only clients with a certificate.
     """
-    with authority(folder, name) as signer:
+    with authority(folder, name, cluster) as signer:
         created = signer.create_user(name, days, replace=replace)
     report(f"the certificate of the user {name}", created, certificate="", key="keep it secret")
 
 
 @contextmanager
-def authority(folder: Path, name: str) -> "Iterator[CertificateAuthority]":
+def authority(folder: Path, name: str, cluster: str | None) -> "Iterator[CertificateAuthority]":
     """The CA in `folder`, to sign a certificate for `name`. Raises CommandFailed, also for the block."""
     from ...config import check_name
     from ...tls.creation import CertificateAuthority
@@ -106,10 +112,12 @@ def authority(folder: Path, name: str) -> "Iterator[CertificateAuthority]":
 
     try:
         check_name(name)
+        if cluster is not None:
+            check_name(cluster)
     except ValueError as error:
         raise UsageError(str(error)) from error
     try:
-        yield CertificateAuthority.load(folder)
+        yield CertificateAuthority.load(folder, cluster)
     except CertificateError as error:
         raise CommandFailed(str(error)) from error
 

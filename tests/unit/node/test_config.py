@@ -365,6 +365,7 @@ def test_flags_of_serve() -> None:
         "sync_wait_ms_max",
         "stateful_set",
         "peers_service",
+        "first_users_dir",
         "kubernetes_api",
         "kubernetes_account",
     }

@@ -6,13 +6,17 @@ from pathlib import Path
 
 import pytest
 from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.verification import PolicyBuilder, Store
 
 from ringhold.node.tls.creation import (
     CertificateAuthority,
+    CertificateFiles,
     CreatedCertificate,
     create_authority,
     uris_of,
+    write_certificate,
 )
 from ringhold.node.tls.credentials import current_time
 from ringhold.node.tls.errors import CertificateError
@@ -154,3 +158,22 @@ def test_other_authorities_are_refused(tmp_path: Path) -> None:
     created.files.key.write_text("no key")
     with pytest.raises(CertificateError, match="is not an unencrypted PEM file"):
         CertificateAuthority.load(tmp_path)
+
+
+def test_a_ca_of_another_tool_signs_for_a_given_cluster(tmp_path: Path) -> None:
+    """With an RSA key and a key identifier of its own kind. Neither a user nor the CA of another cluster can."""
+    key, now = rsa.generate_private_key(65537, 2048), current_time()
+    name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "other tool")])
+    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now - timedelta(1), now + timedelta(1))
+    builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+    builder = builder.add_extension(x509.SubjectKeyIdentifier(b"its own"), critical=False)
+    authority = write_certificate(CertificateFiles.of(tmp_path, "ca"), builder.sign(key, hashes.SHA256()), key)
+    node = CertificateAuthority.load(tmp_path, "shop").create_node("a", [])
+    assert not handshake_error(authority, node, "a.shop.ringhold.internal")
+    create_authority(tmp_path / "own", "shop")
+    with pytest.raises(CertificateError, match="is the CA of the cluster shop, not of other"):
+        CertificateAuthority.load(tmp_path / "own", "other")
+    node.files.key.replace(authority.files.key)
+    node.files.certificate.replace(authority.files.certificate)
+    with pytest.raises(CertificateError, match="is not the certificate of a CA"):
+        CertificateAuthority.load(tmp_path, "shop")

@@ -1,0 +1,65 @@
+"""Creates the first users from tokens in files, for a cluster that is set up without a person on its machines.
+
+See docs/operate/security.md, "Users".
+"""
+
+import re
+from hashlib import sha256
+from pathlib import Path
+
+from ...api.access import message_of
+from ...api.errors import RingholdError
+from ...api.files import read_plain_utf8
+from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
+from ...api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
+from ...ring.access import AccessOperation, Grant, Right, Role, Token, User
+from ..node import RunningNode
+from ..runtime.clock import Clock
+from ..runtime.events import EventLog
+from .startup import StartupError
+
+TOKEN = re.compile(rb"[!-~]{32,256}")
+FILE_BYTES_MAX = 1_024
+RETRY_S = 0.25
+CHANGE_S_MAX = 5.0
+
+
+def read_first_users(folder: Path) -> ChangeAccessRequest:
+    """For each file a user and a role with the right that it is named after. Raises StartupError."""
+    try:
+        files = sorted(path for path in folder.iterdir() if not path.name.startswith("."))  # as the kubelet's own are
+        tokens = {path.name: read_plain_utf8(path, FILE_BYTES_MAX).strip() for path in files}
+    except OSError as error:
+        raise StartupError(f"first_users_dir: {error.filename} can't be read: {error.strerror}") from error
+    if Right.ADMIN not in tokens:
+        raise StartupError(f"first_users_dir: {folder} needs the file admin, with the token of the administrator")
+    if len(set(tokens.values())) < len(tokens):
+        raise StartupError(f"first_users_dir: two files in {folder} have the same token")
+    operations: list[AccessOperation] = []
+    for name, token in tokens.items():
+        if name not in list(Right):
+            raise StartupError(f"first_users_dir: {folder / name} is not named after a right: {', '.join(Right)}")
+        if not TOKEN.fullmatch(token):
+            raise StartupError(f"first_users_dir: {folder / name} must have 32 to 256 ASCII characters without spaces")
+        if name != Right.ADMIN:  # every cluster has that role
+            operations.append(Role(name, (Grant(Right(name)),)))
+        operations += [User(name, (name,)), Token(sha256(token).digest(), name)]
+    return ChangeAccessRequest(operations=map(message_of, operations))
+
+
+async def create_first_users(node: RunningNode, users: ChangeAccessRequest, clock: Clock, warn: EventLog) -> None:
+    """Return when the cluster has users.
+
+    The change has an author without a token. So it is refused if there are users that this node does not know yet, and
+    never brings back a token that has been revoked.
+    """
+    problem = ""
+    while not node.access_rules.users:
+        if node.is_ready:
+            try:
+                await node.administration.access_commands.change_access(users, clock.now() + CHANGE_S_MAX, Author())
+            except RingholdError as error:
+                if error.reason != problem:
+                    warn("first_users_not_created", reason=error.message)
+                problem = error.reason
+        await clock.sleep(RETRY_S)
