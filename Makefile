@@ -296,6 +296,10 @@ kubernetes-tools: ## Install below .venv/ what the PATH lacks of Kubernetes, Cor
 kubernetes-test: installed kubernetes-tools ## Manifests, chart and runbooks on a real control plane; needs root (KUBERNETES=tests/kubernetes/check_chart.py).
 	$(WITH_KUBERNETES_TOOLS) tests/kubernetes/isolate.sh env $(PYTEST) --verbose --timeout=900 $(KUBERNETES)
 
+.PHONY: chart-test
+chart-test: installed kubernetes-tools ## Render the Helm chart and compose.yaml, and check them without a control plane.
+	$(WITH_KUBERNETES_TOOLS) env $(PYTEST) tests/chart/check_rendering.py
+
 # Takes pairs COMMAND:PACKAGE, and installs Debian's package for each command that is missing.
 install_missing = @missing=$$(for pair in $(1); do \
 		PATH="$$PATH:/usr/sbin" command -v "$${pair%:*}" >/dev/null || echo "$${pair\#*:}"; done); \

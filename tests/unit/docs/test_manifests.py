@@ -74,11 +74,15 @@ def test_every_manifest_is_applied() -> None:
 
 
 def test_image_is_that_of_this_version() -> None:
-    """The manifests use the image that `make image` builds."""
+    """The manifests, the chart and compose.yaml use the image that `make image` builds."""
     setup = configparser.ConfigParser()
     setup.read(ROOT / "setup.cfg")
     (image,) = yaml.safe_load((BASE / "kustomization.yaml").read_text())["images"]
     assert (image["name"], image["newTag"]) == (container()["image"], setup["metadata"]["version"])
+    chart = yaml.safe_load((BASE.parent / "chart" / "Chart.yaml").read_text())
+    assert chart["version"] == chart["appVersion"] == image["newTag"]
+    services = yaml.safe_load((ROOT / "compose.yaml").read_text())["services"].values()
+    assert {service["image"] for service in services} == {f"ringhold:{image['newTag']}"}
 
 
 def test_pods_have_valid_arguments() -> None:

@@ -1,0 +1,42 @@
+{{/* The name of the StatefulSet, of the clients' Service and of the Ringhold cluster. */}}
+{{- define "ringhold.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-ringhold" .Release.Name) (contains "ringhold" .Release.Name) -}}
+{{- if or (gt (len $name) 45) (not (regexMatch "^[a-z][a-z0-9-]*$" $name)) -}}
+{{- fail (printf "%s can't name Services and CronJobs: use a letter and up to 44 letters, digits and dashes" $name) -}}
+{{- end -}}
+{{- $name -}}
+{{- end }}
+
+{{- define "ringhold.clusterSecret" -}}
+{{ .Values.clusterSecret.existingSecret | default (printf "%s-cluster-secret" (include "ringhold.name" .)) }}
+{{- end }}
+
+{{- define "ringhold.caSecret" -}}
+{{ .Values.tls.existingSecret | default (printf "%s-ca" (include "ringhold.name" .)) }}
+{{- end }}
+
+{{- define "ringhold.caCertificateEntry" -}}
+{{ empty .Values.tls.existingSecret | ternary "ca.crt" .Values.tls.certificateEntry }}
+{{- end }}
+
+{{- define "ringhold.usersSecret" -}}
+{{ .Values.users.existingSecret | default (printf "%s-users" (include "ringhold.name" .)) }}
+{{- end }}
+
+{{/* Selects the pods of the nodes. */}}
+{{- define "ringhold.selector" -}}
+app.kubernetes.io/name: ringhold
+app.kubernetes.io/instance: {{ include "ringhold.name" . }}
+{{- end }}
+
+{{- define "ringhold.labels" -}}
+{{ include "ringhold.selector" . }}
+app.kubernetes.io/part-of: ringhold
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end }}
+
+{{/* Of the chart's own clients: the NetworkPolicy admits them, and Services and the disruption budget ignore them. */}}
+{{- define "ringhold.clientLabels" -}}
+app.kubernetes.io/name: ringhold-client
+app.kubernetes.io/instance: {{ include "ringhold.name" . }}
+{{- end }}

@@ -1,0 +1,78 @@
+{{/* What all pods have. With ringhold.container, it meets the Pod Security Standard "restricted". */}}
+{{- define "ringhold.pod" -}}
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets: {{ toJson . }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector: {{ toJson . }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{- define "ringhold.container" -}}
+image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+{{- end }}
+
+{{/* The certificate of the CA, without its key. */}}
+{{- define "ringhold.caVolume" -}}
+- name: ca
+  secret:
+    secretName: {{ include "ringhold.caSecret" . }}
+    items:
+      - { key: {{ include "ringhold.caCertificateEntry" . | quote }}, path: ca.crt }
+{{- end }}
+
+{{/* The next three connect a container to the cluster. */}}
+{{- define "ringhold.clientVariables" -}}
+- { name: RINGHOLD_ENDPOINTS, value: "{{ include "ringhold.name" . }}:50051" }
+{{- if .Values.tls.enabled }}
+- { name: RINGHOLD_TLS_CA_FILE, value: /run/secrets/ringhold-ca/ca.crt }
+{{- end }}
+{{- if .Values.users.enabled }}
+- { name: RINGHOLD_TOKEN_FILE, value: /run/secrets/ringhold-user/token }
+{{- end }}
+{{- end }}
+
+{{- define "ringhold.clientMounts" -}}
+- { name: scratch, mountPath: /tmp }
+{{- if .Values.tls.enabled }}
+- { name: ca, mountPath: /run/secrets/ringhold-ca, readOnly: true }
+{{- end }}
+{{- if .Values.users.enabled }}
+- { name: user, mountPath: /run/secrets/ringhold-user, readOnly: true }
+{{- end }}
+{{- end }}
+
+{{/* Takes a list: the root context and the name of a user. */}}
+{{- define "ringhold.clientVolumes" -}}
+{{- $root := first . -}}
+- { name: scratch, emptyDir: {} }
+{{- if $root.Values.tls.enabled }}
+{{ include "ringhold.caVolume" $root }}
+{{- end }}
+{{- if $root.Values.users.enabled }}
+- name: user
+  secret:
+    secretName: {{ include "ringhold.usersSecret" $root }}
+    defaultMode: 0400
+    items:
+      - { key: {{ last . }}, path: token }
+{{- end }}
+{{- end }}

@@ -1,0 +1,85 @@
+# See docs/operate/helm.md.
+
+image:
+  repository: ringhold
+  tag: "" # by default the version of the chart
+  pullPolicy: IfNotPresent
+  pullSecrets: [] # such as [{name: registry}]
+
+# At least 3, or 0 to stop the cluster. If it is not set, an upgrade keeps the present number, and a new cluster has 3.
+replicas: null
+# As long as DNS caches an answer, so that each answer during a rollout has the address of a pod that still runs.
+minReadySeconds: 30
+# For pods that are scaled away: allow 1 s for every 32 MiB of all leaving volumes together, plus 30 minutes.
+terminationGracePeriodSeconds: 3600
+clusterDomain: cluster.local
+
+storage: # Kubernetes does not let an upgrade change these
+  size: 10Gi
+  className: "" # by default the default class
+
+resources:
+  requests:
+    cpu: 250m
+    memory: 768Mi # three quarters of the limit
+  limits:
+    memory: 1Gi
+
+nodeSelector: {}
+tolerations: []
+affinity: {}
+podAnnotations: {}
+
+# Settings of the nodes, such as {log_format: json, partitions: 64}: docs/reference/configuration.md.
+settings: {}
+
+clusterSecret:
+  existingSecret: "" # with the entry cluster-secret
+
+tls: # can't be turned on or off while pods run
+  enabled: true
+  existingSecret: "" # with the certificate and the key of a CA, which signs the certificate of each pod at its start
+  certificateEntry: ca.crt # in the existing Secret; cert-manager has tls.crt and tls.key
+  keyEntry: ca.key
+  extraHosts: [] # names and IP addresses by which clients reach the pods, besides those of the Services
+
+users:
+  enabled: true
+  existingSecret: "" # with the tokens of the first users: the entry admin, and backup and metrics if you use these
+
+networkPolicy:
+  enabled: true
+  clients: # who may connect to both ports; by default all pods of the namespace
+    - podSelector: {}
+  monitoring: [] # who else may connect to the HTTP port, such as the namespace of Prometheus
+
+backup:
+  enabled: false
+  schedule: "17 3 * * *"
+  keep: 14 # backups
+  incremental: true
+  keySecret: "" # a Secret whose entry `key` encrypts the backups
+  serviceAccountName: "" # for credentials that a cloud gives to an account
+  resources:
+    requests:
+      cpu: 100m
+      memory: 256Mi
+    limits:
+      memory: 1Gi
+  volume: # used unless s3.url is set
+    existingClaim: ""
+    size: 50Gi
+    className: ""
+  s3:
+    url: "" # s3://BUCKET/PREFIX
+    endpoint: "" # of a server other than AWS
+    region: ""
+    existingSecret: "" # with the entries AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+
+monitoring: # for the Prometheus Operator, which selects these objects by their labels
+  serviceMonitor:
+    enabled: false
+    labels: {}
+  prometheusRule:
+    enabled: false
+    labels: {}

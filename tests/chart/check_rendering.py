@@ -1,0 +1,126 @@
+"""The Helm chart and compose.yaml, as their own tools read them. `make chart-test` installs these and runs this."""
+
+import base64
+import json
+import subprocess
+from pathlib import Path
+
+import kubernetes_validate
+import pytest
+import yaml
+from support.kustomize import MANIFESTS, ROOT, Resource, render
+from support.node_certificates import files_of
+from support.pods import expand, of_kind, pod_of
+from support.serve_settings import node_config
+
+from ringhold.node.cli.app import main
+from ringhold.node.process.first_users import read_first_users
+from ringhold.node.tls.credentials import is_valid_for
+from ringhold.node.tls.node_tls import NodeTls
+
+CHART = MANIFESTS / "chart"
+PLAIN = ("tls.enabled=false", "users.enabled=false", "networkPolicy.enabled=false")
+EVERYTHING = (
+    *("backup.enabled=true", "backup.keySecret=key", "storage.className=fast", "replicas=5", "nodeSelector.disk=ssd"),
+    *("monitoring.serviceMonitor.enabled=true", "monitoring.prometheusRule.enabled=true"),
+    *("networkPolicy.monitoring[0].namespaceSelector.matchLabels.team=ops", "tls.extraHosts={db.example,10.0.0.1}"),
+)
+EXISTING = (
+    *("clusterSecret.existingSecret=s", "users.existingSecret=u", "tls.existingSecret=t", "tls.keyEntry=tls.key"),
+    *("backup.enabled=true", "backup.s3.url=s3://b/p", "backup.s3.existingSecret=aws", "backup.s3.region=r"),
+)
+
+
+def helm(*values: str, release: str = "ringhold") -> "subprocess.CompletedProcess[str]":
+    command = ["helm", "template", release, CHART, "--namespace=default", *(f"--set={each}" for each in values)]
+    return subprocess.run(command, capture_output=True, text=True, check=False)
+
+
+def chart(*values: str, release: str = "ringhold") -> list[Resource]:
+    done = helm(*values, release=release)
+    assert done.returncode == 0, done.stderr
+    return [each for each in yaml.safe_load_all(done.stdout) if each]
+
+
+def pod_specs(resources: list[Resource]) -> list[Resource]:
+    return [
+        *(each["spec"]["template"]["spec"] for each in of_kind(resources, "StatefulSet")),
+        *(each["spec"]["jobTemplate"]["spec"]["template"]["spec"] for each in of_kind(resources, "CronJob")),
+        *(each["spec"] for each in of_kind(resources, "Pod")),
+    ]
+
+
+def test_the_chart_is_the_base_with_more() -> None:
+    """Without its additions, each object is that of the Kustomize files, except for its labels and the pull policy."""
+
+    def comparable(resources: list[Resource]) -> dict[tuple[str, str], Resource]:
+        for spec in pod_specs(resources):
+            spec["containers"][0].pop("imagePullPolicy", None)
+        kept = [each for each in resources if each["kind"] not in ("Secret", "Pod")]
+        return {(each["kind"], each.pop("metadata")["name"]): each for each in kept}
+
+    assert comparable(chart(*PLAIN)) == comparable(render(MANIFESTS / "base"))
+
+
+@pytest.mark.parametrize("values", [PLAIN, EVERYTHING, EXISTING], ids=["plain", "everything", "existing"])
+def test_objects_are_valid_and_pods_restricted(values: tuple[str, ...]) -> None:
+    """Each mount has a volume, only one init container sees the key of the CA, and existing Secrets replace ours."""
+    resources = chart(*values, release="orders")
+    for each in resources:
+        if not each["apiVersion"].startswith("monitoring."):
+            kubernetes_validate.validate(each, kubernetes_validate.latest_version(), strict=True)
+    assert len(of_kind(resources, "Secret")) == {PLAIN: 1, EVERYTHING: 3, EXISTING: 0}[values]
+    for spec in pod_specs(resources):
+        assert spec["securityContext"]["runAsNonRoot"] is True
+        volumes = {each["name"]: each for each in spec["volumes"]}
+        if "ca" in volumes:
+            assert [item["path"] for item in volumes["ca"]["secret"]["items"]] == ["ca.crt"]
+        for container in (*spec.get("initContainers", ()), *spec["containers"]):
+            assert container["securityContext"]["capabilities"] == {"drop": ["ALL"]}
+            mounted = {each["name"] for each in container["volumeMounts"]}
+            assert mounted <= {*volumes, "data"}
+            assert ("signer" in mounted) == (container["name"] == "certificate")
+
+
+def test_a_pod_gets_its_certificate_and_users(tmp_path: Path) -> None:
+    """Any pod, from the generated Secrets, and for each name of the Service."""
+    resources = chart(*EVERYTHING)
+    secrets = {each["metadata"]["name"]: each["data"] for each in of_kind(resources, "Secret")}
+    for secret, folder in (("ringhold-ca", "ringhold-signer"), ("ringhold-users", "users")):
+        (tmp_path / folder).mkdir()
+        for name, content in secrets[secret].items():
+            (tmp_path / folder / name).write_bytes(base64.b64decode(content))
+    (signer,) = pod_specs(resources)[0]["initContainers"]
+    words = [expand(each, {"POD_NAME": "ringhold-7"}).replace("/run/secrets", str(tmp_path)) for each in signer["args"]]
+    assert (main(words), main(words)) == (0, 0)  # an init container may run again
+    (tmp_path / "ringhold-tls" / "ca.crt").write_text(of_kind(resources, "ConfigMap")[0]["data"]["ca.crt"])
+    tls = NodeTls(files=files_of(tmp_path / "ringhold-tls", "ringhold-7"), cluster="ringhold", client_auth=False)
+    for host in ("ringhold", "ringhold.default", "ringhold-7.ringhold-peers.default.svc.cluster.local", "10.0.0.1"):
+        assert is_valid_for(tls.credentials, host)
+    assert not is_valid_for(tls.credentials, "ringhold-0.ringhold-peers.default.svc.cluster.local")
+    created = read_first_users(tmp_path / "users").operations
+    assert [each.put_user.name for each in created if each.HasField("put_user")] == ["admin", "backup", "metrics"]
+
+
+def test_settings_reach_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also large numbers, and those of a table."""
+    resources = chart("settings.memory_bytes=536870912", "settings.engine=sqlite", r"settings.limits\.key_bytes_max=99")
+    pod = pod_of(of_kind(resources, "StatefulSet")[0], 0)
+    for name, value in {**pod.variables, "KUBERNETES_SERVICE_HOST": "10.96.0.1"}.items():
+        monkeypatch.setenv(name, value)
+    config = node_config(pod.arguments)
+    assert (config.memory_bytes, config.engine, config.limits.key_bytes_max) == (2**29, "sqlite", 99)
+    assert (config.is_exposed, config.needs_users) == (False, True)
+
+
+@pytest.mark.parametrize("value", ["replicas=2", "replica=3", "tls.enabled=yes", "backup.s3.url=b", "storage.size=1"])
+def test_wrong_values_are_refused(value: str) -> None:
+    """By the schema, before anything is created."""
+    assert "specifications of the schema" in helm(value).stderr
+
+
+def test_compose_accepts_its_file() -> None:
+    """It has three nodes, which publish their ports only on the loopback address."""
+    command = ["docker-compose", "--file", ROOT / "compose.yaml", "config", "--format=json"]
+    services = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)["services"]
+    assert [port["host_ip"] for each in services.values() for port in each.get("ports", ())] == ["127.0.0.1"] * 6
