@@ -27,12 +27,14 @@ from .core.events import (
     ReportRefusal,
     RequestReceived,
     Send,
+    SendPing,
     Started,
     TimePassed,
     TopologyAdopted,
 )
 from .core.member import Member
 from .core.membership import Membership
+from .core.messages import Ping
 from .core.wire import WireError, decode, decode_answer, decode_request, encode, route_of
 from .ports import GossipClock, GossipRequestFailed, GossipTransport
 
@@ -78,7 +80,10 @@ class GossipCounters:
 
 
 class GossipAgent:
-    """The membership protocol of one node. `publish` runs on the event loop and must not block."""
+    """The membership protocol of one node. `publish` runs on the event loop and must not block.
+
+    `record_round_trip` gets the id of each member that answers a probe, and the seconds that this took.
+    """
 
     def __init__(
         self,
@@ -88,6 +93,7 @@ class GossipAgent:
         transport: GossipTransport,
         clock: GossipClock,
         publish: Callable[[GossipEvent], None],
+        record_round_trip: Callable[[str, float], None] = lambda _node_id, _seconds: None,
     ) -> None:
         """Raises WireError if other nodes would reject the local member."""
         decode(encode(membership.local), Member)
@@ -97,6 +103,7 @@ class GossipAgent:
         self._transport = transport
         self._clock = clock
         self._publish = publish
+        self._record_round_trip = record_round_trip
         self._ticker: asyncio.Task[None] | None = None
         self._requests: dict[int, asyncio.Task[None]] = {}
         self._request_number = 0
@@ -247,9 +254,11 @@ class GossipAgent:
             self.counters.requests_dropped += 1
             return AnswerLost(send, f"{self._config.requests_in_flight_max} requests are in flight")
         self.counters.requests_sent += 1
-        route = route_of(send.message)
+        route, sent_at = route_of(send.message), self._clock.now()
         try:
             body = await self._transport.request(send.address, route, encode(send.message), send.timeout_s)
+            if isinstance(send, SendPing) and isinstance(send.message, Ping):
+                self._record_round_trip(send.message.target, self._clock.now() - sent_at)
             return AnswerReceived(send, decode_answer(route, body))
         except (GossipRequestFailed, WireError) as error:
             self.counters.requests_failed += 1

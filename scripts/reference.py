@@ -146,8 +146,8 @@ def metrics_table(sources: Iterable[str]) -> str:
                 raise Undescribed(f"the metric {name} needs a help text: a literal, or a variable of the same function")
             labels = call.texts(keyword.value for keyword in call.node.keywords if keyword.arg == "labels")
             served = name + ("_total" if kind.group() == "counter" else "")
-            rows[served] = (f"`{served}`" + (f" by {code_list(labels)}" if labels else ""), meaning)
-    return table(("metric", "meaning"), (rows[name] for name in sorted(rows)))
+            rows[served] = (f"`{served}`" + (f" by {code_list(labels)}" if labels else ""), kind[0], meaning)
+    return table(("metric", "type", "meaning"), (rows[name] for name in sorted(rows)))
 
 
 def log_events(sources: Iterable[str]) -> dict[str, LogEvent]:

@@ -42,6 +42,10 @@ class IndexBuilder:
         self._unfinished: dict[int, None] = {}
         """The groups that may have work, in the order in which it is done."""
 
+    @property
+    def unfinished_partitions(self) -> int:
+        return len(self._unfinished)
+
     def wake(self, group: int) -> None:
         """Look for work in a group whose leader or catalog has changed."""
         if self._has_work(group):

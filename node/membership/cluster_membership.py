@@ -14,6 +14,7 @@ from ..own_records.reported_positions import ReportedPosition, ReportedPositions
 from ..own_records.starts import ProcessIncarnation, load_starts, save_start
 from ..peers.incarnations import NONCE_BITS, Incarnations, OldDiskReported, nonce_with_checksum
 from ..peers.transport import PeerAddress
+from ..runtime.histogram import Histogram
 from ..storage.replica_records import hosted_groups
 from ..storage.sequenced import EngineProgress
 from .bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE, Bootstrap
@@ -56,8 +57,15 @@ class ClusterMembership:
             now=clock.now(),
             disks=GossipedPositions(node_id=node_id, own=own, starts=starts, progress=progress, reported=reported),
         )
+        self.round_trips: dict[str, Histogram] = {}
+        """By id, for each other node of the topology that is not REMOVED."""
         self.gossip = GossipAgent(
-            membership=membership, config=settings.gossip, transport=exchange, clock=clock, publish=self._handle_event
+            membership=membership,
+            config=settings.gossip,
+            transport=exchange,
+            clock=clock,
+            publish=self._handle_event,
+            record_round_trip=self._record_round_trip,
         )
         members = self.gossip.members
         self.bootstrap = Bootstrap(
@@ -104,6 +112,12 @@ class ClusterMembership:
         for node_id in removed:
             self.gossip.remove(node_id)
         self.reported_positions.forget(removed)
+        peers = (node.id for node in topology.nodes if node.id != self._node_id and node.state is not NodeState.REMOVED)
+        self.round_trips = {peer: self.round_trips.get(peer) or Histogram() for peer in peers}
+
+    def _record_round_trip(self, node_id: str, seconds: float) -> None:
+        if node_id in self.round_trips:
+            self.round_trips[node_id].observe(seconds)
 
     def peer_addresses(self, topology: Topology) -> dict[str, PeerAddress]:
         """Where the other nodes of the topology are that are not REMOVED, by id."""

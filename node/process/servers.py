@@ -27,7 +27,7 @@ from ..server.http import ClusterChecks, application
 from ..server.http_connections import serving_http
 from ..server.listeners import bind
 from ..server.methods import Backends, handlers_of
-from ..server.metrics import NodeCollector, registry
+from ..server.metrics import NodeCollector
 from ..server.observer import RequestObserver
 from ..server.rest.api import RestApi
 from ..server.rest.browsers import BrowserPolicy
@@ -172,7 +172,7 @@ async def start_servers(
         ),
         needs_certificate=config.tls_client_auth,
     )
-    others = application(node, transport.accept_raft, checks, access, registry(collector))
+    others = application(node, transport.accept_raft, checks, access, collector)
     context = checks.tls.server_context if checks.tls else None
     direct = DirectFront(
         dispatcher=dispatcher,

@@ -59,11 +59,11 @@ class CommandLatency:
         """Whether no snapshot is being transferred, so that latencies count towards the baseline."""
         return now - self._last_chunk_at >= SNAPSHOT_EFFECT_S
 
-    def p99_s(self, now: float) -> float | None:
+    def p99_s(self, now: float, samples_min: int = SAMPLES_MIN) -> float | None:
         """The p99 of recent commands; None if there were too few."""
         if now >= self._window_ends_at:
             self._rotate(now)
-        return p99_of(map(sum, zip(self._current, *self._recent, strict=True)))
+        return p99_of(map(sum, zip(self._current, *self._recent, strict=True)), samples_min)
 
     @property
     def baseline_p99_s(self) -> float | None:
@@ -97,7 +97,7 @@ class CommandLatency:
         self._baseline_s = baseline_s + (p99_s - baseline_s) * (BASELINE_FALL if p99_s < baseline_s else BASELINE_RISE)
 
 
-def p99_of(counts: Iterable[int]) -> float | None:
+def p99_of(counts: Iterable[int], samples_min: int = SAMPLES_MIN) -> float | None:
     """The upper edge of the bucket with the 99th percentile, at most a fifth too high; None if there are too few.
 
     >>> p99_of([0] * 40 + [98, 1, 1])
@@ -106,7 +106,7 @@ def p99_of(counts: Iterable[int]) -> float | None:
     True
     """
     summed = list(accumulate(counts))
-    if summed[-1] < SAMPLES_MIN:
+    if summed[-1] < samples_min:
         return None
     bucket = next(number for number, count in enumerate(summed) if count >= 0.99 * summed[-1])
     return round(2 ** ((bucket + 1) / STEPS_PER_OCTAVE) - 1) / MICROS_PER_S

@@ -10,12 +10,11 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Itera
 from contextlib import aclosing
 from typing import TypeAlias, TypeVar
 
-from prometheus_client.core import Metric
-
 from ...api.changes import change_invalid
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ...ring.access import Permissions
+from .metric_families import Family
 
 Asked = TypeVar("Asked")
 Answer = TypeVar("Answer")
@@ -56,17 +55,13 @@ OLD_METRICS = {
 OLD_LABELS = {"stream": "of"}
 
 
-def with_old_metrics(metrics: Iterable[Metric]) -> Iterator[Metric]:
+def with_old_metrics(metrics: Iterable[Family]) -> Iterator[Family]:
     """The metrics, each renamed one followed by a copy under its old name."""
     for metric in metrics:
         yield metric
         if name := OLD_METRICS.get(metric.name):
-            suffix = "_total" if metric.type == "counter" else ""
-            old = Metric(name, f"Deprecated: use {metric.name}{suffix}.", metric.type)
-            for sample in metric.samples:
-                labels = {OLD_LABELS.get(label, label): value for label, value in sample.labels.items()}
-                old.add_sample(name + suffix, labels, sample.value)
-            yield old
+            labels = [OLD_LABELS.get(label, label) for label in metric.labels]
+            yield metric._replace(name=name, meaning=f"Deprecated: use {metric.served_name}.", labels=labels)
 
 
 def resolve(handler: Resolve) -> Resolve:

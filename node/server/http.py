@@ -2,13 +2,13 @@
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from http import HTTPStatus
 from typing import TypeAlias
 
 from aiohttp import web
 from aiohttp.typedefs import Middleware
-from prometheus_client import CollectorRegistry
-from prometheus_client.exposition import CONTENT_TYPE_LATEST
+from prometheus_client import ProcessCollector
 
 from ...api.errors import AccessDenied, Reason, Unavailable
 from ...gossip.authentication import RequestReceiver
@@ -28,6 +28,8 @@ from ..tls.node_tls import NodeTls
 from ..tls.subject import Subject
 from .access.access_control import AccessControl
 from .methods import METRICS
+from .metric_families import CONTENT_TYPE
+from .metrics import NodeCollector, collect_process
 from .metrics_page import MetricsPage
 from .rest.call import http_caller
 
@@ -55,7 +57,7 @@ def application(
     accept_raft: Callable[[RaftWebSocket], Awaitable[None]],
     checks: ClusterChecks,
     access: AccessControl,
-    registry: CollectorRegistry,
+    collector: NodeCollector,
 ) -> web.Application:
     """Build the web application of a node. The REST API is not a part of it: see `serving_http`."""
     middlewares = [log_refusals(node.membership.refusal_log)]
@@ -74,7 +76,8 @@ def application(
     app.router.add_get(f"{HEALTH_PREFIX}live", live)
     app.router.add_get(f"{HEALTH_PREFIX}ready", health_check("ready", node.reason_not_ready))
     app.router.add_get(f"{HEALTH_PREFIX}caught-up", health_check("caught up", node.reason_not_caught_up))
-    app.router.add_get(METRICS.name, metrics(MetricsPage(registry, LoopClock()), access))
+    page = MetricsPage([collector.collect, partial(collect_process, ProcessCollector(registry=None))], LoopClock())
+    app.router.add_get(METRICS.name, metrics(page, access))
     return app
 
 
@@ -140,6 +143,6 @@ def metrics(page: MetricsPage, access: AccessControl) -> Endpoint:
             is_known = error.reason == Reason.PERMISSION_DENIED
             status = HTTPStatus.FORBIDDEN if is_known else HTTPStatus.UNAUTHORIZED
             return web.Response(status=status, text=f"{error}\n", headers={} if is_known else CHALLENGE)
-        return web.Response(body=await page.text(), headers={"Content-Type": CONTENT_TYPE_LATEST})
+        return web.Response(body=await page.text(), headers={"Content-Type": CONTENT_TYPE})
 
     return scrape

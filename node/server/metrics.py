@@ -1,33 +1,47 @@
 """The Prometheus metrics of a node. Values are read from its components when /metrics is scraped.
 
-Names end with their unit (`_seconds`, `_bytes`, `_ratio`). The client library appends `_total` to counters.
+Names end with their unit (`_seconds`, `_bytes`, `_ratio`). Counters are served with `_total`.
+
+Every series exists from the start. Prometheus computes a rate from two samples, so it misses the errors with which a
+series begins, and these may be all of an outage. Values of labels come from the code, or are the names of nodes.
 """
 
+import asyncio
+import platform
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
-from functools import partial
-from itertools import chain
-from typing import Any
+from collections.abc import AsyncIterator, Iterable, Mapping
+from itertools import product
 
-from prometheus_client import CollectorRegistry
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
-from prometheus_client.registry import Collector
+from prometheus_client import ProcessCollector
 
+from ... import __version__
+from ...api.errors import Reason
+from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
+from ...gossip.core.member import MemberState
+from ..admin.replica_survey import ReplicaSurvey, survey_replicas
 from ..memory_budget import resident_bytes
 from ..node import RunningNode
 from ..peers.unauthenticated_callers import UnauthenticatedCallers
+from ..replication.leader_transfer import DISK_FULL, DRAINING, SYNC_STUCK
 from ..runtime.clock import Clock
 from ..runtime.event_loop import idle_s
 from ..storage.engine import Engine
 from ..storage.replica_records import DAMAGED, GONE, INSTALLING
 from .admission import Admission
-from .call_counters import CallCounters
+from .call_counters import NO_METHOD, OK, CallCounters
 from .deprecated import with_old_metrics
+from .methods import METHODS
+from .metric_families import Family, counter, family, gauge, histogram
 
 STATUS_NAMES: Mapping[int, str] = {DAMAGED: "damaged", INSTALLING: "installing", GONE: "gone"}
 
+CLIENT_REASONS = (Reason.NO_ENDPOINT, Reason.NO_ANSWER, Reason.CONNECTION_LOST, Reason.LOCK_LOST)
+"""No node returns these."""
 
-class NodeCollector(Collector):
+ERROR_REASONS = tuple(reason.value for reason in Reason if reason not in CLIENT_REASONS)
+
+
+class NodeCollector:
     """Collects the metrics of one node."""
 
     def __init__(
@@ -38,7 +52,7 @@ class NodeCollector(Collector):
         calls: CallCounters,
         admission: Admission,
         refused_callers: UnauthenticatedCallers,
-        rate_limited: Mapping[tuple[str, str], int],
+        rate_limited: Mapping[str, int],
         clock: Clock,
     ) -> None:
         self._node = node
@@ -48,15 +62,76 @@ class NodeCollector(Collector):
         self._rate_limited = rate_limited
         self._admission = admission
         self._refused_callers = refused_callers
+        self._no_requests = dict.fromkeys(product((*METHODS, NO_METHOD), (OK, *ERROR_REASONS)), 0)
 
-    def collect(self) -> Iterable[Metric]:
-        return with_old_metrics(chain(self._requests(), self._load(), self._groups(), self._gossip(), self._storage()))
+    async def collect(self) -> AsyncIterator[Family]:
+        """Other tasks get a turn between the sections (P8)."""
+        node, survey = self._node, ReplicaSurvey()
+        if (topology := node.topology_store.current) is not None:
+            survey = await survey_replicas(topology, node.replication, node.settings.node.id, self._clock)
+        described = node.describe()
+        sections = (
+            (self._requests(), self._load(), self._durations(), self._release()),
+            (self._partitions(survey), self._groups(described), self._gossip(), self._storage(described)),
+        )
+        for section in sections:
+            await asyncio.sleep(0)
+            for metrics in section:
+                for metric in with_old_metrics(metrics):
+                    yield metric
 
-    def _requests(self) -> Iterable[Metric]:
+    def _release(self) -> Iterable[Family]:
+        settings, topology = self._node.settings, self._node.topology_store.current
+        build = {(__version__, platform.python_version(), settings.engine): 1}
+        always = "Always 1. The labels say what the node runs."
+        yield gauge("ringhold_build_info", always, build, labels=["version", "python", "engine"])
+        level = topology.feature_level if topology else 0
+        yield gauge("ringhold_feature_level", "Feature level of the cluster; 0 until the node has joined one.", level)
+
+    def _durations(self) -> Iterable[Family]:
+        replication = self._node.replication
+        unary = [name for name, method in METHODS.items() if method.kind in {"unary", "change"}]
+        latencies = {name: self._calls.methods[name].latency for name in unary}
+        answered = "Time from the admission of a request to its response or error, at any front."
+        yield histogram("ringhold_request_duration_seconds", answered, latencies, labels=["method"])
+        committed = "Time from the proposal of a command on this node until it is committed and applied."
+        yield histogram("ringhold_commit_duration_seconds", committed, replication.admission.commit_times)
+        synced = "Time that a sync of the Raft logs takes."
+        yield histogram("ringhold_sync_duration_seconds", synced, replication.write_loop.sync_times)
+        applied = "Time to apply a slice of committed entries and write it to the engine."
+        yield histogram("ringhold_apply_duration_seconds", applied, replication.write_loop.apply_times)
+        late = "Time by which the event loop runs a timer too late, measured 20 times a second."
+        yield histogram("ringhold_loop_lag_seconds", late, replication.loop_lags)
+
+    def _partitions(self, survey: ReplicaSurvey) -> Iterable[Family]:
+        node, topology = self._node, self._node.topology_store.current
+        partitions = topology.partitions if topology else 0
+        yield gauge("ringhold_partitions", "Partitions of the cluster; 0 until the node has joined one.", partitions)
+        leaderless = "Partitions of the cluster that have no leader, as far as this node can tell."
+        yield gauge("ringhold_partitions_leaderless", leaderless, survey.leaderless)
+        short = "Partitions of the cluster with too few working replicas, as far as this node can tell."
+        yield gauge("ringhold_partitions_under_replicated", short, survey.under_replicated)
+        changes = "Leaderships that this node has gained, by an election or a transfer."
+        yield counter("ringhold_leader_changes", changes, node.replication.transfers.leaderships_gained)
+        lacking = "Committed entries that the replicas on a peer lack, in all groups that this node leads."
+        lags = {name: survey.lag_entries[peer] for peer, name in self._peer_names().items()}
+        yield gauge("ringhold_follower_lag_entries", lacking, lags, labels=["peer"])
+
+    def _peer_names(self) -> dict[str, str]:
+        """The other nodes of the cluster, by id."""
+        return {peer: self._node.topology_store.node_name(peer) for peer in self._node.membership.round_trips}
+
+    def _requests(self) -> Iterable[Family]:
         finished = "Finished client requests by method and reason."
-        yield counter("ringhold_requests", finished, self._calls.finished, labels=["method", "reason"])
+        counts = self._no_requests | self._calls.finished
+        yield counter("ringhold_requests", finished, counts, labels=["method", "reason"])
+        errors = dict.fromkeys(ERROR_REASONS, 0)
+        for (_, reason), count in self._calls.failed.items():
+            errors[reason] = errors.get(reason, 0) + count
+        failed = "Failed client requests by reason alone, which is much cheaper to query."
+        yield counter("ringhold_request_errors", failed, errors, labels=["reason"])
         limited = "Requests refused by a limit of the user's roles."
-        yield counter("ringhold_requests_rate_limited", limited, self._rate_limited, labels=["user", "rate"])
+        yield counter("ringhold_requests_rate_limited", limited, self._rate_limited, labels=["rate"])
         yield gauge("ringhold_requests_in_flight", "Client requests being processed.", self._calls.in_flight)
         yield gauge("ringhold_direct_connections", "Direct connections of clients.", self._calls.direct_connections)
         watches = self._node.gateway.watches
@@ -73,7 +148,7 @@ class NodeCollector(Collector):
         pending = self._node.peering.requests.pending_requests
         yield gauge("ringhold_peer_requests_pending", "Requests to other nodes that have no reply yet.", pending)
 
-    def _load(self) -> Iterable[Metric]:
+    def _load(self) -> Iterable[Family]:
         lanes = self._admission.lanes.items()
         waiting = {name: len(lane.waiting) for name, lane in lanes}
         yield gauge("ringhold_admission_waiting", "Requests that wait for their turn.", waiting, labels=["lane"])
@@ -91,12 +166,14 @@ class NodeCollector(Collector):
         yield counter("ringhold_commands_dropped", "Commands whose callers left before the append.", commands.dropped)
         yield counter("ringhold_loop_idle_seconds", "Time for which the event loop had nothing to do.", idle_s())
 
-    def _groups(self) -> Iterable[Metric]:
-        described, replication = self._node.describe(), self._node.replication
+    def _groups(self, described: DescribeReply) -> Iterable[Family]:
+        replication = self._node.replication
         pending = replication.admission
         led = sum(1 for group in described.led_groups if group.group)
         passed = "Records that builds and drops of declared indexes have passed on this node."
         yield counter("ringhold_index_build_records", passed, self._node.indexes.builder.records)
+        building = "Partitions led in which a declared index is being built or dropped."
+        yield gauge("ringhold_index_build_partitions", building, self._node.indexes.builder.unfinished_partitions)
         yield gauge("ringhold_ready", "1 if the node serves requests, else 0.", int(self._node.is_ready))
         if described.HasField("certificate_expires_in_s"):
             expiry = "Time until the certificate of this node expires."
@@ -121,7 +198,7 @@ class NodeCollector(Collector):
         unsent = self._node.peering.raft.unsent_bytes
         yield gauge("ringhold_raft_send_queue_bytes", "Raft messages that wait to be sent.", unsent)
 
-    def _sessions(self) -> Iterable[Metric]:
+    def _sessions(self) -> Iterable[Family]:
         """Sessions with other nodes, by the stream that they carry."""
         peering = self._node.peering
         unreachable = len(peering.transport.unreachable())
@@ -135,9 +212,14 @@ class NodeCollector(Collector):
         aborted = {stream: queues.slow_peers_disconnected for stream, queues in streams}
         yield counter("ringhold_peer_sessions_aborted", too_slow, aborted, labels=["stream"])
         invalid = "Messages of other nodes that broke the protocol."
-        yield counter("ringhold_peer_messages_invalid", invalid, self._node.faulty_peers.counts(), labels=["peer"])
+        names = self._peer_names()
+        counts = dict.fromkeys(names.values(), 0) | self._node.faulty_peers.counts()
+        yield counter("ringhold_peer_messages_invalid", invalid, counts, labels=["peer"])
+        trips = {names[peer]: times for peer, times in self._node.membership.round_trips.items()}
+        probed = "Time until a peer has answered a probe of gossip."
+        yield histogram("ringhold_peer_round_trip_seconds", probed, trips, labels=["peer"])
 
-    def _snapshots(self) -> Iterable[Metric]:
+    def _snapshots(self) -> Iterable[Family]:
         source, installer = self._node.snapshots.source, self._node.snapshots.installer
         counts = installer.counts
         yield gauge("ringhold_snapshots_sending", "Snapshots being sent.", source.open_views)
@@ -150,14 +232,15 @@ class NodeCollector(Collector):
         now, latency = self._clock.now(), self._node.replication.command_latency
         ratio = self._node.snapshots.pace.rate_factor(now)
         yield gauge("ringhold_snapshot_rate_ratio", "Share of the rate limit that snapshots may use now.", ratio)
-        recent = "99th percentile of the latency of recent commands; 0 if there are too few."
-        yield gauge("ringhold_command_latency_p99_seconds", recent, latency.p99_s(now) or 0)
+        recent = "99th percentile of the latency of the commands of the last five seconds; 0 if there were none."
+        yield gauge("ringhold_command_latency_p99_seconds", recent, latency.p99_s(now, samples_min=1) or 0)
         baseline = "99th percentile of the latency of commands while no snapshots were copied; 0 if there are too few."
         yield gauge("ringhold_command_latency_baseline_p99_seconds", baseline, latency.baseline_p99_s or 0)
 
-    def _gossip(self) -> Iterable[Metric]:
+    def _gossip(self) -> Iterable[Family]:
         gossip = self._node.membership.gossip
-        states = Counter(sorted(member.state.name for member in gossip.members()))
+        members = Counter(member.state for member in gossip.members())
+        states = {state.name: members[state] for state in MemberState}
         yield gauge("ringhold_members", "Members by state, including this node.", states, labels=["state"])
         totals = gossip.counters
         yield counter("ringhold_gossip_requests", "Gossip requests sent.", totals.requests_sent)
@@ -173,30 +256,31 @@ class NodeCollector(Collector):
         score = "Lifeguard's local health score; 0 if the node is healthy."
         yield gauge("ringhold_gossip_health_score", score, gossip.health_score)
 
-    def _storage(self) -> Iterable[Metric]:
+    def _storage(self, described: DescribeReply) -> Iterable[Family]:
         stats = self._engine.stats()
         reserve = self._node.disk_space.reserve
         yield gauge(
             "ringhold_disk_free_bytes", "Free space on the device of the data folder.", reserve.space.free_bytes
         )
+        yield gauge("ringhold_disk_size_bytes", "Size of the device of the data folder.", reserve.space.total_bytes)
         yield gauge("ringhold_disk_reusable_bytes", "Free space inside the engine's files.", reserve.reusable_bytes)
         yield gauge("ringhold_disk_reserve_bytes", "With less space than this, Sets are rejected.", reserve.bytes)
         yield gauge("ringhold_disk_full", "1 while Sets are rejected for lack of space.", int(reserve.is_short))
         write_loop = self._node.replication.write_loop
         blocked = "1 for each reason not to accept leadership."
-        blockers = dict.fromkeys(self._node.replication.transfers.leadership_blockers, 1)
+        blockers = {each: each in described.leadership_blockers for each in (DISK_FULL, DRAINING, SYNC_STUCK)}
         yield gauge("ringhold_leadership_blocked", blocked, blockers, labels=["reason"])
         yield gauge("ringhold_sync_running_seconds", "Duration of the current sync so far.", write_loop.sync_running_s)
         yield gauge("ringhold_sync_max_seconds", "Duration of the longest sync since the start.", write_loop.sync_s_max)
-        yield from self._replica_health()
+        yield from self._replica_health(described)
         backlog = "1 if writes have to wait for compactions. Above 0.5 commands are refused."
         yield gauge("ringhold_engine_compaction_backlog", backlog, write_loop.compaction_backlog)
         yield gauge("ringhold_engine_bytes", "Size of the engine's files.", stats.disk_bytes)
         yield counter("ringhold_batches_written", "Engine batches written.", stats.batches_written)
         yield counter("ringhold_batches_synced", "Engine batches synced to disk.", stats.batches_synced)
 
-    def _replica_health(self) -> Iterable[Metric]:
-        statuses = Counter(replica.status for replica in self._node.describe().unhealthy_replicas)
+    def _replica_health(self, described: DescribeReply) -> Iterable[Family]:
+        statuses = Counter(replica.status for replica in described.unhealthy_replicas)
         counts = {name: statuses[status] for status, name in STATUS_NAMES.items()}
         unhealthy = "Replicas that are being rebuilt and serve no requests."
         yield gauge("ringhold_replicas_unhealthy", unhealthy, counts, labels=["status"])
@@ -207,26 +291,7 @@ class NodeCollector(Collector):
         yield gauge("ringhold_scrub_age_seconds", age, scrubber.unscrubbed_s)
 
 
-def family(
-    kind: type[GaugeMetricFamily | CounterMetricFamily],
-    name: str,
-    documentation: str,
-    values: float | Mapping[Any, float],
-    labels: Sequence[str] = (),
-) -> Metric:
-    """With `labels`, `values` has a number for each value of the label, or for each tuple of values of several."""
-    metric = kind(name, documentation, labels=labels)
-    for key, value in values.items() if isinstance(values, Mapping) else [((), values)]:
-        metric.add_metric(key if isinstance(key, tuple) else [key], value)
-    return metric
-
-
-gauge = partial(family, GaugeMetricFamily)
-counter = partial(family, CounterMetricFamily)
-
-
-def registry(collector: NodeCollector) -> CollectorRegistry:
-    """Return a registry for one node, so that several nodes in one process do not share metrics."""
-    own = CollectorRegistry()
-    own.register(collector)
-    return own
+async def collect_process(process: ProcessCollector) -> AsyncIterator[Family]:
+    """The usual `process_*` metrics, on Linux. They are read in a thread, because that lists every open descriptor."""
+    for each in await asyncio.to_thread(process.collect):
+        yield family(each.type, each.name, each.documentation, each.samples[0].value)

@@ -1,5 +1,6 @@
 """The contract of a gateway over gRPC and direct connections: results, errors, the legacy contract and health."""
 
+import re
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator, Sequence
@@ -467,7 +468,8 @@ def test_metrics_count_requests(nodes: Sequence[NodeProcess], gateways: list[KVS
     """/metrics counts finished calls by method and reason."""
     gateways[0].Set(RECORD)
     text = metrics_of(nodes[0])
-    assert 'ringhold_requests_total{method="ringhold.v1.KV/Set",reason="OK"}' in text
+    assert re.search('ringhold_requests_total{method="ringhold.v1.KV/Set",reason="OK"} [1-9]', text)
+    assert re.search('ringhold_request_duration_seconds_count{method="ringhold.v1.KV/Set"} [1-9]', text)
     assert 'ringhold_members{state="ALIVE"} 3.0' in text
 
 

@@ -53,7 +53,8 @@ def test_rest_and_the_command_line_agree(node: NodeProcess, capsysbinary: pytest
         assert json.loads(http(f"{path}?output=json")) == json.loads(ringhold("get", key, "-o", "json"))
         http(path, key * 2)
         assert ringhold("get", key, "-o", "plain") == key * 2
-    assert 'ringhold_requests_total{method="ringhold.v1.KV/Get",reason="OK"}' in metrics_of(node)
+    assert re.search('ringhold_requests_total{method="ringhold.v1.KV/Get",reason="OK"} [1-9]', metrics_of(node))
+    assert re.search('ringhold_request_duration_seconds_count{method="ringhold.v1.KV/Get"} [1-9]', metrics_of(node))
     assert http("/v1/openapi.json") == (ROOT / "api" / "openapi.json").read_bytes()
     with node.open_http("/v1/watch", 60) as events:
         assert node.terminate() == 0

@@ -1,5 +1,6 @@
 """Two users on one running node do not get in each other's way."""
 
+import re
 from collections.abc import Iterator
 from contextlib import ExitStack
 from urllib.error import HTTPError
@@ -113,4 +114,4 @@ def test_a_limited_user_is_told_when_to_retry(front: NodeFront, clients: dict[st
         http("/v1/kv/slow", method="DELETE")
     with failed.value as answer, http("/metrics") as metrics:
         assert (answer.code, int(answer.headers["Retry-After"]) > 9_000) == (429, True)
-        assert b'ringhold_requests_rate_limited_total{rate="written_bytes",user="slow"}' in metrics.read()
+        assert re.search(rb'ringhold_requests_rate_limited_total{rate="written_bytes"} [1-9]', metrics.read())

@@ -12,7 +12,6 @@ from pathlib import Path
 
 import grpc
 import pytest
-from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.parser import text_string_to_metric_families
 from support.command_line import runner_for
 from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes
@@ -25,6 +24,7 @@ from ringhold.api.proto.ringhold.v1 import cluster_pb2, cluster_pb2_grpc
 from ringhold.node.cli import deprecated as cli_aliases
 from ringhold.node.cli.settings import given_settings, make_config
 from ringhold.node.server import deprecated as server_aliases
+from ringhold.node.server.metric_families import gauge, texts_of
 
 OLD_PROGRAM = Path(__file__).with_name("deprecated_program.py")
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "deprecated.md"
@@ -266,10 +266,9 @@ async def test_fields_of_unhealthy_nodes_have_their_old_names():
         2,
         (True, "a", "b"),
     )
-    blocked = GaugeMetricFamily("ringhold_leadership_blocked", "", labels=["reason"])
-    blocked.add_metric(["disk full"], 1)
+    blocked = gauge("ringhold_leadership_blocked", "", {"disk full": 1}, labels=["reason"])
     _, old = server_aliases.with_old_metrics([blocked])
-    assert [sample[:3] for sample in old.samples] == [("ringhold_reluctant", {"reason": "disk full"}, 1)]
+    assert list(texts_of(old))[1:] == ['ringhold_reluctant{reason="disk full"} 1.0\n']
 
 
 def test_old_metrics_have_the_values_of_the_present_ones(node):

@@ -4,7 +4,6 @@ Each node counts for itself, so a request needs no other node to be admitted. A 
 larger request is admitted too and leaves a debt, because it could never be made otherwise.
 """
 
-from collections import Counter
 from collections.abc import Callable
 from math import ceil
 from typing import NamedTuple
@@ -28,10 +27,10 @@ class Bucket(NamedTuple):
 
 
 class RateLimits:
-    """The buckets of all users with limits. `refused` counts requests by user and limit."""
+    """The buckets of all users with limits. `refused` counts requests by limit."""
 
     def __init__(self, *, rules: Callable[[], AccessRules], clock: Clock) -> None:
-        self.refused: Counter[tuple[str, str]] = Counter()
+        self.refused = {REQUESTS: 0, WRITTEN_BYTES: 0}
         self._rules = rules
         self._clock = clock
         self._known_rules = AccessRules()
@@ -55,7 +54,7 @@ class RateLimits:
                     waits.append(((1 - balance) / rate, limit, rate))
         if waits:
             wait_s, limit, rate = max(waits)
-            self.refused[permissions.user, limit] += 1
+            self.refused[limit] += 1
             raise rate_limited(permissions.user, limit, rate, wait_s)
         self._buckets.update(charged)
 
@@ -65,7 +64,6 @@ class RateLimits:
         self._known_rules, users = rules, {user.name for user in rules.users}
         for key in [key for key in self._buckets if key[0] not in users]:
             del self._buckets[key]
-            del self.refused[key]
 
 
 def cost_of(method: AccessPolicy, request: Message) -> tuple[int, int]:

@@ -4,9 +4,8 @@ import asyncio
 from contextlib import aclosing, suppress
 
 import pytest
-from prometheus_client import generate_latest
-from simulation.machines import DISK_RESERVE_BYTES, PARTITIONS, Machine
-from support.events import ignore_log
+from simulation.machines import DISK_RESERVE_BYTES, PARTITIONS
+from support.scrapes import scrape
 from support.simulated_cluster import DEADLINE_S, Cluster, cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
@@ -22,34 +21,11 @@ from ringhold.node.datadir.disk_space import (
     Reserve,
     reserve_in_bytes,
 )
-from ringhold.node.peers.unauthenticated_callers import UnauthenticatedCallers
 from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.runtime.event_loop import idle_s
-from ringhold.node.server.admission import Admission
-from ringhold.node.server.call_counters import CallCounters
-from ringhold.node.server.metrics import NodeCollector, registry
-from ringhold.node.server.unread_answers import UnreadAnswers
 from ringhold.node.storage.engine import EngineFailed
 
 NOTICED_S_MAX = 2.5
 """Covers a check of the device, or a second of a sync, and the leadership transfers of all groups."""
-
-
-def metrics_of(machine: Machine) -> str:
-    assert machine.node is not None
-    return generate_latest(
-        registry(
-            NodeCollector(
-                node=machine.node,
-                engine=machine.engine,
-                rate_limited={},
-                calls=CallCounters(UnreadAnswers(1)),
-                admission=Admission(bytes_max=1, clock=machine.node._clock, idle_s=idle_s),
-                refused_callers=UnauthenticatedCallers(warn=ignore_log, clock=machine.node._clock),
-                clock=machine.node._clock,
-            )
-        )
-    ).decode()
 
 
 def test_the_free_space_is_compared_with_the_reserve() -> None:
@@ -114,12 +90,12 @@ async def test_a_single_full_node_accepts_reads_and_deletes_only() -> None:
         assert isinstance(error_for("DISK_FULL", ""), Overloaded)
         assert await value_of(node, b"a") == b"1"
         assert await remove(node, b"b")
-        assert "ringhold_disk_full 1.0" in metrics_of(made.machines[0])
-        assert 'ringhold_leadership_blocked{reason="disk full"} 1.0' in metrics_of(made.machines[0])
+        assert "ringhold_disk_full 1.0" in await scrape(made.machines[0])
+        assert 'ringhold_leadership_blocked{reason="disk full"} 1.0' in await scrape(made.machines[0])
         device.free_bytes = 2 * DISK_RESERVE_BYTES
         await eventually(lambda: not node.disk_space.reserve.is_short, NOTICED_S_MAX)
         assert await put(node, b"c")
-        assert "ringhold_disk_full 0.0" in metrics_of(made.machines[0])
+        assert "ringhold_disk_full 0.0" in await scrape(made.machines[0])
 
 
 @virtual_time
@@ -225,7 +201,7 @@ async def test_a_node_whose_sync_hangs_loses_its_leaderships() -> None:
         await pass_time(20)
         assert not made.led_by(0)
         assert replication.write_loop.sync_running_s > 20
-        assert 'ringhold_leadership_blocked{reason="sync stuck"} 1.0' in metrics_of(made.machines[0])
+        assert 'ringhold_leadership_blocked{reason="sync stuck"} 1.0' in await scrape(made.machines[0])
         made.gates[0].open()
         await pass_time(1)
         assert (replication.write_loop.sync_running_s, list(replication.transfers.leadership_blockers)) == (
@@ -274,7 +250,7 @@ async def test_a_node_whose_disk_fails_stops(fault: str) -> None:
 async def test_metrics_of_damaged_replicas_and_scrubs() -> None:
     """Damaged replicas, and the time since the last scrub."""
     async with cluster() as made:
-        shown = metrics_of(made.machines[0])
+        shown = await scrape(made.machines[0])
         assert 'ringhold_replicas_unhealthy{status="damaged"} 0.0' in shown
         assert "ringhold_scrub_read_bytes_total 0.0" in shown
         node = made.node(0)
@@ -282,7 +258,7 @@ async def test_metrics_of_damaged_replicas_and_scrubs() -> None:
             async for passing in reports:
                 assert not passing.unreported_damage
         node.replication.replica_set.mark_damaged(1, "a test says so")
-        shown = metrics_of(made.machines[0])
+        shown = await scrape(made.machines[0])
         assert 'ringhold_replicas_unhealthy{status="damaged"} 1.0' in shown
         assert "ringhold_scrub_read_bytes_total 0.0" not in shown
         assert "ringhold_scrub_damage_total 0.0" in shown

@@ -56,7 +56,7 @@ def test_a_user_gets_its_rate_and_one_second_in_advance() -> None:
         node.time = 100 + step / 1024
         admitted += not node.wait_s(GET)
     assert admitted == 10 + 97
-    assert node.limits.refused == {("ann", "requests"): 10_001 - admitted}
+    assert node.limits.refused == {"requests": 10_001 - admitted, "written_bytes": 0}
     assert node.wait_s(GET, "bob") == 0
 
 
@@ -91,7 +91,8 @@ def test_a_debt_follows_the_rules() -> None:
     assert node.wait_s(SET) == 1
     node.rules = RULES.changed([DeleteUser("ann")])
     node.wait_s(GET, "bob")
-    assert not node.limits.refused
+    node.rules = RULES
+    assert node.wait_s(SET) == 0
 
 
 @pytest.mark.parametrize(
