@@ -300,6 +300,11 @@ kubernetes-test: installed kubernetes-tools ## Manifests, chart and runbooks on 
 chart-test: installed kubernetes-tools ## Render the Helm chart and compose.yaml, and check them without a control plane.
 	$(WITH_KUBERNETES_TOOLS) env $(PYTEST) tests/chart/check_rendering.py
 
+.PHONY: monitoring-test
+monitoring-test: installed monitoring-tools ## Test the alerts and the dashboard with real nodes and Prometheus (Debian), for about five minutes.
+	promtool test rules manifests/monitoring/alerts-test.yaml
+	$(PYTEST) --timeout=900 tests/monitoring/checks.py
+
 # Takes pairs COMMAND:PACKAGE, and installs Debian's package for each command that is missing.
 install_missing = @missing=$$(for pair in $(1); do \
 		PATH="$$PATH:/usr/sbin" command -v "$${pair%:*}" >/dev/null || echo "$${pair\#*:}"; done); \
@@ -323,6 +328,10 @@ power-tools: ## Install what the tests of power cuts need (Debian, Ubuntu): a C 
 .PHONY: image-tools
 image-tools: ## Install what make image-test needs (Debian): buildah, mmdebstrap.
 	$(call install_missing,buildah:buildah mmdebstrap:mmdebstrap ip:iproute2)
+
+.PHONY: monitoring-tools
+monitoring-tools: ## Install what make monitoring-test needs (Debian): prometheus, with promtool.
+	$(call install_missing,prometheus:prometheus)
 
 .PHONY: clean
 clean: ## Remove environments, builds and caches.

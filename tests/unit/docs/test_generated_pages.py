@@ -67,7 +67,8 @@ def test_a_reason_needs_a_docstring(members: str) -> None:
 
 def test_alerts_name_existing_metrics() -> None:
     """The first column of the tables for operators has no name that the table of metrics lacks."""
-    alerts = Path(reference.PAGES.parent, "operate", "monitor.md").read_text().partition("## Alerts")[2]
+    alerts = Path(reference.PAGES.parent, "operate", "monitor.md").read_text().partition("## Find a cause")[2]
+    alerts = alerts.partition("\n## ")[0]
     conditions = " ".join(re.findall(r"^\| (.*?) \|", alerts, re.MULTILINE))
     named = {f"ringhold_{name}" for name in re.findall(r"`([a-z_]+)`", conditions)}
     assert named

@@ -1,0 +1,211 @@
+# Tests of alerts.yaml: `promtool test rules manifests/monitoring/alerts-test.yaml`.
+# Each check lists all alerts that fire at its time, so it also shows that no other one does.
+rule_files: [alerts.yaml]
+evaluation_interval: 5s
+tests:
+  - name: all nodes stop, and another job is down
+    interval: 5s
+    input_series:
+      - {series: 'up{job="db", instance="a"}', values: 1 1 0x40}
+      - {series: 'ringhold_ready{job="db", instance="a"}', values: 1 1 stale}
+      - {series: 'up{job="other", instance="x"}', values: 0x42}
+    promql_expr_test:
+      - eval_time: 15s
+        expr: &firing count by (alertname, instance) (ALERTS{alertstate="firing"})
+      - eval_time: 20s
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdClusterDown"}', value: 1}
+      - eval_time: 135s
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdClusterDown"}', value: 1}
+          - {labels: '{alertname="RingholdNodeDown", instance="a"}', value: 1}
+
+  - name: a new cluster waits for its nodes
+    interval: 5s
+    input_series:
+      - {series: 'up{job="db", instance="a"}', values: 1x40}
+      - {series: 'ringhold_ready{job="db", instance="a"}', values: 0x40}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing}
+      - eval_time: 2m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdNodeDown", instance="a"}', value: 1}
+
+  - name: a failover, and then an outage
+    interval: 5s
+    input_series:
+      - {series: 'ringhold_partitions{job="db", instance="a"}', values: 8x12}
+      - {series: 'ringhold_partitions_led{job="db", instance="a"}', values: 8 5 5 8 8 0 0 0 8}
+      - {series: 'ringhold_partitions_leaderless{job="db", instance="a"}', values: 0 3 3 0 0 8 8 8 0}
+    promql_expr_test:
+      - {eval_time: 10s, expr: *firing}
+      - {eval_time: 15s, expr: *firing}
+      - eval_time: 35s
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdPartitionsUnavailable"}', value: 1}
+      - {eval_time: 40s, expr: *firing}
+
+  - name: a node is not scraped, and later one is cut off
+    interval: 5s
+    input_series:
+      - {series: 'ringhold_partitions{job="db", instance="a"}', values: 8x12}
+      - {series: 'ringhold_partitions_led{job="db", instance="a"}', values: 4x5 8x6}
+      - {series: 'ringhold_partitions_leaderless{job="db", instance="b"}', values: 0x5 8x6}
+    promql_expr_test:
+      - {eval_time: 25s, expr: *firing}
+      - {eval_time: 55s, expr: *firing}
+
+  - name: mistakes of callers and restarts, and then failures
+    interval: 5s
+    input_series:
+      - {series: 'ringhold_request_duration_seconds_count{job="db", instance="a"}', values: 0+50x40}
+      - {series: 'ringhold_request_errors_total{job="db", instance="a", reason="KEY_NOT_FOUND"}', values: 0+50x40}
+      - {series: 'ringhold_request_errors_total{job="db", instance="a", reason="DRAINING"}', values: 0+50x40}
+      - {series: 'ringhold_request_errors_total{job="db", instance="a", reason="NO_PEERS"}', values: 0x12 30x27}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing}
+      - eval_time: 80s
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdRequestsFailing"}', value: 1}
+      - {eval_time: 150s, expr: *firing}
+
+  - name: a few attempts fail in a quiet cluster, and a small share in a busy one
+    interval: 5s
+    input_series:
+      - {series: 'ringhold_request_duration_seconds_count{job="db", instance="a"}', values: 0+1x15 15+5000x20}
+      - {series: 'ringhold_request_errors_total{job="db", instance="a", reason="NO_QUORUM"}', values: 0 0 3x17 30x16}
+    promql_expr_test:
+      - {eval_time: 30s, expr: *firing}
+      - {eval_time: 2m, expr: *firing}
+
+  - name: a rolling restart, whose last node does not catch up
+    interval: 30s
+    input_series:
+      - {series: 'ringhold_partitions_under_replicated{job="db", instance="a"}', values: 8x16}
+      - {series: 'process_start_time_seconds{job="db", instance="a"}', values: -1000x2 90x13}
+      - {series: 'process_start_time_seconds{job="db", instance="b"}', values: -1000x5 180x10}
+    promql_expr_test:
+      - {eval_time: 170s, expr: *firing}
+      - {eval_time: 5m, expr: *firing}
+      - eval_time: 330s
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdUnderReplicated"}', value: 1}
+
+  - name: a disk fills up
+    interval: 1m
+    input_series:
+      - {series: 'ringhold_disk_size_bytes{job="db", instance="a"}', values: 100x20}
+      - {series: 'ringhold_disk_free_bytes{job="db", instance="a"}', values: 5x20}
+      - {series: 'ringhold_disk_reusable_bytes{job="db", instance="a"}', values: 20 5x19}
+      - {series: 'ringhold_disk_full{job="db", instance="a"}', values: 0x17 1x2}
+    promql_expr_test:
+      - {eval_time: 15m, expr: *firing}
+      - eval_time: 17m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdDiskFillingUp", instance="a"}', value: 1}
+      - eval_time: 19m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdDiskFillingUp", instance="a"}', value: 1}
+          - {labels: '{alertname="RingholdDiskFull", instance="a"}', value: 1}
+
+  - name: a node and another program restart
+    interval: 1m
+    input_series:
+      - {series: 'up{job="db", instance="a"}', values: 1x5}
+      - {series: 'ringhold_ready{job="db", instance="a"}', values: 1x5}
+      - {series: 'process_start_time_seconds{job="db", instance="a"}', values: 0 50 110 110 230}
+      - {series: 'process_start_time_seconds{job="other", instance="x"}', values: 0+60x5}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing}
+      - eval_time: 270s
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdNodeRestarting", instance="a"}', value: 1}
+
+  - name: a peer is unreachable, at first because it is down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="db", instance="b"}', values: 0x6 1x8}
+      - {series: 'ringhold_ready{job="db", instance="a"}', values: 1x15}
+      - {series: 'ringhold_peers_unreachable{job="db", instance="a"}', values: 1x15}
+    promql_expr_test:
+      - eval_time: 6m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdNodeDown", instance="b"}', value: 1}
+      - {eval_time: 11m, expr: *firing}
+      - eval_time: 13m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdPeerUnreachable", instance="a"}', value: 1}
+
+  - name: leaders change in a restart, and then all the time
+    interval: 1m
+    input_series:
+      - {series: 'ringhold_partitions{job="db", instance="a"}', values: 8x30}
+      - {series: 'ringhold_leader_changes_total{job="db", instance="a"}', values: 0 24x14 24+40x15}
+    promql_expr_test:
+      - {eval_time: 15m, expr: *firing}
+      - eval_time: 25m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdLeadersUnstable"}', value: 1}
+
+  - name: a node is overloaded
+    interval: 1m
+    input_series:
+      - {series: 'ringhold_request_duration_seconds_count{job="db", instance="a"}', values: 0+1000x10}
+      - {series: 'ringhold_request_errors_total{job="db", instance="a", reason="OVERLOADED"}', values: 0+100x10}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing}
+      - eval_time: 7m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdOverloaded", instance="a"}', value: 1}
+
+  - name: syncs and commits are slow on one node, and hang on another
+    interval: 1m
+    input_series:
+      - {series: 'ringhold_sync_duration_seconds_bucket{job="db", instance="a", le="1.0"}', values: 0+90x12}
+      - {series: 'ringhold_sync_duration_seconds_bucket{job="db", instance="a", le="2.5"}', values: 0+100x12}
+      - {series: 'ringhold_sync_duration_seconds_bucket{job="db", instance="a", le="+Inf"}', values: 0+100x12}
+      - {series: 'ringhold_commit_duration_seconds_bucket{job="db", instance="a", le="1.0"}', values: 0+90x12}
+      - {series: 'ringhold_commit_duration_seconds_bucket{job="db", instance="a", le="2.5"}', values: 0+100x12}
+      - {series: 'ringhold_commit_duration_seconds_bucket{job="db", instance="a", le="+Inf"}', values: 0+100x12}
+      - {series: 'ringhold_sync_running_seconds{job="db", instance="b"}', values: 0+60x12}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing}
+      - eval_time: 12m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdCommitsSlow", instance="a"}', value: 1}
+          - {labels: '{alertname="RingholdDiskSlow", instance="a"}', value: 1}
+          - {labels: '{alertname="RingholdDiskSlow", instance="b"}', value: 1}
+
+  - name: a node needs attention
+    interval: 1m
+    input_series:
+      - {series: 'ringhold_memory_budget_bytes{job="db", instance="a"}', values: 100x12}
+      - {series: 'ringhold_memory_resident_bytes{job="db", instance="a"}', values: 99 101x11}
+      - {series: 'ringhold_scrub_damage_total{job="db", instance="a"}', values: 0 1x11}
+      - {series: 'ringhold_scrub_age_seconds{job="db", instance="a"}', values: 604800+60x12}
+      - {series: 'ringhold_certificate_expires_in_seconds{job="db", instance="a"}', values: 2592000-60x12}
+      - {series: 'ringhold_peers_not_authenticated_total{job="db", instance="a"}', values: 0+5x12}
+    promql_expr_test:
+      - {eval_time: 30s, expr: *firing}
+      - eval_time: 12m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdMemoryOverBudget", instance="a"}', value: 1}
+          - {labels: '{alertname="RingholdDataDamaged", instance="a"}', value: 1}
+          - {labels: '{alertname="RingholdScrubOverdue", instance="a"}', value: 1}
+          - {labels: '{alertname="RingholdCertificateExpiring", instance="a"}', value: 1}
+          - {labels: '{alertname="RingholdWrongClusterSecret", instance="a"}', value: 1}

@@ -1,0 +1,174 @@
+# Alerts for Prometheus. docs/operate/alerts.md says what to do about each, and alerts-test.yaml tests them.
+#
+# The labels `namespace` and `job` together identify a cluster, and `instance` a node. Outside Kubernetes the first may
+# be absent. Scrape every 5 s: with a longer interval, one sample can make a failover look like an outage.
+groups:
+  - name: ringhold-availability
+    interval: 5s
+    rules:
+      # Selects the targets of clusters that have served requests in the last day, whatever their job is called.
+      - record: instance:ringhold_up
+        expr: up and on (namespace, job) max_over_time(ringhold_ready[1d]) == 1
+
+      - alert: RingholdClusterDown
+        expr: group by (namespace, job) (instance:ringhold_up) unless on (namespace, job) ringhold_ready == 1
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of {{ $labels.job }} is ready, or Prometheus reaches none."
+          runbook: docs/operate/alerts.md#ringholdclusterdown
+
+      # Each half alone misleads: a node that is cut off sees no leader, and one that is not scraped reports none.
+      - alert: RingholdPartitionsUnavailable
+        expr: |
+          max by (namespace, job) (ringhold_partitions) - sum by (namespace, job) (ringhold_partitions_led) > 0
+          and max by (namespace, job) (ringhold_partitions_leaderless) > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} have no leader."
+          runbook: docs/operate/alerts.md#ringholdpartitionsunavailable
+
+      # Not the mistakes of callers, and not NOT_READY and DRAINING, with which each restart sends clients elsewhere.
+      # A failover fails a few attempts, which clients repeat. In a quiet cluster these alone would exceed the share.
+      - alert: RingholdRequestsFailing
+        expr: |
+          sum by (namespace, job) (increase(ringhold_request_errors_total{
+            reason=~"NO_QUORUM|NO_PEERS|RULES_OUTDATED|TIMED_OUT|IN_DOUBT|INCOMPLETE|UNKNOWN|DISK_FULL|DEDUPE_FULL|NO_HEALTHY_REPLICA"
+          }[1m])) > 10
+          > 0.01 * sum by (namespace, job) (increase(ringhold_request_duration_seconds_count[1m]))
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value | humanize }} requests to {{ $labels.job }} have failed in the last minute."
+          runbook: docs/operate/alerts.md#ringholdrequestsfailing
+
+      # A replica is missing during most of a rolling restart, so each start of a node begins the wait again.
+      - alert: RingholdUnderReplicated
+        expr: |
+          max by (namespace, job) (ringhold_partitions_under_replicated) > 0
+          unless on (namespace, job) time() - process_start_time_seconds < 20
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "At least {{ $value }} partitions of {{ $labels.job }} have too few working replicas."
+          runbook: docs/operate/alerts.md#ringholdunderreplicated
+
+      - alert: RingholdNodeDown
+        expr: instance:ringhold_up == 0 or ringhold_ready == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is down or not ready."
+          runbook: docs/operate/alerts.md#ringholdnodedown
+
+      - alert: RingholdDiskFull
+        expr: ringhold_disk_full == 1
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has only its reserve of disk space left, and stores no new data."
+          runbook: docs/operate/alerts.md#ringholddiskfull
+
+  - name: ringhold-nodes
+    interval: 30s
+    rules:
+      - alert: RingholdNodeRestarting
+        expr: changes(process_start_time_seconds[15m]) > 2 and instance:ringhold_up
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has restarted {{ $value }} times in 15 minutes."
+          runbook: docs/operate/alerts.md#ringholdnoderestarting
+
+      - alert: RingholdPeerUnreachable
+        expr: ringhold_peers_unreachable > 0 unless on (namespace, job) (instance:ringhold_up == 0 or ringhold_ready == 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has no connection to {{ $value }} other nodes."
+          runbook: docs/operate/alerts.md#ringholdpeerunreachable
+
+      # A rolling restart moves each leadership two or three times.
+      - alert: RingholdLeadersUnstable
+        expr: |
+          sum by (namespace, job) (increase(ringhold_leader_changes_total[15m]))
+          / max by (namespace, job) (ringhold_partitions > 0) > 10
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The partitions of {{ $labels.job }} have had {{ $value | humanize }} leaders each in 15 minutes."
+          runbook: docs/operate/alerts.md#ringholdleadersunstable
+
+      - alert: RingholdOverloaded
+        expr: |
+          sum without (reason) (rate(ringhold_request_errors_total{reason="OVERLOADED"}[5m]))
+          / sum without (method) (rate(ringhold_request_duration_seconds_count[5m])) > 0.05
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} rejects {{ $value | humanizePercentage }} of its requests because of load."
+          runbook: docs/operate/alerts.md#ringholdoverloaded
+
+      - alert: RingholdCommitsSlow
+        expr: histogram_quantile(0.99, rate(ringhold_commit_duration_seconds_bucket[5m])) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The p99 of commits on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+          runbook: docs/operate/alerts.md#ringholdcommitsslow
+
+      # A sync that never ends is in no histogram.
+      - alert: RingholdDiskSlow
+        expr: |
+          histogram_quantile(0.99, rate(ringhold_sync_duration_seconds_bucket[5m])) > 0.5
+          or ringhold_sync_running_seconds > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Syncs on {{ $labels.instance }} take {{ $value | humanizeDuration }}."
+          runbook: docs/operate/alerts.md#ringholddiskslow
+
+      - alert: RingholdDiskFillingUp
+        expr: (ringhold_disk_free_bytes + ringhold_disk_reusable_bytes) / ringhold_disk_size_bytes < 0.15
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk left."
+          runbook: docs/operate/alerts.md#ringholddiskfillingup
+
+      - alert: RingholdMemoryOverBudget
+        expr: ringhold_memory_resident_bytes / ringhold_memory_budget_bytes > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory budget."
+          runbook: docs/operate/alerts.md#ringholdmemoryoverbudget
+
+      - alert: RingholdDataDamaged
+        expr: increase(ringhold_scrub_damage_total[1d]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A scrub has found damaged data on {{ $labels.instance }}."
+          runbook: docs/operate/alerts.md#ringholddatadamaged
+
+      - alert: RingholdScrubOverdue
+        expr: ringhold_scrub_age_seconds > 7 * 24 * 3600
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.instance }} has completed no scrub for {{ $value | humanizeDuration }}."
+          runbook: docs/operate/alerts.md#ringholdscruboverdue
+
+      - alert: RingholdCertificateExpiring
+        expr: ringhold_certificate_expires_in_seconds < 30 * 24 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          runbook: docs/operate/alerts.md#ringholdcertificateexpiring
+
+      - alert: RingholdWrongClusterSecret
+        expr: rate(ringhold_peers_not_authenticated_total[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A caller of {{ $labels.instance }} acts as a node without the cluster secret."
+          runbook: docs/operate/alerts.md#ringholdwrongclustersecret

@@ -1,0 +1,184 @@
+"""Tests of the alerts and the dashboard with a real Prometheus: `make monitoring-test`. They are not in `make test`.
+
+The rules are used as they are shipped, so the scenarios take minutes. They mostly wait, and run side by side, each with
+its own cluster, which is a job of one Prometheus.
+"""
+
+import json
+import math
+import re
+import shutil
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import pytest
+from monitoring.prometheus import Prometheus, running_prometheus
+from support.monitoring import DASHBOARD, panel_queries
+from support.nodes import NodeProcess, node_processes, running_nodes
+
+from ringhold import Client, RingholdError
+
+STEP_S = 0.5
+OUTAGE_S = 20.0
+AWAY_S = 25.0
+"""How long a node is down in the rolling restart. Six restarts take longer than RingholdUnderReplicated waits."""
+ALERT_S_MAX = 240.0
+
+
+@dataclass
+class Scenario:
+    """A cluster, and a client that writes and reads whenever the scenario waits."""
+
+    job: str
+    nodes: Sequence[NodeProcess]
+    client: Client
+    prometheus: Prometheus
+    errors: list[RingholdError] = field(default_factory=list)
+
+    def work(self, seconds: float, until=lambda: False) -> None:
+        end = time.monotonic() + seconds
+        while time.monotonic() < end and not until():
+            key = f"key:{time.monotonic_ns() % 101}"
+            try:
+                self.client.set(key, b"value")
+                self.client.get(key)
+            except RingholdError as error:
+                self.errors.append(error)
+            time.sleep(STEP_S)
+
+    def work_until(self, *alerts: str) -> None:
+        self.work(ALERT_S_MAX, until=lambda: set(alerts) <= self.fired)
+
+    def has_recovered(self) -> bool:
+        self.work(ALERT_S_MAX, until=lambda: not self.is_firing)
+        return not self.is_firing
+
+    @property
+    def fired(self) -> set[str]:
+        return self.prometheus.alerts(self.job)
+
+    @property
+    def is_firing(self) -> bool:
+        return bool(self.prometheus.values(f'ALERTS{{job="{self.job}", alertstate="firing"}}'))
+
+
+def outage(scenario: Scenario) -> None:
+    """Two of three nodes are away for 20 s. The errors of that time are the first that the third node returns."""
+    survivor, *others = scenario.nodes
+    with Client(survivor.grpc, timeout=2.0) as scenario.client:
+        scenario.work(2 * STEP_S)
+        for node in others:
+            node.kill()
+        scenario.work(OUTAGE_S)
+        for node in others:
+            node.start()
+        scenario.work_until("RingholdPartitionsUnavailable", "RingholdRequestsFailing")
+        assert scenario.has_recovered()
+
+
+def lost_replica(scenario: Scenario) -> None:
+    """A node dies and loses its engine. It rebuilds its replicas when it is started again."""
+    node = scenario.nodes[-1]
+    node.kill()
+    shutil.rmtree(node.data_dir / "engine")
+    scenario.work_until("RingholdUnderReplicated", "RingholdNodeDown")
+    node.start()
+    assert scenario.has_recovered()
+
+
+def full_disk(scenario: Scenario) -> None:
+    """The disk of a node has less free space than its reserve. Raising the reserve needs no device of its own."""
+    node = scenario.nodes[-1]
+    arguments, node.arguments = node.arguments, [*node.arguments, "--disk-reserve-bytes", str(2**50)]
+    node.terminate()
+    node.start()
+    scenario.work_until("RingholdDiskFull")
+    node.arguments = arguments
+    node.terminate()
+    node.start()
+    assert scenario.has_recovered()
+
+
+def rolling_restart(scenario: Scenario) -> None:
+    for node in (*scenario.nodes, *scenario.nodes):
+        assert node.terminate() == 0
+        scenario.work(AWAY_S)
+        node.start()
+        scenario.work(ALERT_S_MAX, until=node.is_ready)
+    with suppress(RingholdError):  # so that the dashboard has an error to show
+        scenario.client.get("absent")
+    scenario.work(OUTAGE_S)
+
+
+def run(course, scenario: Scenario) -> Scenario:
+    """Begin when each node has been scraped twice, as in a cluster that has been running."""
+    scraped = f'count_over_time(ringhold_ready{{job="{scenario.job}"}}[1m]) > 1'
+    scenario.work(ALERT_S_MAX, until=lambda: len(scenario.prometheus.values(scraped)) == len(scenario.nodes))
+    course(scenario)
+    return scenario
+
+
+@pytest.fixture(scope="module")
+def scenarios(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Future[Scenario]]]:
+    if shutil.which("prometheus") is None:
+        pytest.fail("this needs prometheus: run make monitoring-tools")
+    folder: Path = tmp_path_factory.mktemp("monitoring")
+    courses = {course.__name__: course for course in (outage, lost_replica, full_disk, rolling_restart)}
+    clusters = {job: node_processes(folder / job, 3, ["--partitions", "8"]) for job in courses}
+    with ExitStack() as stack:
+        for nodes in clusters.values():
+            for node in nodes:
+                node.command_prefix = ["env"]  # not forked, because threads start them
+            stack.enter_context(running_nodes(nodes))
+        prometheus = stack.enter_context(running_prometheus(folder, clusters))
+        clients = {job: stack.enter_context(Client([node.grpc for node in clusters[job]])) for job in courses}
+        threads = stack.enter_context(ThreadPoolExecutor(len(courses)))
+        yield {
+            job: threads.submit(run, course, Scenario(job, clusters[job], clients[job], prometheus))
+            for job, course in courses.items()
+        }
+
+
+@pytest.mark.parametrize(
+    ("job", "alerts"),
+    [
+        ("outage", {"RingholdPartitionsUnavailable", "RingholdRequestsFailing"}),
+        ("full_disk", {"RingholdDiskFull"}),
+        ("lost_replica", {"RingholdUnderReplicated", "RingholdNodeDown"}),
+    ],
+)
+def test_a_failure_fires_its_alerts(scenarios: dict[str, Future[Scenario]], job: str, alerts: set[str]) -> None:
+    """It fires no others, and they end after the repair."""
+    assert scenarios[job].result().fired == alerts
+
+
+def test_a_rolling_restart_fires_no_alert(scenarios: dict[str, Future[Scenario]]) -> None:
+    """Although the rules notice it. No request fails either."""
+    scenario = scenarios["rolling_restart"].result()
+    assert (scenario.fired, scenario.errors) == (set(), [])
+    assert {"RingholdUnderReplicated", "RingholdNodeDown"} <= scenario.prometheus.alerts(scenario.job, "pending")
+
+
+def test_each_query_of_the_dashboard_returns_data(scenarios: dict[str, Future[Scenario]]) -> None:
+    """With the values that Grafana gives to the variables. The query for the clusters finds all."""
+    prometheus = scenarios["rolling_restart"].result().prometheus
+    variables = {"$namespace": ".*", "$job": "rolling_restart", "$__rate_interval": "10m"}
+
+    def expanded(query: str) -> str:
+        return re.sub(r"\$\w+", lambda name: variables[name[0]], query)
+
+    empty = [title for title, query in panel_queries() if all(map(math.isnan, prometheus.values(expanded(query))))]
+    assert empty == []
+    queries = {each["name"]: each["query"] for each in json.loads(DASHBOARD.read_text())["templating"]["list"]}
+    selector, label = re.fullmatch(r"label_values\((.+), (\w+)\)", expanded(queries["job"])).groups()
+    assert set(prometheus.get(f"label/{label}/values", **{"match[]": selector})) == set(scenarios)
+
+
+def test_each_rule_is_evaluated(scenarios: dict[str, Future[Scenario]]) -> None:
+    """A rule whose series do not match each other fails only when it meets them."""
+    groups = scenarios["rolling_restart"].result().prometheus.get("rules")["groups"]
+    assert {rule["health"] for group in groups for rule in group["rules"]} == {"ok"}

@@ -1,0 +1,27 @@
+"""The rules, the dashboard and the configuration for Prometheus that the repository has."""
+
+import json
+import re
+from pathlib import Path
+
+import yaml
+
+ROOT = Path(__file__).resolve().parents[2]
+ALERTS = ROOT / "manifests" / "monitoring" / "alerts.yaml"
+ALERT_TESTS = ALERTS.with_name("alerts-test.yaml")
+DASHBOARD = ALERTS.with_name("dashboard.json")
+
+
+def rules() -> list[dict]:
+    return [rule for group in yaml.safe_load(ALERTS.read_text())["groups"] for rule in group["rules"]]
+
+
+def panel_queries() -> list[tuple[str, str]]:
+    """Each query, after the title of its panel."""
+    panels = json.loads(DASHBOARD.read_text())["panels"]
+    return [(panel["title"], target["expr"]) for panel in panels for target in panel.get("targets", ())]
+
+
+def documented_configuration() -> dict:
+    page = (ROOT / "docs" / "operate" / "monitor.md").read_text()
+    return yaml.safe_load(re.search(r"```yaml\n(rule_files:.*?)```", page, re.DOTALL)[1])

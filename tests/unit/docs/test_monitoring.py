@@ -1,0 +1,49 @@
+"""The rules and the dashboard use metrics that exist, and each alert has its entry in the manual and a test."""
+
+import re
+
+from support.monitoring import ALERT_TESTS, ROOT, documented_configuration, panel_queries, rules
+from support.scrapes import samples_of
+from support.simulated_cluster import cluster
+from support.virtual_time import virtual_time
+
+RUNBOOK = "docs/operate/alerts.md"
+ONLY_WITH_TLS = "ringhold_certificate_expires_in_seconds"
+
+
+def alerts() -> dict[str, dict]:
+    return {rule["alert"]: rule for rule in rules() if "alert" in rule}
+
+
+def test_each_alert_links_to_its_entry() -> None:
+    """It stands in the section of its severity, and the page has no other entries."""
+    sections = re.split(r"^## ", (ROOT / RUNBOOK).read_text(), flags=re.MULTILINE)[1:]
+    entries = {name: text.lower() for text in sections for name in re.findall(r"^### (\w+)", text, re.MULTILINE)}
+    assert entries.keys() == alerts().keys()
+    for name, rule in alerts().items():
+        assert rule["annotations"]["runbook"] == f"{RUNBOOK}#{name.lower()}"
+        assert entries[name].startswith(rule["labels"]["severity"])
+
+
+def test_each_alert_fires_in_a_test_of_promtool() -> None:
+    """`make monitoring-test` runs these."""
+    assert set(re.findall(r'alertname="(\w+)"', ALERT_TESTS.read_text())) == alerts().keys()
+
+
+def test_the_manual_loads_the_rules() -> None:
+    """Its configuration names their file."""
+    assert [(ROOT / path).is_file() for path in documented_configuration()["rule_files"]] == [True]
+
+
+@virtual_time
+async def test_rules_and_panels_use_series_that_a_new_node_has() -> None:
+    """Also the reasons that they select. A query with a wrong name returns nothing, and its alert never fires."""
+    async with cluster(2) as made:
+        series = await samples_of(made.machines[0])
+    queries = " ".join([*(rule["expr"] for rule in rules()), *(query for _, query in panel_queries())])
+    queries += (ROOT / RUNBOOK).read_text()
+    served = {f"ringhold_{name.partition('{')[0]}" for name in series}
+    assert set(re.findall(r"(?<![:\w])ringhold_\w+", queries)) - served == {ONLY_WITH_TLS}
+    reasons = {reason for listed in re.findall(r'reason[=!~]+"(.+?)"', queries) for reason in listed.split("|")}
+    assert "NO_PEERS" in reasons
+    assert reasons <= set(re.findall(r'reason="(\w+)"', " ".join(series)))
