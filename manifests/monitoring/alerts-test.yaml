@@ -209,3 +209,15 @@ tests:
           - {labels: '{alertname="RingholdScrubOverdue", instance="a"}', value: 1}
           - {labels: '{alertname="RingholdCertificateExpiring", instance="a"}', value: 1}
           - {labels: '{alertname="RingholdWrongClusterSecret", instance="a"}', value: 1}
+
+  - name: one cluster stops making backups, and another never had one
+    interval: 4m
+    input_series:
+      - {series: 'ringhold_last_backup_timestamp_seconds{job="db", instance="a"}', values: 1x730}
+      - {series: 'ringhold_last_backup_timestamp_seconds{job="other", instance="x"}', values: 0x730}
+    promql_expr_test:
+      - {eval_time: 47h, expr: *firing}
+      - eval_time: 2890m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdBackupOverdue"}', value: 1}

@@ -151,6 +151,13 @@ groups:
           summary: "A scrub has found damaged data on {{ $labels.instance }}."
           runbook: docs/operate/alerts.md#ringholddatadamaged
 
+      - alert: RingholdBackupOverdue
+        expr: time() - max by (namespace, job) (ringhold_last_backup_timestamp_seconds > 0) > 2 * 24 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
+          runbook: docs/operate/alerts.md#ringholdbackupoverdue
+
       - alert: RingholdScrubOverdue
         expr: ringhold_scrub_age_seconds > 7 * 24 * 3600
         labels: {severity: info}

@@ -19,6 +19,7 @@ from ...api.errors import Reason
 from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
 from ...gossip.core.member import MemberState
 from ..admin.replica_survey import ReplicaSurvey, survey_replicas
+from ..backups.last_backup import last_backup
 from ..memory_budget import resident_bytes
 from ..node import RunningNode
 from ..peers.unauthenticated_callers import UnauthenticatedCallers
@@ -71,7 +72,7 @@ class NodeCollector:
             survey = await survey_replicas(topology, node.replication, node.settings.node.id, self._clock)
         described = node.describe()
         sections = (
-            (self._requests(), self._load(), self._durations(), self._release()),
+            (self._requests(), self._load(), self._durations(), self._release(), self._backups()),
             (self._partitions(survey), self._groups(described), self._gossip(), self._storage(described)),
         )
         for section in sections:
@@ -289,6 +290,12 @@ class NodeCollector:
         yield counter("ringhold_scrub_damage", "Damaged records found by scrubs.", scrubber.damage_found)
         age = "Time since the last complete scrub, or since the start."
         yield gauge("ringhold_scrub_age_seconds", age, scrubber.unscrubbed_s)
+
+    def _backups(self) -> Iterable[Family]:
+        """A time, from which Prometheus computes the age, because a node does not rely on its wall clock (P7)."""
+        _, backup = last_backup(self._node.groups)
+        completed = "Unix time of the last completed backup; 0 without one, or without a replica of the system group."
+        yield gauge("ringhold_last_backup_timestamp_seconds", completed, backup.completed_at_ms / 1000)
 
 
 async def collect_process(process: ProcessCollector) -> AsyncIterator[Family]:
