@@ -5,6 +5,7 @@ import json
 import os
 import shutil
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -16,6 +17,8 @@ from kubernetes.writer import Writer, missing_keys
 
 from ringhold import Client, RingholdError
 
+PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+"""With the `ringhold` under test."""
 WRITES_AROUND = 30
 """So many writes are acknowledged before each scenario, and after it."""
 
@@ -53,7 +56,7 @@ class Namespace:
         done = subprocess.run(
             ["bash", "-euo", "pipefail", "-c", script],
             cwd=self.folder,
-            env=os.environ | {"KUBECONFIG": str(self.folder / "kubeconfig")} | variables,
+            env=os.environ | {"PATH": PATH, "KUBECONFIG": str(self.folder / "kubeconfig")} | variables,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
