@@ -105,7 +105,7 @@ def test_scaling(store):
         store.scale(5)
         store.shell(f"{UPGRADE} --set minReadySeconds=0")  # spares the next test some minutes
         store.wait_for_nodes(5)
-        store.shell(f"{UPGRADE} --set replicas=3")
+        store.shell(f"{UPGRADE} --set replicas=3 --force-conflicts")  # Helm 4 needs it after `kubectl scale`
         store.wait_for_nodes(3)
 
 
