@@ -155,7 +155,7 @@ def test_any_bytes_are_read_or_refused(encoded: bytes) -> None:
         b"\x00",
         b"\x04",
         b"\x04" + bytes(7),
-        b"\x0e" + bytes(8),
+        b"\x40" + bytes(8),
         b"\x0a" + (9).to_bytes(8, "big"),
         bytes([UNCHANGED | COUNTED]) + bytes(8),
     ],
