@@ -43,7 +43,7 @@ class InstantCoordinator:
                 instant = request_id + context.rng.randbytes(INSTANT_BYTES - REQUEST_BYTES)
                 led = await self._find_leaders(instant, deadline)
                 try:
-                    numbers = await self._hold(instant, led)
+                    numbers = await self._hold(led)
                     attempted.append(instant)
                     return await self._mark(instant, led, numbers, lease_ms, deadline)
                 except PEER_ERRORS as error:
@@ -85,12 +85,12 @@ class InstantCoordinator:
             led.setdefault(leader, []).append(group)
         return led
 
-    async def _hold(self, instant: bytes, led: Mapping[str, Sequence[int]]) -> dict[str, int]:
+    async def _hold(self, led: Mapping[str, Sequence[int]]) -> dict[str, int]:
         """Returns the number of the holds on each node. If one fails, the others are released. Raises PEER_ERRORS."""
         numbers: dict[str, int] = {}
 
         async def hold(node: str) -> None:
-            request = Request(hold=HoldRequest(instant=instant, groups=led[node]))
+            request = Request(hold=HoldRequest(groups=led[node]))
             numbers[node] = (await self._peers.call(node, led[node][0], request, self._hold_s_max)).hold.number
 
         async def release(node: str) -> None:

@@ -20,7 +20,7 @@ from ..gateway.routing.failures import PEER_ERRORS
 from ..peers.exchange import RequestLost
 from ..replication.pending import Applied, LeadershipLost
 from ..replication.replication import Replication
-from ..statemachine.backup_commands import BACKUP_COMMAND, encode_backup_command, parse_backup_command
+from ..statemachine.backup_commands import BACKUP_COMMAND, INSTANT_BYTES, encode_backup_command, parse_backup_command
 from ..statemachine.catalog import load_catalog
 from ..statemachine.contract import UnknownCommand
 from ..statemachine.encoding import Verdict
@@ -48,7 +48,9 @@ class BackupLeader:
     async def hold(self, sent: Request) -> Reply:
         """Hold groups, and return when they have applied every command that came before."""
         groups, number = sent.hold.groups, self._context.rng.getrandbits(63)
-        barrier = self._checked(encode_backup_command(BackupCommand(instant=sent.hold.instant, barrier=True)))
+        # It is unique, because a pending command that is proposed again does not follow those that came meanwhile.
+        unique = self._context.rng.randbytes(INSTANT_BYTES)
+        barrier = self._checked(encode_backup_command(BackupCommand(instant=unique, barrier=True)))
         barriers, holds = [], []
         try:
             for group in groups:

@@ -12,6 +12,7 @@ from xxhash import xxh3_64
 from ...api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, StoredRow
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..raft.validation import NUMBER_MAX, InvalidMessage, check_configuration
+from ..statemachine.instants import LISTED_MAX
 from ..storage.checksums import Damaged, decode_message, verify_checksum
 from ..storage.engine import Row
 from ..storage.keyspace import Bounds, Kind, kind_range
@@ -96,6 +97,8 @@ def group_state_of(chunk: SnapshotChunk) -> GroupState:
         raise InvalidChunk(f"the state of the group in the chunk: {error}") from error
     if any(getattr(state, name) >= NUMBER_MAX for name in STATE_NUMBERS):
         raise InvalidChunk("a number in the state of the group is not below 2^62")
+    if len(state.instants) > LISTED_MAX or any(each.preserved_bytes >= NUMBER_MAX for each in state.instants):
+        raise InvalidChunk("the state of the group has too many instants, or too large ones")
     if state.configuration_index > state.applied_index:  # a later truncation would leave the replica without members
         raise InvalidChunk("the configuration in the state of the group is from an entry that is not applied")
     return state

@@ -548,12 +548,10 @@ class CatalogReply(_message.Message):
     def __init__(self, catalog: _Optional[bytes] = ..., has_entries: bool = ...) -> None: ...
 
 class HoldRequest(_message.Message):
-    __slots__ = ("instant", "groups")
-    INSTANT_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("groups",)
     GROUPS_FIELD_NUMBER: _ClassVar[int]
-    instant: bytes
     groups: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, instant: _Optional[bytes] = ..., groups: _Optional[_Iterable[int]] = ...) -> None: ...
+    def __init__(self, groups: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class HoldReply(_message.Message):
     __slots__ = ("number",)
