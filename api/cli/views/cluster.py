@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict, replace
 from functools import partial
 from operator import attrgetter
+from time import gmtime, strftime
 from typing import TYPE_CHECKING
 
 from ...json_forms import indexes_json
@@ -115,6 +116,9 @@ def notes(status: "ClusterStatus") -> "Iterator[Text]":
     yield from health_lines(status)
     yield from security_lines(status)
     yield from outcome_lines(status)
+    if (backup := status.last_backup) is not None:
+        when = strftime("%Y-%m-%d %H:%M:%S UTC", gmtime(backup.completed_at_ms // 1000))
+        yield styled(f"last backup {when}: {backup.name}, {count_text(backup.records, 'record')}", "dim")
 
 
 def outcome_lines(status: "ClusterStatus") -> "Iterator[Text]":

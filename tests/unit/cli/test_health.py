@@ -11,7 +11,7 @@ from support.fake_server import FakeCluster, Fault, fake_cluster
 
 from ringhold.api.cli.commands import cluster as cluster_commands
 from ringhold.api.cli.views.cluster import ring_view, status_view
-from ringhold.api.client.results import ClusterStatus, ClusterTopology, Node, NodeStatus, Partition
+from ringhold.api.client.results import ClusterStatus, ClusterTopology, CompletedBackup, Node, NodeStatus, Partition
 from ringhold.api.errors import error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 
@@ -242,3 +242,12 @@ def test_status_shows_versions_and_the_feature_level(level, releases, expected):
     ]
     lines = on_terminal(replace(status, nodes=tuple(nodes), feature_level=level))
     assert [line.strip() for line in lines if "feature level" in line] == expected
+
+
+def test_status_shows_the_last_backup() -> None:
+    """With its time in UTC."""
+    status = ClusterStatus("c", "id", 1, (), (), last_backup=CompletedBackup("nightly", 86_400_000, 2, 100))
+    console = Console(width=80)
+    with console.capture() as captured:
+        console.print(status_view(status).table())
+    assert "last backup 1970-01-02 00:00:00 UTC: nightly, 2 records" in captured.get()
