@@ -17,6 +17,9 @@ from .errors import BenchmarkFailed
 MARKING = "getsid"
 """A libc function that nothing else calls. At each call callgrind writes its counts to a file and resets them."""
 
+WAITING = "CALLGRIND_WAITS_FOR_MARK"
+"""In the environment of a program until its first mark. Imports take ten times as long if they are counted."""
+
 UNKNOWN = "???"
 OUTPUT = "callgrind.out"
 REST = "rest"
@@ -45,22 +48,31 @@ def require_valgrind() -> None:
 
 def mark() -> None:
     """End one counted section and begins the next. Has no effect without callgrind."""
+    if os.environ.pop(WAITING, None):
+        command = ["vgdb", "--max-invoke-ms=0", f"--pid={os.getpid()}", "instrumentation", "on"]
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as vgdb:
+            while vgdb.poll() is None:  # valgrind takes commands only while the program runs
+                pass
+        if vgdb.returncode:
+            raise BenchmarkFailed("vgdb could not make callgrind count")
     os.getsid(0)
 
 
-def counted_sections(command: Sequence[str], folder: Path, sections: int) -> tuple[list[Counter[str]], str]:
+def counted_sections(
+    command: Sequence[str], folder: Path, sections: int, *, skips_start: bool = False
+) -> tuple[list[Counter[str]], str]:
     """The instructions by shared object for each section, and the program's standard output.
 
-    The first section ends at the first mark. callgrind writes its files to `folder`. Raises BenchmarkFailed if the
-    program fails or sets another number of marks.
+    The first section ends at the first mark. With `skips_start` it is not counted, and the program must call `mark`.
+    callgrind writes its files to `folder`. Raises BenchmarkFailed if the program fails or sets another number of marks.
     """
     require_valgrind()
     output = folder / OUTPUT
     options = ["--tool=callgrind", f"--dump-before={MARKING}", f"--callgrind-out-file={output}"]
     ended = subprocess.run(
-        ["valgrind", "-q", *options, *command],
+        ["valgrind", "-q", *options, f"--instr-atstart={'no' if skips_start else 'yes'}", *command],
         cwd=Path(__file__).parents[1],
-        env={**os.environ, "PYTHONHASHSEED": "0"},
+        env={**os.environ, "PYTHONHASHSEED": "0", WAITING: "1" if skips_start else ""},
         check=False,
         capture_output=True,
         text=True,

@@ -101,7 +101,8 @@ def one_run(
     with tempfile.TemporaryDirectory(prefix="run-", dir=RESULTS) as folder:
         sizes = map(json.dumps, (asdict(size), counts))
         command = [sys.executable, "-m", "benchmarks.counted_program", engine, folder, *sizes]
-        sections, output = counted_sections(command, Path(folder), SECTIONS_PER_OPERATION * len(counts))
+        marks = SECTIONS_PER_OPERATION * len(counts)
+        sections, output = counted_sections(command, Path(folder), marks, skips_start=True)
     traffic_of = {line.pop("name"): Traffic(**line) for line in map(json.loads, output.splitlines())}
     for (name, count), (once, twice) in zip(counts.items(), runs_of(sections), strict=True):
         yield name, difference(once, twice, count * OPERATIONS[name].per_run), traffic_of[name]

@@ -151,7 +151,9 @@ def test_size_of_the_cluster(tmp_path: Path) -> None:
 def test_counted_program_has_the_size(monkeypatch: pytest.MonkeyPatch) -> None:
     """The program that valgrind would run forms a cluster of the requested size."""
 
-    def run_without_valgrind(command: Sequence[str], _: Path, sections: int) -> tuple[list[Counter[str]], str]:
+    def run_without_valgrind(
+        command: Sequence[str], _: Path, sections: int, **_options
+    ) -> tuple[list[Counter[str]], str]:
         ended = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True)
         return [Counter({"python": number}) for number in range(sections)], ended.stdout
 
