@@ -34,6 +34,7 @@ from .bodies import VALUE, batch_request, get_request, indexed_batch, key_of, pa
 from .callgrind import mark
 from .errors import BenchmarkFailed
 from .in_process import ClusterSize, InProcessCluster, NodeServer, in_process_cluster
+from .uncounted import UncountedDispatcher
 from .virtual_loop import run_in_virtual_time
 from .workloads import check_no_failures
 
@@ -134,6 +135,14 @@ def gets(*, through: int = 0) -> Prepare:
         return in_flight(calls_by_key(cluster, "Get", get_request, through=through), 1)
 
     return prepare
+
+
+async def gets_without_metrics(cluster: InProcessCluster, count: int) -> RunOperations:
+    servers = {
+        node_id: NodeServer(node, LoopClock(), dispatcher_type=UncountedDispatcher)
+        for node_id, node in cluster.nodes.items()
+    }
+    return await gets()(replace(cluster, servers=servers), count)
 
 
 def gets_of_a_user() -> Prepare:
@@ -241,6 +250,7 @@ async def idling(cluster: InProcessCluster, count: int) -> RunOperations:
 
 OPERATIONS: Mapping[str, Operation] = {
     "get": Operation("Get at the leader", 1_500, gets(), in_window=False),
+    "get_uncounted": Operation("Get at the leader, without metrics", 1_500, gets_without_metrics, in_window=False),
     "get_token": Operation("Get at the leader, by a user with a token", 1_500, gets_of_a_user(), in_window=False),
     "get_other": Operation("Get through another gateway", 350, gets(through=1)),
     "set_1": Operation("Set at the leader, 1 in flight", 63, sets(1)),

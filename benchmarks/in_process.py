@@ -217,7 +217,13 @@ class NodeServer:
     """
 
     def __init__(
-        self, node: RunningNode, clock: LoopClock, rules: AccessRules = NO_ACCESS_RULES, credentials: Metadata = ()
+        self,
+        node: RunningNode,
+        clock: LoopClock,
+        rules: AccessRules = NO_ACCESS_RULES,
+        credentials: Metadata = (),
+        *,
+        dispatcher_type: type[Dispatcher] = Dispatcher,
     ) -> None:
         limits = node.settings.limits
         access = AccessControl(
@@ -228,7 +234,7 @@ class NodeServer:
             clock=clock,
         )
         backends: Any = SimpleNamespace(gateway=node.gateway, secrets=ClusterSecrets([b"secret"]))
-        dispatcher = Dispatcher(
+        dispatcher = dispatcher_type(
             handlers={method: method.handler(backends) for name, method in METHODS.items() if name.startswith(KV)},
             check_ready=node.check_ready,
             cluster_id=lambda: node.topology_store.cluster_id,

@@ -19,7 +19,7 @@ from .__main__ import RESULTS, add_shared_options, run_and_publish, with_shared_
 from .counted_program import OPERATIONS
 from .errors import BenchmarkFailed
 from .figures import Row, cpu, p50, p99, rate
-from .in_process import ClusterSize
+from .in_process import MEMORY, ClusterSize
 from .machine import describe_machine
 from .plan import Plan
 from .report import Report, wide_console
@@ -153,6 +153,15 @@ def instructions_table() -> str:
     return table(["", f"thousand instructions, {ENGINES[0]}"], rows)
 
 
+def metrics_table() -> str:
+    counts = instructions.counts_on(MEMORY, MEMORY, ("get", "get_uncounted"), instructions.QUICK_SHARE)
+    size = ClusterSize(nodes=1, partitions=4)
+    counted, uncounted = (each.instructions for each in instructions.count_instructions(MEMORY, size, counts, runs=1))
+    share = f"{100 * (1 - uncounted / counted):.1f} %"
+    row = ["Get at the leader, engine in memory", f"{counted:,.0f}", f"{uncounted:,.0f}", share]
+    return table(["instructions", "with metrics", "without", "share of the metrics"], [row])
+
+
 def origin(machine: Mapping[str, str], reports: Iterable[Report] = ()) -> str:
     """When and on what a table was measured, with the versions of the other systems that are in it."""
     versions = [machine["python"], f"grpcio {machine['grpcio']}"]
@@ -238,6 +247,10 @@ def instructions_stage(_: Plan, machine: Mapping[str, str]) -> None:
     write(PAGE, {"instructions": instructions_table()}, origin(machine))
 
 
+def metrics_stage(_: Plan, machine: Mapping[str, str]) -> None:
+    write(PAGE, {"metrics": metrics_table()}, origin(machine))
+
+
 STAGES: Mapping[str, tuple[Callable[[Plan, Mapping[str, str]], None], set[str]]] = {
     "comparison": (comparison_stage, {"h2load", "rocksdict", "etcd", "aetcd", "mongod", "pymongo"}),
     "declared": (declared_stage, {"rocksdict"}),
@@ -246,6 +259,7 @@ STAGES: Mapping[str, tuple[Callable[[Plan, Mapping[str, str]], None], set[str]]]
     "lifecycle": (lifecycle_stage, {"h2load", "rocksdict"}),
     "overload": (overload_stage, set()),
     "instructions": (instructions_stage, {"valgrind"}),
+    "metrics": (metrics_stage, {"valgrind"}),
 }
 """Each stage, with the programs and packages that it needs."""
 
