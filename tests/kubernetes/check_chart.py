@@ -8,7 +8,7 @@ import socket
 import pytest
 from kubernetes.images import tag_image
 from kubernetes.manual import RUNBOOKS, commands, upgrade_runbook
-from kubernetes.places import S3_ADDRESS, STATE, volume_folder
+from kubernetes.places import REPOSITORY, S3_ADDRESS, STATE, volume_folder
 
 from ringhold import Client, Reason, RingholdError, Tls
 
@@ -130,6 +130,8 @@ def test_backup_to_a_volume(store):
 
 def test_restore_drill(store, drill, s3_variables):
     """The runbook restores the CronJob's backup from S3 in another namespace, and the original goes on undisturbed."""
+    # The stand-in's image has all extras, so it would not miss this one.
+    assert re.search(r"\.whl\)\[[\w,]*\bs3\b", (REPOSITORY / "Dockerfile").read_text())
     for namespace in (store, drill):
         (namespace.folder / "s3.env").write_text(s3_variables)
     store.shell(f"""
