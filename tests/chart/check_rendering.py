@@ -113,6 +113,12 @@ def test_settings_reach_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
     assert (config.is_exposed, config.needs_users) == (False, True)
 
 
+def test_the_rules_are_those_of_the_manual() -> None:
+    """The chart has a link to their file."""
+    (rule,) = of_kind(chart(*EVERYTHING), "PrometheusRule")
+    assert rule["spec"] == yaml.safe_load((MANIFESTS / "monitoring" / "alerts.yaml").read_text())
+
+
 @pytest.mark.parametrize("value", ["replicas=2", "replica=3", "tls.enabled=yes", "backup.s3.url=b", "storage.size=1"])
 def test_wrong_values_are_refused(value: str) -> None:
     """By the schema, before anything is created."""
