@@ -24,7 +24,7 @@ RUN --mount=type=secret,id=pip.conf,target=/etc/pip.conf --mount=type=secret,id=
     python -m venv --without-pip /opt/ringhold \
     && python -m pip wheel --no-cache-dir --no-deps --wheel-dir /wheel . \
     && python -m pip --python /opt/ringhold install --no-cache-dir --constraint constraints.txt \
-        "$(echo /wheel/ringhold-*.whl)[rocksdb]" \
+        "$(echo /wheel/ringhold-*.whl)[rocksdb,s3]" \
     && python -m pip --python /opt/ringhold uninstall --yes pygments
 
 FROM ${BASE_IMAGE}
