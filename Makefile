@@ -35,15 +35,15 @@ INTERPRETER := $(shell for name in $(PYTHON) python3.14 python3.13 python3.12 py
 	$$name -c 'import sys, ensurepip, venv; sys.exit(sys.version_info < (3, 11))' >/dev/null 2>&1 \
 	&& echo $$name && break; done)
 
-EXTRAS_checks := rocksdb,parquet,xlsx,demo
+EXTRAS_checks := rocksdb,parquet,xlsx,s3,demo
 EXTRAS_demo := demo
 EXTRAS_scale := rocksdb
 EXTRAS_bench := rocksdb,parquet
 GROUPS_checks := --group lint --group test --group openapi
 GROUPS_scale := --group plots
 GROUPS_bench := --group bench
-EXTRAS_lowest := rocksdb,parquet,xlsx,demo
-EXTRAS_newest := rocksdb,parquet,xlsx,demo
+EXTRAS_lowest := rocksdb,parquet,xlsx,s3,demo
+EXTRAS_newest := rocksdb,parquet,xlsx,s3,demo
 GROUPS_lowest := --group lint --group test
 GROUPS_newest := --group lint --group test
 EXTRAS_mutants := rocksdb,parquet,xlsx
@@ -204,6 +204,12 @@ durability: installed ## Kill nodes under load and check every acknowledged writ
 .PHONY: chaos
 chaos: installed ## Network faults and hostile connections, on a real cluster; needs root (make chaos CHAOS="--help").
 	cd tests && ../$(CHECKS)/python -m chaos $(CHAOS)
+
+.PHONY: backup-test
+backup-test: installed ## Backups with a real S3 server (MinIO; needs micromamba), and kill -9 of each party at each step.
+	@test -x .venv/minio/bin/minio || command -v minio >/dev/null || \
+		micromamba create -y -q -p "$(CURDIR)/.venv/minio" --override-channels -c conda-forge minio-server
+	PATH="$$PATH:$(CURDIR)/.venv/minio/bin" $(PYTEST) --timeout=900 tests/backup/s3_checks.py tests/backup/kill_checks.py
 
 # Debian has an old etcd and no MongoDB, and conda-forge an old etcd. Programs below .venv/ come first on the PATH.
 WITH_BENCH_TOOLS := PATH="$(CURDIR)/.venv/etcd/bin:$(CURDIR)/.venv/mongodb/programs:$$PATH"

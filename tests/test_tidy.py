@@ -182,7 +182,14 @@ IN_PRODUCT = [
     Ban(
         r"\btime\.(time|monotonic|perf_counter)\(",
         "Clock.now (P7)",
-        ("node/runtime/clock.py", "/cli/", "api/bulk/", "api/client/", "node/server/grpc/completion_queue.py"),
+        (
+            "node/runtime/clock.py",
+            "/cli/",
+            "api/backup/",
+            "api/bulk/",
+            "api/client/",
+            "node/server/grpc/completion_queue.py",
+        ),
     ),
     Ban(r"\bdatetime\.(now|utcnow|today)\(", "Clock.now (P7)", ("node/logs.py", "node/tls/credentials.py")),
     Ban(r"\brandom\.(random|randint|randrange|choice|choices|sample|shuffle|uniform)\(", "the `rng` that was injected"),

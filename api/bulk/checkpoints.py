@@ -29,7 +29,7 @@ class ExportPosition(msgspec.Struct):
     """The first `size` bytes of the partial file have `records` records.
 
     They are those of the segments before `next_segment`, of `segments` in all. A segment in `last_keys` is included
-    only up to that key; not at all if it is empty.
+    only up to that key; not at all if it is empty. A consistent export reads them at `instant`.
     """
 
     segments: Annotated[int, msgspec.Meta(ge=1, le=PARTITIONS_MAX)]
@@ -37,6 +37,7 @@ class ExportPosition(msgspec.Struct):
     last_keys: dict[SegmentNumber, bytes] = {}
     records: Count = 0
     size: Count = 0
+    instant: bytes = b""
 
 
 Position = TypeVar("Position", ImportPosition, ExportPosition)

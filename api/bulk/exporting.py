@@ -1,34 +1,27 @@
-"""An export: reads records and writes them to a file. See docs/internals/reasons.md.
-
-Each partition is scanned on its own, at its leader, so that no node merges pages or passes them on.
-"""
+"""An export: writes the pages of api/bulk/export_pages.py to a file. See docs/internals/reasons.md."""
 
 import os
 import shutil
 import tempfile
 from collections.abc import Callable, Generator, Iterable, Sequence
-from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import closing, nullcontext, suppress
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, TypedDict, Unpack, cast
 
 from .. import system
 from ..arguments import Text, to_bytes
-from ..client import Client, Record, Results
+from ..client import Client, Record
 from ..durability import sync_folder
-from ..errors import InvalidRequest, Reason, RingholdError, number_in
+from ..errors import Reason, RingholdError
 from ..keys import prefix_end
 from ..limits import MIB
 from .checkpoints import CheckpointFile, ExportPosition, cannot_resume
 from .errors import BulkError, ExportInterrupted, ExportStopped, InvalidOptions
+from .export_pages import instant_pages, live_pages
 from .formats import EXPORT_FORMATS, PARTIAL_SUFFIX, STANDARD_STREAM, Format, format_of
 from .record_fields import CSV_HEADER, csv_lines, json_lines, json_lines_for_terminal
 
 CHECKPOINT_SUFFIX = ".export-state"
-
-PAGE_RECORDS = 1_000
-PAGES_IN_FLIGHT_MAX = 6
-"""Higher: more memory, at most 3 MiB of records for each page. Lower: the command waits for the nodes at times."""
 
 CHECKPOINT_INTERVAL_BYTES = 8 * MIB
 """A resumed export repeats at most this much. Each checkpoint syncs the file."""
@@ -59,15 +52,17 @@ def export_file(
     *,
     form: Format | None = None,
     resume: bool = False,
+    consistent: bool = False,
     on_progress: Callable[[ExportCounts], object] = lambda _counts: None,
     on_note: Callable[[str], object] = lambda _text: None,
     **keys: Unpack[ExportedKeys],
 ) -> ExportCounts:
     """Write all records, or those with a `prefix` or from `start` up to `end`, so that `import_file` restores them.
 
-    The records are in no particular order, and are no snapshot. `file` is a path, whose suffix says the format, or a
-    binary stream, which gets JSON Lines; `form` overrides both. A regular file is replaced only when the export is
-    complete, and `resume` continues an unfinished one. `on_note` is told where, and `on_progress` of each page.
+    The records are in no particular order. They are those of one instant only if the export is `consistent`, which
+    needs the right to back up. `file` is a path, whose suffix says the format, or a binary stream, which gets JSON
+    Lines; `form` overrides both. A regular file is replaced only when the export is complete, and `resume` continues an
+    unfinished one. `on_note` is told where, and `on_progress` of each page.
 
     Raises InvalidOptions, OSError, and BulkError if another export writes the file. While a regular file is written,
     an error of the client becomes ExportStopped, and Ctrl-C ExportInterrupted. At other times they are raised as they
@@ -87,7 +82,8 @@ def export_file(
 
     def pages() -> Generator[list[Record], None, None]:
         on_progress(counts())
-        with closing(segment_pages(client, start, end, position)) as scanned:
+        read = instant_pages if consistent else live_pages
+        with closing(read(client, start, end, position)) as scanned:
             for page in scanned:
                 on_progress(counts())
                 yield page
@@ -104,13 +100,16 @@ def export_file(
     with closing(ExportFile(path=path, encoding=encoding_of(form, name), checkpoint=checkpoint)) as target:
         if resume:
             saved = checkpoint.load()
+            if saved and bool(saved.instant) != consistent:
+                raise cannot_resume("--consistent is not the same as before")
             on_note(f"resuming after {saved.records} records" if saved else "nothing to resume")
             position = saved or position
         try:
             with closing(pages()) as scanned:
                 target.write(scanned, position)
         except RingholdError as error:
-            raise ExportStopped(error, target.advice()) from error
+            is_lost = error.reason == Reason.INSTANT_LOST
+            raise ExportStopped(error, "start again without --resume" if is_lost else target.advice()) from error
         except KeyboardInterrupt as error:
             raise ExportInterrupted(f"interrupted; {target.advice()}") from error
     return counts()
@@ -154,57 +153,6 @@ def encoding_of(form: Format, file: str) -> ExportEncoding:
         case _:
             assert form is Format.JSONL, "the other formats are only imported"
             return ExportEncoding(b"", json_lines)
-
-
-def page_size_of(client: Client, key: bytes, segments: int) -> int:
-    """PAGE_RECORDS, or the limit of the nodes if it is lower. Scans no keys, from `key` on. Raises RingholdError."""
-    try:
-        client.scan(start=key, end=key, segment=(0, segments), page_size=PAGE_RECORDS).next_page()
-    except InvalidRequest as error:
-        if error.reason != Reason.PAGE_LIMIT_TOO_LARGE:
-            raise
-        return number_in(error.details, "limit") or 1
-    return PAGE_RECORDS
-
-
-def segment_pages(
-    client: Client, start: bytes, end: bytes | None, position: ExportPosition
-) -> Generator[list[Record], None, None]:
-    """Yield the records with start <= key < end that `position` does not include yet, in pages. Raises RingholdError.
-
-    `position` is updated before each page, and includes it then.
-    """
-    page_size = page_size_of(client, start, position.segments)
-    threads = ThreadPoolExecutor(PAGES_IN_FLIGHT_MAX, "export")
-    in_flight: dict[Future[list[Record] | None], tuple[int, Results[Record]]] = {}
-
-    def begin(number: int) -> None:
-        first = position.last_keys.setdefault(number, b"") or start
-        scan = client.scan(start=first, end=end, segment=(number, position.segments), page_size=page_size)
-        in_flight[threads.submit(scan.next_page)] = number, scan
-
-    try:
-        for number in list(position.last_keys):
-            begin(number)
-        while in_flight or position.next_segment < position.segments:
-            while len(in_flight) < PAGES_IN_FLIGHT_MAX and position.next_segment < position.segments:
-                begin(position.next_segment)
-                position.next_segment += 1
-            done = wait(in_flight, return_when=FIRST_COMPLETED).done
-            future = next(each for each in in_flight if each in done)
-            (number, scan), page = in_flight.pop(future), future.result()
-            if page is None:
-                del position.last_keys[number]
-                continue
-            in_flight[threads.submit(scan.next_page)] = number, scan
-            if page and page[0].key == position.last_keys[number]:  # a resumed scan starts with its last key
-                del page[0]
-            if page:
-                position.last_keys[number] = page[-1].key
-                position.records += len(page)
-                yield page
-    finally:
-        threads.shutdown(wait=False, cancel_futures=True)  # closing the client cancels its calls
 
 
 def write_stream(pages: Iterable[list[Record]], encoding: ExportEncoding, stream: BinaryIO) -> None:

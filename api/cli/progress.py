@@ -81,3 +81,13 @@ def index_progress(index: "DeclaredIndex") -> "Iterator[Callable[[DeclaredIndex]
     with progress_bar(index.state.lower(), "{task.completed:,.0f} records", TimeRemainingColumn()) as progress:
         task = progress.add_task("index", total=None)
         yield lambda now: progress.update(task, total=now.records_total or None, completed=now.records_done)
+
+
+@contextmanager
+def backup_progress() -> Iterator[Callable[[str, int, int], None]]:
+    """A bar that shows a step of a backup or a restore, and its records. Yields the function that updates it."""
+    with progress_bar("{task.description}", "{task.completed:,.0f} records", TimeRemainingColumn()) as progress:
+        task = progress.add_task("", visible=False)
+        yield lambda step, done, total: progress.update(
+            task, description=step, completed=done, total=max(total, done) or None, visible=True
+        )

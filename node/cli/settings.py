@@ -26,6 +26,7 @@ OTHER_VARIABLES = (
     "RINGHOLD_ENDPOINTS",
     "RINGHOLD_TOKEN",
     "RINGHOLD_TOKEN_FILE",
+    "RINGHOLD_BACKUP_KEY_FILE",
 )
 """Variables with the prefix that are not settings of a node."""
 

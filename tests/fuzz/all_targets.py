@@ -5,6 +5,7 @@ from typing import TypeAlias
 
 from fuzz.targets import (
     activity_reports,
+    backup_files,
     client_requests,
     commands,
     configuration_files,
@@ -42,6 +43,7 @@ Check: TypeAlias = Callable[[bytes], None]
 
 TARGETS: Mapping[str, Check] = {
     "activity_reports": activity_reports.check,
+    "backup_files": backup_files.check,
     "client_requests": client_requests.check,
     "commands": commands.check,
     "configuration_files": configuration_files.check,

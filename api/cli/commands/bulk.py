@@ -130,11 +130,14 @@ def export_file(
     selection: KeySelection,
     form: Annotated[Format | None, option("--format FORMAT", "jsonl, csv or parquet, if FILE does not say.")] = None,
     resume: Annotated[bool, option("--resume", "Continue an export that was interrupted.")] = False,
+    consistent: Annotated[
+        bool, option("--consistent", "Export the records of one instant. It needs the right to back up.")
+    ] = False,
 ) -> None:
     """Export records, with their index entries and TTLs.
 
-    The records are in no particular order. They are read while the cluster serves, so an export is not a snapshot.
-    FILE is created or replaced only when the export is complete.
+    The records are in no particular order. They are read while the cluster serves, so without --consistent an export is
+    not a snapshot. FILE is created or replaced only when the export is complete.
     """
     from ...bulk.exporting import is_stream
     from ..progress import export_progress
@@ -153,7 +156,14 @@ def export_file(
             client = stack.enter_context(options.connect())
             progress = (lambda _: None) if is_terminal else stack.enter_context(export_progress())
             records = bulk.export_file(
-                client, stream or file, form=form, resume=resume, on_progress=progress, on_note=print_note, **keys
+                client,
+                stream or file,
+                form=form,
+                resume=resume,
+                consistent=consistent,
+                on_progress=progress,
+                on_note=print_note,
+                **keys,
             ).records
         if stream is None:
             size = os.path.getsize(file)

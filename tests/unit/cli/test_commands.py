@@ -464,6 +464,7 @@ def test_help_names_every_command(ringhold: RunCommand) -> None:
         "node",
         "cluster",
         "plan",
+        "backup",
         "scrub",
         "serve",
         "dev",

@@ -15,7 +15,7 @@ from support.command_line import CommandResult, RunCommand, command_runner
 from support.fake_server import FakeCluster, fake_cluster
 from support.nodes import wait_until
 
-from ringhold.api.bulk import exporting
+from ringhold.api.bulk import export_pages, exporting
 from ringhold.api.errors import RingholdError, error_for
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 
@@ -103,7 +103,7 @@ def test_a_failed_export_keeps_the_old_file_and_is_resumed(
     ringhold: RunCommand, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, form: str
 ) -> None:
     """It continues within a partition, drops what was written after the checkpoint, and keeps the file's mode."""
-    monkeypatch.setattr(exporting, "PAGE_RECORDS", 5)
+    monkeypatch.setattr(export_pages, "PAGE_RECORDS", 5)
     monkeypatch.setattr(exporting, "CHECKPOINT_INTERVAL_BYTES", 1)
     file = Path(f"all.{form}")
     file.write_text("old")

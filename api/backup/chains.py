@@ -1,0 +1,119 @@
+"""Reads the state that a backup stands for: a full backup, and the increments up to the chosen one.
+
+Each segment is sorted by key in all of them. So they are merged with one chunk of each in memory.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from heapq import merge
+from itertools import chain, groupby
+from operator import attrgetter
+from typing import NamedTuple
+
+from ...ring.hashing import partition_of
+from .contents import ArchivedRecord, BackupInventory, chunk_name, decode_chunk
+from .destination import BackupDestination, BackupFiles
+from .errors import BackupDamaged
+from .workers import BackupEvents
+
+KEY_OF = attrgetter("key")
+
+
+class ChainLink(NamedTuple):
+    files: BackupFiles
+    inventory: BackupInventory
+
+    def chunks(self, segment: int) -> Iterator[list[ArchivedRecord]]:
+        after = b""
+        for number in range(self.inventory.segments[segment].chunks):
+            name = chunk_name(segment, number)
+            content = self.files.read(name)
+            if content is None:
+                raise BackupDamaged(f"{self.files.id}/{name} is missing")
+            records = decode_chunk(f"{self.files.id}/{name}", content, after)
+            after = records[-1].key
+            yield records
+
+
+class BackupChain:
+    """A finished backup with all that it builds on. `links` begin with the newest, and `inventory` is that one's."""
+
+    def __init__(self, destination: BackupDestination, backup: BackupFiles) -> None:
+        """Raises BackupError."""
+        self.inventory = backup.inventory()
+        self.links = [ChainLink(backup, self.inventory)]
+        while (parent_id := self.links[-1].inventory.manifest.parent) is not None:
+            parent, child_id = destination.backup(parent_id), self.links[-1].files.id
+            if parent.manifest() is None:
+                raise BackupDamaged(f"backup {child_id} is an increment of {parent_id}, which is missing")
+            self.links.append(ChainLink(parent, parent.inventory()))
+            if len(self.links[-1].inventory.segments) != len(self.inventory.segments):
+                raise BackupDamaged(f"backup {child_id} has other segments than its parent {parent_id}")
+
+    def records(self, segment: int) -> Iterator[ArchivedRecord]:
+        """The records of a segment at the instant, in the order of their keys. Raises BackupError."""
+        layers = [chain.from_iterable(link.chunks(segment)) for link in self.links]
+        return (each for each in newest_of_each_key(layers) if each.version)
+
+    def verify(self, prefix: bytes, events: BackupEvents) -> int:
+        """Read every chunk, and return the number of records under `prefix`. Raises BackupError."""
+        manifest, segments = self.inventory.manifest, self.inventory.segments
+        damaged = f"backup {manifest.id} is damaged"
+        done = selected = 0
+        for number, segment in enumerate(segments):
+            events.progress("verifying", done, manifest.records)
+            count = 0
+            for record in self.records(number):
+                count += 1
+                selected += record.key.startswith(prefix)
+                if partition_of(record.key, len(segments)) != number:
+                    raise BackupDamaged(f"{damaged}: segment {number} has a key of another one")
+                if not 0 < record.create_version <= record.version <= segment.revision:
+                    raise BackupDamaged(f"{damaged}: segment {number} has a record with impossible versions")
+            if count != segment.records:
+                raise BackupDamaged(f"{damaged}: segment {number} has {count} records instead of {segment.records}")
+            done += count
+        if done != manifest.records:
+            raise BackupDamaged(f"{damaged}: it has {done} records instead of {manifest.records}")
+        return selected
+
+
+def newest_of_each_key(layers: Sequence[Iterable[ArchivedRecord]]) -> Iterable[ArchivedRecord]:
+    """`layers` begin with the newest. Of equal keys, `merge` yields that of the first layer first."""
+    if len(layers) == 1:
+        return layers[0]
+    return (next(same) for _, same in groupby(merge(*layers, key=KEY_OF), KEY_OF))
+
+
+def differences(before: Iterator[ArchivedRecord], now: Iterable[ArchivedRecord]) -> Iterator[ArchivedRecord]:
+    """What an increment stores: new and changed records, and deletions. All three are in the order of their keys.
+
+    Whole records are compared, because a new TTL changes no version, and the parent may be of another cluster.
+
+    >>> a, b, c = (ArchivedRecord(key, b"v", 1, 1) for key in (b"a", b"b", b"c"))
+    >>> [(each.key, each.version) for each in differences(iter([a, b]), [b, c])]
+    [(b'a', 0), (b'c', 1)]
+    """
+    old = next(before, None)
+    for record in now:
+        while old is not None and old.key < record.key:
+            yield ArchivedRecord(old.key)
+            old = next(before, None)
+        if record != old:
+            yield record
+        if old is not None and old.key == record.key:
+            old = next(before, None)
+    while old is not None:
+        yield ArchivedRecord(old.key)
+        old = next(before, None)
+
+
+def verify_backup(
+    destination: BackupDestination, backup_id: str | None = None, events: BackupEvents | None = None
+) -> list[BackupInventory]:
+    """Read and check all that a restore of a backup would read, by default of the newest. It needs no cluster.
+
+    Returns the inventories of the backup and of those that it builds on. Raises BackupError.
+    """
+    found = BackupChain(destination, destination.finished(backup_id))
+    found.verify(b"", events or BackupEvents())
+    return [link.inventory for link in found.links]

@@ -1,0 +1,136 @@
+"""The names and the contents of the files of a backup. docs/reference/backup-format.md specifies them.
+
+Every later release must read what this one writes (P14). So nothing here refers to the messages between clients and
+nodes, or to what an engine stores.
+"""
+
+import re
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import Annotated, TypeVar
+
+import msgspec
+
+from ...ring.access import AccessRules
+from ...ring.hashing import check_partition_count
+from ..index_definitions import IndexDefinition
+from .errors import BackupDamaged
+
+BACKUP_ID = re.compile(r"[0-9]{8}-[0-9]{6}-[0-9]{3}-[0-9a-f]{8}")
+"""The day, the time and the millisecond in UTC, and a random part. Later backups have higher ids."""
+
+MANIFEST = "manifest"
+INVENTORY = "inventory"
+BEGUN = "begun"
+PROGRESS = "progress"
+CHUNK_SUFFIX = ".chunk"
+OWN_FILE = re.compile(rf"({MANIFEST}|{INVENTORY}|{BEGUN}|{PROGRESS}|[0-9]{{5}}-[0-9]{{6,}}\.chunk)(\.new)?")
+"""All that a backup ever writes to its folder. Nothing else is removed there."""
+
+TIME_MS_MAX = 253_402_214_400_000
+"""The last day of the year 9999, after which Python has no dates."""
+
+Amount = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
+BackupId = Annotated[str, msgspec.Meta(pattern=rf"\A{BACKUP_ID.pattern}\Z")]
+
+
+class BackupManifest(msgspec.Struct, frozen=True):
+    """What can be known of a backup without its key. A backup is finished when this file exists.
+
+    The cluster had `records` at the instant. The chunks of this backup alone take `size` bytes.
+    """
+
+    id: BackupId
+    parent: BackupId | None
+    created_ms: Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
+    encrypted: bool
+    records: Amount = 0
+    size: Amount = 0
+
+    def __post_init__(self) -> None:
+        if self.parent is not None and self.parent >= self.id:  # so a chain has no circle
+            raise ValueError("the parent is not older than the backup")
+
+
+class ArchivedRecord(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """A record with its explicit entries. In an increment, the version 0 says that the key was deleted.
+
+    `expires_ms` is a time on the clock of its segment, 0 without a TTL. Unlike the remaining time it does not change
+    from one backup to the next.
+    """
+
+    key: Annotated[bytes, msgspec.Meta(min_length=1)]
+    value: bytes = b""
+    version: Amount = 0
+    create_version: Amount = 0
+    expires_ms: Amount = 0
+    entries: tuple[tuple[str, bytes], ...] = ()
+
+
+class BackupSegment(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """One of equal ranges of the hashes of keys, which had `records` when its clock showed `clock_ms`.
+
+    No key in it has had a version above `revision`, not even a deleted one.
+    """
+
+    chunks: Amount = 0
+    records: Amount = 0
+    clock_ms: Amount = 0
+    revision: Amount = 0
+
+
+class ArchivedIndex(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The definition of a declared index."""
+
+    name: str
+    prefix: bytes
+    fields: tuple[str, ...]
+
+    def __post_init__(self) -> None:
+        IndexDefinition.parse(self.name, self.prefix, self.fields)
+
+
+class BackupInventory(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """All that a backup has besides its records. It repeats the manifest, which the key thereby protects too."""
+
+    manifest: BackupManifest
+    indexes: tuple[ArchivedIndex, ...]
+    access: AccessRules
+    segments: tuple[BackupSegment, ...]
+
+    def __post_init__(self) -> None:
+        check_partition_count(len(self.segments))
+
+
+Document = TypeVar("Document", bound=msgspec.Struct)
+
+RECORD_ENCODER = msgspec.msgpack.Encoder()
+CHUNK_DECODER = msgspec.msgpack.Decoder(list[ArchivedRecord])
+
+
+def chunk_name(segment: int, number: int) -> str:
+    return f"{segment:05}-{number:06}{CHUNK_SUFFIX}"
+
+
+def encode_chunk(records: Sequence[bytes]) -> bytes:
+    """The content of a chunk, from records that RECORD_ENCODER has encoded."""
+    return msgspec.msgpack.encode(list(map(msgspec.Raw, records)))
+
+
+def decode_chunk(name: str, content: bytes, after: bytes) -> list[ArchivedRecord]:
+    """At least one record, with ascending keys above `after`. Raises BackupDamaged."""
+    try:
+        records = CHUNK_DECODER.decode(content)
+    except (ValueError, RecursionError) as error:
+        raise BackupDamaged(f"{name} is damaged: {error}") from error
+    if not records or records[0].key <= after or any(a.key >= b.key for a, b in pairwise(records)):
+        raise BackupDamaged(f"{name} is damaged: its keys are missing or not in order")
+    return records
+
+
+def decode_document(name: str, content: bytes, kind: type[Document]) -> Document:
+    """Raises BackupDamaged."""
+    try:
+        return msgspec.json.decode(content, type=kind)
+    except (ValueError, RecursionError) as error:
+        raise BackupDamaged(f"{name} is damaged: {error}") from error

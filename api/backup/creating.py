@@ -1,0 +1,307 @@
+"""Makes a backup: begins an instant, writes the records of each partition as chunks, and then the manifest."""
+
+import secrets
+import time
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from itertools import dropwhile
+
+import msgspec
+from msgspec.structs import replace
+
+from ...ring.access import AccessRules
+from ..access import operation_of
+from ..client import Client
+from ..errors import Reason, RingholdError
+from ..limits import MIB
+from ..proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
+from ..proto.ringhold.v1.backups_pb2 import BeginInstantResponse, RecordBackupRequest
+from .chains import BackupChain, differences
+from .contents import (
+    BEGUN,
+    CHUNK_SUFFIX,
+    INVENTORY,
+    MANIFEST,
+    PROGRESS,
+    RECORD_ENCODER,
+    Amount,
+    ArchivedIndex,
+    ArchivedRecord,
+    BackupInventory,
+    BackupManifest,
+    BackupSegment,
+    chunk_name,
+    encode_chunk,
+)
+from .destination import BackupDestination, BackupFiles
+from .errors import BackupDamaged, BackupError, BackupInterrupted, BackupNotFound, BackupStopped, DestinationFailed
+from .instants import LEASE_S, LeasedInstant, begin_instant
+from .workers import BackupEvents, SegmentWorkers
+
+CHUNK_BYTES = 1 * MIB
+"""A chunk ends with the record that reaches this size. So it depends on the instant alone, not on pages or on who
+writes it, and two processes that resume one backup write the same chunks."""
+
+SAVE_INTERVAL_S = 2.0
+ID_TIME = "%Y%m%d-%H%M%S-%f"
+HOW_TO_RESUME = f"the backup is unfinished: add --resume within {LEASE_S / 60:.0f} minutes to continue it"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupOptions:
+    """With `incremental`, a backup has only the changes since the newest one, unless that has a chain of `chain_max`.
+
+    `resume` continues the newest backup if it is unfinished. `bytes_per_s_max` limits what is read from the nodes.
+    """
+
+    incremental: bool = False
+    chain_max: int = 30
+    resume: bool = False
+    bytes_per_s_max: int | None = None
+
+
+class SegmentPosition(msgspec.Struct, frozen=True, array_like=True):
+    """The first `chunks` of a segment are durable. They take `size` bytes, and cover `records` up to `last_key`."""
+
+    chunks: Amount = 0
+    size: Amount = 0
+    records: Amount = 0
+    last_key: bytes = b""
+    is_done: bool = False
+
+
+class SavedBackup(msgspec.Struct):
+    """The file PROGRESS. It lives no longer than an instant, so it is no part of the format."""
+
+    instant: bytes
+    records_estimate: Amount
+    inventory: BackupInventory
+    positions: list[SegmentPosition]
+
+
+class ParentDamaged(Exception):
+    """An increment has met damage in its chain, and was removed."""
+
+
+def create_backup(
+    client: Client,
+    destination: BackupDestination,
+    options: BackupOptions | None = None,
+    events: BackupEvents | None = None,
+) -> BackupManifest:
+    """Store the state of the whole cluster at one instant, while it serves. Returns when the backup is durable.
+
+    Raises BackupError, and RingholdError if no instant could be begun. Later an error of the client becomes
+    BackupStopped, and Ctrl-C BackupInterrupted.
+    """
+    options, events = options or BackupOptions(), events or BackupEvents()
+    workers = SegmentWorkers(options.bytes_per_s_max)
+    saved = resumable(client, destination, events.note) if options.resume else None
+    saved = saved or begin_backup(client, destination, options, events.note)
+    writer = BackupWriter(client=client, destination=destination, saved=saved, workers=workers, events=events)
+    try:
+        manifest = writer.write()
+    except ParentDamaged as error:  # a failure would be repeated by every later run, and leave no good backup
+        events.note(f"warning: making a full backup: {error}")
+        return create_backup(client, destination, BackupOptions(bytes_per_s_max=options.bytes_per_s_max), events)
+    except RingholdError as error:
+        if error.reason != Reason.INSTANT_LOST:
+            raise BackupStopped(error, HOW_TO_RESUME) from error
+        raise BackupStopped(error, "the backup is unfinished: start another one") from error
+    except KeyboardInterrupt as error:
+        raise BackupInterrupted(f"interrupted; {HOW_TO_RESUME}") from error
+    except DestinationFailed as error:
+        raise DestinationFailed(f"{error}; {HOW_TO_RESUME}") from error
+    completed = RecordBackupRequest(
+        name=manifest.id, completed_at_ms=now_ms(), records=manifest.records, bytes=manifest.size
+    )
+    try:
+        client.admin.backups.record(completed)
+    except RingholdError as error:
+        events.note(f"the backup is complete, but the status of the cluster may not show it: {error.message}")
+    return manifest
+
+
+def now_ms() -> int:
+    return time.time_ns() // 1_000_000
+
+
+def resumable(client: Client, destination: BackupDestination, note: Callable[[str], object]) -> SavedBackup | None:
+    """The newest backup, if it is unfinished and the cluster still keeps its instant."""
+    newest = next(reversed(destination.backups()), None)
+    saved = None if newest is None or newest.manifest() else newest.read_document(PROGRESS, SavedBackup)
+    if newest is None or saved is None:
+        note("nothing to resume")
+        return None
+    if saved.inventory.manifest.id != newest.id or len(saved.positions) != len(saved.inventory.segments):
+        raise BackupDamaged(f"{newest.id}/{PROGRESS} is damaged: it does not fit its backup")
+    try:
+        LeasedInstant(client, saved.instant).keep()
+    except RingholdError as error:
+        if error.reason != Reason.INSTANT_LOST:
+            raise
+        note(f"the cluster no longer keeps the instant of backup {newest.id}, so another one is begun")
+        return None
+    note(f"resuming backup {newest.id} after {sum(each.records for each in saved.positions)} records")
+    return saved
+
+
+def begin_backup(
+    client: Client, destination: BackupDestination, options: BackupOptions, note: Callable[[str], object]
+) -> SavedBackup:
+    """Begin an instant, and save what is needed to resume."""
+    parent = choose_parent(destination, options.chain_max, note) if options.incremental else None
+    backup_id = next_id([each.id for each in destination.backups()])
+    begun = begin_instant(client)
+    try:
+        if parent is not None and len(parent.segments) != len(begun.partitions):
+            note(f"making a full backup: {parent.manifest.id} is of a cluster with another number of partitions")
+            parent = None
+        parent_id = None if parent is None else parent.manifest.id
+        manifest = BackupManifest(backup_id, parent_id, now_ms(), encrypted=destination.key is not None)
+        estimate, positions = sum(each.keys for each in begun.partitions), [SegmentPosition()] * len(begun.partitions)
+        saved = SavedBackup(begun.instant, estimate, first_inventory(manifest, begun), positions)
+        files = destination.backup(backup_id)
+        files.write_document(BEGUN, manifest)
+        files.write_document(PROGRESS, saved)
+    except (BackupError, KeyboardInterrupt):
+        LeasedInstant(client, begun.instant).end()
+        raise
+    return saved
+
+
+def choose_parent(
+    destination: BackupDestination, chain_max: int, note: Callable[[str], object]
+) -> BackupInventory | None:
+    """The newest finished backup; None if a full one is due. Raises BackupError if it can't be read."""
+    try:
+        chain = BackupChain(destination, destination.finished())
+    except BackupNotFound:
+        note("making a full backup: there is none yet")
+        return None
+    except BackupDamaged as error:
+        note(f"warning: making a full backup: {error}")
+        return None
+    if len(chain.links) >= chain_max:
+        note(f"making a full backup: the chain has {len(chain.links)} backups")
+        return None
+    return chain.inventory
+
+
+def next_id(known: list[str]) -> str:
+    """An id above all known ones, even if the clock of this machine is behind that of an earlier writer."""
+    moment, newest = datetime.fromtimestamp(time.time(), UTC), max(known, default="")
+    with suppress(ValueError, OverflowError):  # there is none, or its digits are no time
+        moment = max(moment, datetime.strptime(newest[:19], ID_TIME).replace(tzinfo=UTC) + timedelta(milliseconds=1))
+    return f"{moment.strftime(ID_TIME)[:19]}-{secrets.token_hex(4)}"
+
+
+def first_inventory(manifest: BackupManifest, begun: BeginInstantResponse) -> BackupInventory:
+    """The inventory without its counts."""
+    return BackupInventory(
+        manifest=manifest,
+        indexes=tuple(ArchivedIndex(each.name, each.prefix, tuple(each.fields)) for each in begun.definitions),
+        access=AccessRules().changed(map(operation_of, ChangeAccessRequest.FromString(begun.access).operations)),
+        segments=tuple(BackupSegment(clock_ms=each.log_time_ms, revision=each.revision) for each in begun.partitions),
+    )
+
+
+class BackupWriter:
+    """Writes a backup from its saved positions on. Each partition of the cluster becomes one segment."""
+
+    def __init__(
+        self,
+        *,
+        client: Client,
+        destination: BackupDestination,
+        saved: SavedBackup,
+        workers: SegmentWorkers,
+        events: BackupEvents,
+    ) -> None:
+        self._destination = destination
+        self._saved = saved
+        self._workers = workers
+        self._events = events
+        self._instant = LeasedInstant(client, saved.instant)
+        self._files: BackupFiles = destination.backup(saved.inventory.manifest.id)
+        self._parent: BackupChain | None = None
+        self._read = [each.records for each in saved.positions]
+        """The records of each segment that have passed, also those whose chunk is not written yet."""
+        self._save_at = time.monotonic() + SAVE_INTERVAL_S
+
+    def write(self) -> BackupManifest:
+        """Raises ParentDamaged, BackupError and RingholdError."""
+        parent_id = self._saved.inventory.manifest.parent
+        segments = [number for number, each in enumerate(self._saved.positions) if not each.is_done]
+        try:
+            if parent_id is not None:
+                self._parent = BackupChain(self._destination, self._destination.backup(parent_id))
+            self._workers.run(self._write_segment, segments, self._tick)
+        except BackupDamaged as error:
+            self._instant.end()
+            self._files.remove()
+            raise ParentDamaged(error) from error
+        except (RingholdError, KeyboardInterrupt):
+            self._files.write_document(PROGRESS, self._saved)
+            raise
+        manifest = self._finish()
+        self._instant.end()
+        return manifest
+
+    def _tick(self) -> None:
+        self._events.progress("backing up", sum(self._read), self._saved.records_estimate)
+        self._instant.keep()
+        if time.monotonic() >= self._save_at:
+            self._files.write_document(PROGRESS, self._saved)
+            self._save_at = time.monotonic() + SAVE_INTERVAL_S
+
+    def _write_segment(self, segment: int) -> None:
+        positions = self._saved.positions
+        after = positions[segment].last_key
+        records = self._records(segment, after)
+        if self._parent is not None:
+            records = differences(dropwhile(lambda each: each.key <= after, self._parent.records(segment)), records)
+        chunk, size = [], 0
+        for record in records:
+            chunk.append(encoded := RECORD_ENCODER.encode(record))
+            size += len(encoded)
+            if size >= CHUNK_BYTES:
+                # `_records` counts a record when the next one is asked for, so it has not counted this one yet.
+                covered = self._read[segment] + bool(record.version)
+                positions[segment] = replace(self._write_chunk(segment, chunk), records=covered, last_key=record.key)
+                chunk, size = [], 0
+        last = self._write_chunk(segment, chunk) if chunk else positions[segment]
+        positions[segment] = replace(last, records=self._read[segment], last_key=b"", is_done=True)
+
+    def _records(self, segment: int, after: bytes) -> Iterator[ArchivedRecord]:
+        for page in self._instant.pages(segment, after):
+            self._workers.pace(page.ByteSize())
+            for each in page.records:
+                entries = tuple([(entry.name, entry.value) for entry in each.indexes])
+                yield ArchivedRecord(each.key, each.value, each.version, each.create_version, each.expiry_ms, entries)
+                self._read[segment] += 1
+
+    def _write_chunk(self, segment: int, records: list[bytes]) -> SegmentPosition:
+        before = self._saved.positions[segment]
+        size = self._files.write(chunk_name(segment, before.chunks), encode_chunk(records))
+        return replace(before, chunks=before.chunks + 1, size=before.size + size)
+
+    def _finish(self) -> BackupManifest:
+        inventory, positions = self._saved.inventory, self._saved.positions
+        records, size = sum(each.records for each in positions), sum(each.size for each in positions)
+        manifest = replace(inventory.manifest, records=records, size=size)
+        segments = tuple(
+            replace(segment, chunks=position.chunks, records=position.records)
+            for segment, position in zip(inventory.segments, positions, strict=True)
+        )
+        # A prune may have taken this backup for abandoned, or have run before it could know its parent.
+        is_whole = size == sum(each.size for each in self._files.stored() if each.name.endswith(CHUNK_SUFFIX))
+        if not is_whole or (self._parent and not all(link.files.manifest() for link in self._parent.links)):
+            self._instant.end()
+            raise BackupDamaged(f"files that backup {manifest.id} needs were removed while it ran: start another one")
+        self._files.write_document(INVENTORY, replace(inventory, manifest=manifest, segments=segments))
+        self._files.write_document(MANIFEST, manifest)
+        self._files.remove_files(PROGRESS, BEGUN)
+        return manifest

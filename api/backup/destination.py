@@ -1,0 +1,157 @@
+"""A folder or a bucket with backups, and the files of one backup in it."""
+
+import os
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+
+from .contents import (
+    BACKUP_ID,
+    BEGUN,
+    CHUNK_SUFFIX,
+    INVENTORY,
+    MANIFEST,
+    OWN_FILE,
+    BackupInventory,
+    BackupManifest,
+    Document,
+    decode_document,
+)
+from .encryption import BackupKey
+from .envelope import FILE_BYTES_MAX, unwrap, wrap
+from .errors import BackupDamaged, BackupNotFound, DestinationFailed, InvalidBackupOptions, WrongBackupKey
+from .stores import BackupStore, FolderStore, StoredFile
+
+URL = re.compile(r"([A-Za-z][A-Za-z0-9+.-]+)://([^/]*)(.*)", re.DOTALL)
+NEVER_ENCRYPTED = (MANIFEST, BEGUN)
+"""`list` and `prune` need no key."""
+
+
+def open_store(place: str | os.PathLike[str]) -> BackupStore:
+    """The store for a path or `s3://BUCKET/PREFIX`. Raises InvalidBackupOptions and DestinationFailed."""
+    text = os.fspath(place)
+    if not text or text == "-":
+        raise InvalidBackupOptions("the destination of backups is a folder or s3://BUCKET/PREFIX")
+    if BACKUP_ID.fullmatch(last := Path(text).name):
+        raise InvalidBackupOptions(f"{text} is a single backup: name the folder above it, and choose it by --id {last}")
+    url = URL.fullmatch(text)
+    if url is None:
+        return FolderStore(Path(text))
+    if url[1].lower() != "s3" or not re.fullmatch(r"[\w.-]+", url[2], re.ASCII):
+        # Not repeated here: it may have credentials.
+        raise InvalidBackupOptions("a URL for backups is s3://BUCKET/PREFIX; AWS_ENDPOINT_URL names the server")
+    try:
+        from .s3 import S3Store
+    except ImportError as error:
+        raise DestinationFailed("S3 needs the extra `s3`: pip install 'ringhold[s3]'") from error
+    return S3Store(url[2], url[3].strip("/"))
+
+
+class BackupDestination:
+    """The backups in a folder or below `s3://BUCKET/PREFIX`, with the key that encrypts them, if any."""
+
+    def __init__(self, place: str | os.PathLike[str], key: BackupKey | None = None) -> None:
+        self.store = open_store(place)
+        self.key = key
+
+    def __str__(self) -> str:
+        return str(self.store)
+
+    def backups(self) -> list["BackupFiles"]:
+        """All, finished or not, the oldest first."""
+        return [self.backup(name) for name in sorted(self.store.folders()) if BACKUP_ID.fullmatch(name)]
+
+    def backup(self, backup_id: str) -> "BackupFiles":
+        return BackupFiles(store=self.store, backup_id=backup_id, key=self.key)
+
+    def finished(self, backup_id: str | None = None) -> "BackupFiles":
+        """The backup with this id, or the newest finished one. Raises BackupNotFound and BackupDamaged."""
+        found = [each for each in self.backups() if backup_id in (None, each.id)]
+        if not found:
+            raise BackupNotFound(f"{self} has no backup{'' if backup_id is None else f' {backup_id}'}")
+        for backup in reversed(found):
+            if backup.manifest() is not None:
+                return backup
+            if backup.has_lost_manifest():  # an older backup must not silently stand in for it
+                raise BackupDamaged(f"{backup.id}/{MANIFEST} is missing")
+        raise BackupNotFound(f"backup {found[-1].id} in {self} is unfinished: it has no manifest")
+
+
+class BackupFiles:
+    """Reads and writes the files of one backup. The methods raise the errors of `unwrap`, and DestinationFailed."""
+
+    def __init__(self, *, store: BackupStore, backup_id: str, key: BackupKey | None) -> None:
+        self.id = backup_id
+        self._store = store
+        self._cipher = key.cipher_for(backup_id) if key else None
+
+    def read(self, name: str) -> bytes | None:
+        """The content of a file, None if it does not exist."""
+        path = f"{self.id}/{name}"
+        file = self._store.read(path, FILE_BYTES_MAX)
+        if file is None:
+            return None
+        if name not in NEVER_ENCRYPTED:
+            return unwrap(path, file, self._cipher)
+        try:
+            return unwrap(path, file, None)
+        except WrongBackupKey as error:
+            raise BackupDamaged(f"{path} is damaged: it claims to be encrypted") from error
+
+    def write(self, name: str, content: bytes) -> int:
+        """Returns the size of the file, which is durable by then."""
+        path = f"{self.id}/{name}"
+        file = wrap(path, content, None if name in NEVER_ENCRYPTED else self._cipher)
+        self._store.write(path, file)
+        return len(file)
+
+    def read_document(self, name: str, kind: type[Document]) -> Document | None:
+        content = self.read(name)
+        return None if content is None else decode_document(f"{self.id}/{name}", content, kind)
+
+    def write_document(self, name: str, document: msgspec.Struct) -> None:
+        self.write(name, msgspec.json.encode(document))
+
+    def manifest(self, name: str = MANIFEST) -> BackupManifest | None:
+        """None if the backup is unfinished. The file BEGUN has the same form."""
+        manifest = self.read_document(name, BackupManifest)
+        if manifest is not None and manifest.id != self.id:
+            raise BackupDamaged(f"{self.id}/{name} belongs to backup {manifest.id}")
+        return manifest
+
+    def has_lost_manifest(self) -> bool:
+        """Whether the backup was finished once. While one is written or removed, it has the file BEGUN."""
+        has_content = False
+        for file in self.stored():
+            if file.name in (BEGUN, MANIFEST):
+                return False
+            has_content |= file.name == INVENTORY or file.name.endswith(CHUNK_SUFFIX)
+        return has_content and self.manifest() is None  # it may have been finished during the listing
+
+    def inventory(self) -> BackupInventory:
+        """Of a finished backup."""
+        manifest = self.manifest()
+        inventory = manifest and self.read_document(INVENTORY, BackupInventory)
+        if inventory is None:
+            raise BackupDamaged(f"{self.id}/{INVENTORY if manifest else MANIFEST} is missing")
+        if inventory.manifest != manifest:
+            raise BackupDamaged(f"the manifest of backup {self.id} does not fit its inventory")
+        return inventory
+
+    def stored(self) -> Iterator[StoredFile]:
+        return (each for each in self._store.files(self.id) if OWN_FILE.fullmatch(each.name))
+
+    def remove_files(self, *names: str) -> None:
+        self._store.remove(self.id, names)
+
+    def remove(self) -> None:
+        """Remove the backup. If that is interrupted, the rest counts as unfinished, not as damaged."""
+        names = {each.name for each in self.stored()}
+        if MANIFEST in names:
+            # An empty file is not valid, so it names no parent that would have to be kept.
+            self._store.write(f"{self.id}/{BEGUN}", b"")
+            self.remove_files(MANIFEST)
+        self.remove_files(*sorted(names - {MANIFEST, BEGUN}))
+        self.remove_files(BEGUN)

@@ -1,0 +1,95 @@
+"""What backups need of the place that holds them, and a folder as such a place."""
+
+import os
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+from ..durability import make_folder, sync_folder, write_durably
+from .errors import DestinationFailed
+
+
+class StoredFile(NamedTuple):
+    """`written_s` is in seconds since the Unix epoch, by the clock of the store."""
+
+    name: str
+    size: int
+    written_s: float
+
+
+class BackupStore(Protocol):
+    """Files named `FOLDER/NAME`. Threads share a store. Its methods raise DestinationFailed, and `str` names it."""
+
+    def folders(self) -> list[str]:
+        """The names of all folders; none if the store itself does not exist yet."""
+
+    def files(self, folder: str) -> Iterator[StoredFile]:
+        """The files in a folder, with their names in it."""
+
+    def read(self, name: str, bytes_max: int) -> bytes | None:
+        """At most the first `bytes_max` bytes of a file. None if it does not exist."""
+
+    def write(self, name: str, content: bytes) -> None:
+        """Create or replace a file, atomically and durably."""
+
+    def remove(self, folder: str, names: Iterable[str]) -> None:
+        """Remove these files durably if they exist, and the folder if it is empty then."""
+
+
+class FolderStore:
+    """A `BackupStore` in the file system. Only the user who writes it can read it."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    def __str__(self) -> str:
+        return str(self._path)
+
+    def folders(self) -> list[str]:
+        with failing_as("read", self._path), suppress(FileNotFoundError):
+            return [each.name for each in self._path.iterdir() if each.is_dir()]
+        return []
+
+    def files(self, folder: str) -> Iterator[StoredFile]:
+        path = self._path / folder
+        with failing_as("read", path), suppress(FileNotFoundError), os.scandir(path) as entries:
+            for entry in entries:
+                with suppress(FileNotFoundError):  # a running backup has renamed it
+                    status = entry.stat()
+                    yield StoredFile(entry.name, status.st_size, status.st_mtime)
+
+    def read(self, name: str, bytes_max: int) -> bytes | None:
+        path = self._path / name
+        with failing_as("read", path), suppress(FileNotFoundError):
+            size = min(path.stat().st_size, bytes_max)
+            if not size:  # also a pipe or a device, whose opening may block
+                return b""
+            with path.open("rb") as file:
+                return file.read(min(os.fstat(file.fileno()).st_size, bytes_max))
+        return None
+
+    def write(self, name: str, content: bytes) -> None:
+        path = self._path / name
+        with failing_as("write", path):
+            make_folder(path.parent)
+            write_durably(path, content)
+
+    def remove(self, folder: str, names: Iterable[str]) -> None:
+        path = self._path / folder
+        with failing_as("remove files in", path), suppress(FileNotFoundError):
+            for name in names:
+                (path / name).unlink(missing_ok=True)
+            sync_folder(path)
+            if not any(path.iterdir()):
+                path.rmdir()
+
+
+@contextmanager
+def failing_as(verb: str, path: Path) -> Iterator[None]:
+    try:
+        yield
+    except FileExistsError as error:
+        raise DestinationFailed(f"can't {verb} {path}: {error.filename} is not a folder") from error
+    except OSError as error:
+        raise DestinationFailed(f"can't {verb} {path}: {error.strerror or error}") from error

@@ -1,0 +1,71 @@
+"""Works on several segments side by side, at a limited rate, while the calling thread saves their positions."""
+
+import time
+from collections.abc import Callable, Iterable
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from dataclasses import dataclass
+from itertools import islice
+from threading import Event, Lock
+
+from .errors import InvalidBackupOptions
+
+SEGMENTS_IN_FLIGHT = 4
+"""Higher: more memory, and more load on the nodes at a time. Lower: the command and the nodes wait for each other."""
+
+TICK_S = 0.2
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupEvents:
+    """Called in the thread of the caller. `progress` gets the step, and its records done and in all."""
+
+    progress: Callable[[str, int, int], object] = lambda _step, _done, _total: None
+    note: Callable[[str], object] = lambda _text: None
+
+
+class WorkAbandoned(Exception):
+    """Ends the work on a segment because that on another one has failed. It never reaches a caller."""
+
+
+class SegmentWorkers:
+    """For one `run`."""
+
+    def __init__(self, bytes_per_s_max: int | None) -> None:
+        if bytes_per_s_max is not None and bytes_per_s_max < 1:
+            raise InvalidBackupOptions("--bytes-per-s-max is at least 1")
+        self._bytes_per_s_max = bytes_per_s_max
+        self._is_abandoned = Event()
+        self._lock = Lock()
+        self._paid_until = 0.0
+
+    def pace(self, size: int) -> None:
+        """Called by the work for each page or batch. Waits as long as these bytes take at the rate of all threads."""
+        wait_s = 0.0
+        if self._bytes_per_s_max is not None:
+            with self._lock:
+                now = time.monotonic()
+                self._paid_until = max(self._paid_until, now) + size / self._bytes_per_s_max
+                wait_s = self._paid_until - now
+        if self._is_abandoned.wait(wait_s):
+            raise WorkAbandoned
+
+    def run(self, work: Callable[[int], None], segments: Iterable[int], tick: Callable[[], None]) -> None:
+        """Call `work` for each segment, and `tick` in this thread at least every TICK_S.
+
+        Raises the first error of either. By then no thread works, so nothing is written after this call.
+        """
+        waiting, running = iter(segments), set[Future[None]]()
+        with ThreadPoolExecutor(SEGMENTS_IN_FLIGHT, "backup") as threads:
+            try:
+                while True:
+                    running.update(
+                        threads.submit(work, each) for each in islice(waiting, SEGMENTS_IN_FLIGHT - len(running))
+                    )
+                    if not running:
+                        return
+                    done, running = wait(running, TICK_S, FIRST_COMPLETED)
+                    for future in done:
+                        future.result()
+                    tick()
+            finally:
+                self._is_abandoned.set()

@@ -1,0 +1,207 @@
+"""The commands of `ringhold backup`, which run api/backup with a progress bar. See docs/operate/backup.md."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Annotated, NamedTuple
+
+import typer
+
+from ...durations import parse_duration
+from ..declarations import Commands, argument, option
+from ..errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of, print_note
+from ..options import ClientOptions, Output, as_bytes
+from ..output import OutputFormat, count_text, show, size_text
+from ..views import backups as views
+from .records import confirm_or_fail
+
+if TYPE_CHECKING:
+    from ...backup import BackupDestination, BackupEvents
+
+Destination = Annotated[str, argument("DEST", "The folder or the s3://BUCKET/PREFIX that holds the backups.")]
+KeyFile = Annotated[
+    str | None,
+    option(
+        "--key-file FILE",
+        "The key that encrypts the backups, as `openssl rand -hex 32` prints it.",
+        envvar="RINGHOLD_BACKUP_KEY_FILE",
+    ),
+]
+ChosenBackup = Annotated[str | None, option("--id ID", "The backup. Default: the newest finished one.")]
+RateLimit = Annotated[int | None, option("--bytes-per-s-max N", "Limit the bytes of records per second.", min=1)]
+
+
+class RestoreFlags(NamedTuple):
+    """They are fields of `RestoreOptions`."""
+
+    backup_id: ChosenBackup = None
+    prefix: Annotated[str | None, option("--prefix P", "Restore only the keys that start with P, and no users.")] = None
+    overwrite: Annotated[
+        bool, option("--overwrite", "First delete all records, or all under the prefix, if you confirm it.")
+    ] = False
+    resume: Annotated[bool, option("--resume", "Continue a restore that was interrupted, if there is one.")] = False
+    bytes_per_s_max: RateLimit = None
+
+
+app = Commands("Cluster")
+group = app.group(
+    "backup",
+    "Back up the whole cluster at one instant, and restore it.",
+    "ringhold backup create /var/backups/ringhold",
+    "ringhold backup list s3://backups/shop",
+)
+
+
+@group.subcommand(
+    "create",
+    "ringhold backup create /var/backups/ringhold",
+    "ringhold backup create s3://backups/shop --incremental --key-file backup.key",
+)
+def create_backup(
+    options: ClientOptions,
+    place: Destination,
+    *,
+    key_file: KeyFile = None,
+    incremental: Annotated[
+        bool, option("--incremental", "Store only what has changed since the newest backup, if there is one.")
+    ] = False,
+    chain_max: Annotated[
+        int, option("--chain-max N", "With --incremental, make every Nth backup a full one.", min=1)
+    ] = 30,
+    resume: Annotated[bool, option("--resume", "Continue a backup that was interrupted, if there is one.")] = False,
+    bytes_per_s_max: RateLimit = None,
+) -> None:
+    """Add a backup to DEST: records, declared indexes, users, roles and tokens.
+
+    The cluster keeps serving. The backup is its state at one instant, soon after the start of the command.
+    """
+    from ... import backup
+
+    wanted = backup.BackupOptions(
+        incremental=incremental, chain_max=chain_max, resume=resume, bytes_per_s_max=bytes_per_s_max
+    )
+    with opened(place, key_file) as destination, options.connect() as client, shown_events() as events:
+        manifest = backup.create_backup(client, destination, wanted, events)
+    options.show(views.backup_view(manifest))
+
+
+@group.subcommand("verify", "ringhold backup verify /var/backups/ringhold --key-file backup.key")
+def verify_backup(
+    place: Destination, backup_id: ChosenBackup = None, key_file: KeyFile = None, output: Output = OutputFormat.TABLE
+) -> None:
+    """Read and check a backup, with those that it builds on. It needs no cluster."""
+    from ... import backup
+
+    with opened(place, key_file) as destination, shown_events() as events:
+        inventories = backup.verify_backup(destination, backup_id, events)
+    show(output, views.verified_view([each.manifest for each in inventories]))
+
+
+@group.subcommand(
+    "list", "ringhold backup list /var/backups/ringhold", "ringhold backup list s3://backups/shop -o json"
+)
+def list_backups(place: Destination, output: Output = OutputFormat.TABLE) -> None:
+    """Show the backups in DEST, the oldest first. It needs neither a cluster nor the key."""
+    from ... import backup
+
+    with opened(place, None) as destination:
+        show(output, views.backups_view(backup.list_backups(destination), f"{destination} has no backup."))
+
+
+@group.subcommand(
+    "restore",
+    "ringhold backup restore /var/backups/ringhold",
+    "ringhold backup restore s3://backups/shop --key-file backup.key --prefix order/ --overwrite",
+)
+def restore_backup(
+    options: ClientOptions,
+    place: Destination,
+    *,
+    flags: RestoreFlags,
+    key_file: KeyFile = None,
+    no_users: Annotated[bool, option("--no-users", "Do not add the users, roles and tokens of the backup.")] = False,
+    yes: Annotated[bool, option("--yes -y", "With --overwrite, delete without asking.")] = False,
+    dry_run: Annotated[bool, option("--dry-run", "Check the backup and the cluster, and change nothing.")] = False,
+) -> None:
+    """Fill an empty cluster, or one prefix of a running one, from a backup.
+
+    The whole backup is verified before anything changes. The cluster may have any size, engine and number of
+    partitions. It keeps its own users, and gets those of the backup in addition.
+    """
+    from ... import backup
+
+    if flags.prefix == "":  # probably a variable that is not set
+        raise UsageError("--prefix is empty; omit it to restore all keys")
+    prefix = as_bytes(flags.prefix or "")
+    wanted = backup.RestoreOptions(**flags._asdict() | {"prefix": prefix}, with_users=not no_users)
+    with opened(place, key_file) as destination, options.connect() as client:
+        with shown_events() as events:
+            plan = backup.plan_restore(client, destination, wanted, events)
+        if dry_run:
+            options.show(views.planned_view(plan))
+            return
+        if plan.deleted and not yes:
+            confirm_or_fail(f"This will {views.plan_text(plan)}. Continue?", "nothing was restored")
+        with shown_events() as events:
+            counts = backup.run_restore(client, plan, events)
+    options.show(views.restored_view(counts))
+    if counts.rejected:
+        raise typer.Exit(ExitCode.FAILURE)
+
+
+@group.subcommand(
+    "prune",
+    "ringhold backup prune /var/backups/ringhold --keep 7 --dry-run",
+    "ringhold backup prune s3://backups/shop --keep 3 --keep-within 30d --yes",
+)
+def prune_backups(
+    place: Destination,
+    *,
+    keep: Annotated[int, option("--keep N", "Keep the newest N complete backups.", min=1)],
+    keep_within: Annotated[str | None, option("--keep-within TIME", "Also keep those of the last TIME.")] = None,
+    yes: Annotated[bool, option("--yes -y", "Remove the others without asking.")] = False,
+    dry_run: Annotated[bool, option("--dry-run", "Only show what would be removed.")] = False,
+    output: Output = OutputFormat.TABLE,
+) -> None:
+    """Remove old backups, if you confirm it. It needs neither a cluster nor the key.
+
+    A backup stays as long as a kept increment builds on it. An unfinished one is removed when nothing has been written
+    to it for an hour.
+    """
+    from ... import backup
+
+    within = None if keep_within is None else parse_duration(keep_within)
+    with opened(place, None) as destination:
+        found = backup.prunable_backups(destination, keep=keep, keep_within=within)
+        if found and not dry_run:
+            if not yes:
+                what = f"{count_text(len(found), 'backup')} with {size_text(sum(each.size for each in found))}"
+                confirm_or_fail(f"Remove {what} from {destination}?", "nothing was removed")
+            backup.remove_backups(destination, found)
+    show(output, views.pruned_view(found, is_dry_run=dry_run))
+
+
+@contextmanager
+def opened(place: str, key_file: str | None) -> "Iterator[BackupDestination]":
+    """Yields the destination, and turns the errors of api/backup into CommandFailed."""
+    from ... import backup
+
+    try:
+        yield backup.BackupDestination(place, None if key_file is None else backup.BackupKey.from_file(key_file))
+    except backup.BackupStopped as stopped:
+        message = f"{error_message(stopped.error)}; {stopped.advice}"
+        raise CommandFailed(message, exit_code_of(stopped.error)) from stopped
+    except backup.BackupInterrupted as error:
+        raise CommandFailed(str(error), ExitCode.INTERRUPTED) from error
+    except backup.BackupError as error:
+        codes = {backup.InvalidBackupOptions: ExitCode.USAGE, backup.BackupNotFound: ExitCode.NOT_FOUND}
+        raise CommandFailed(str(error), codes.get(type(error), ExitCode.FAILURE)) from error
+
+
+@contextmanager
+def shown_events() -> "Iterator[BackupEvents]":
+    from ...backup import BackupEvents
+    from ..progress import backup_progress
+    from .bulk import running_bulk
+
+    with running_bulk(), backup_progress() as progress:
+        yield BackupEvents(progress=progress, note=print_note)
