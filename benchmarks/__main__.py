@@ -62,7 +62,7 @@ def add_shared_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--baseline", type=clone, metavar="CLONE", help="also measure another clone, in the same rounds")
     add("--system", action="append", choices=comparison.SYSTEMS, help="compare only this system; may be repeated")
-    add("--records", type=record_count, help="records in the stores of comparison and declared")
+    add("--records", type=record_count, help="records in the stores of comparison, declared and backup")
     add("--keep", type=Path, metavar="FOLDER", help="keep the loaded stores of comparison there, or use those in it")
     add("--rounds", type=positive(int), help="number of rounds")
     add("--seconds", type=positive(float), help="duration of each run")

@@ -14,7 +14,7 @@ from pathlib import Path
 from ringhold.api.limits import MIB
 from ringhold.node.config import PARTITIONS_DEFAULT
 
-from . import instructions, memory, overload
+from . import backups, instructions, memory, overload
 from .__main__ import RESULTS, add_shared_options, run_and_publish, with_shared_options
 from .counted_program import OPERATIONS
 from .errors import BenchmarkFailed
@@ -251,10 +251,23 @@ def metrics_stage(_: Plan, machine: Mapping[str, str]) -> None:
     write(PAGE, {"metrics": metrics_table()}, origin(machine))
 
 
+def backup_stage(plan: Plan, machine: Mapping[str, str]) -> None:
+    rows = backups.cost_rows(plan.stored or backups.RECORDS)
+    write(PAGE, {"backup": table(["", backups.ENGINE], rows)}, origin(machine))
+
+
+def backup_memory_stage(plan: Plan, machine: Mapping[str, str]) -> None:
+    records = plan.stored or backups.LARGE_RECORDS
+    header = [f"{records:,} records", "seconds", "command, MiB", "node, MiB"]
+    write(PAGE, {"backup-memory": table(header, backups.memory_rows(records))}, origin(machine))
+
+
 STAGES: Mapping[str, tuple[Callable[[Plan, Mapping[str, str]], None], set[str]]] = {
     "comparison": (comparison_stage, {"h2load", "rocksdict", "etcd", "aetcd", "mongod", "pymongo"}),
     "declared": (declared_stage, {"rocksdict"}),
     "large": (large_stage, {"rocksdict"}),
+    "backup": (backup_stage, {"rocksdict"}),
+    "backup-memory": (backup_memory_stage, {"rocksdict"}),
     "rates": (rates_stage, {"h2load", "rocksdict"}),
     "lifecycle": (lifecycle_stage, {"h2load", "rocksdict"}),
     "overload": (overload_stage, set()),

@@ -30,7 +30,7 @@ class Plan:
     """The systems of the comparison. If empty, the fields above decide."""
 
     stored: int | None = None
-    """Records in the stores of the comparison and of the declared indexes. If None, each has its own default."""
+    """Records in the stores of the comparison, the declared indexes and backups. If None, each has its default."""
 
     keep: Path | None = None
     """A folder in which the loaded stores of the comparison stay for later runs."""

@@ -1,0 +1,209 @@
+"""What `ringhold backup` costs: the stages `backup` and `backup-memory` of `python -m benchmarks.manual`."""
+
+import asyncio
+import random
+import re
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from itertools import count
+from pathlib import Path
+
+from ringhold import AsyncClient, Client, Delete, Set
+from ringhold.api.backup import BackupDestination, BackupManifest
+from ringhold.api.backup.contents import (
+    INVENTORY,
+    MANIFEST,
+    RECORD_ENCODER,
+    ArchivedRecord,
+    BackupInventory,
+    BackupSegment,
+    chunk_name,
+    encode_chunk,
+)
+from ringhold.api.backup.creating import next_id, now_ms
+from ringhold.api.limits import KIB, MIB
+from ringhold.node.config import PARTITIONS_DEFAULT
+from ringhold.ring.access import AccessRules
+from ringhold.ring.hashing import partition_of
+
+from .__main__ import RESULTS
+from .bodies import VALUE, key_of
+from .bulk import CITIES, command_of, key_text, running_cluster
+from .errors import BenchmarkFailed
+from .servers import Cluster
+from .steady_load import Latencies, SteadyLoad
+
+ENGINE = "rocksdb"
+RECORDS = 1_000_000
+LARGE_RECORDS = 10_000_000
+LOAD_KEYS = 100
+LOAD_PER_S = 300
+WARM_UP_S = 3.0
+REST_S = 10.0
+SAMPLE_INTERVAL_S = 0.1
+BATCH = 1_000
+CHUNK_RECORDS = 25_000
+
+
+@dataclass(slots=True)
+class CommandRun:
+    """The duration of a command, and samples of its resident bytes and of those of the largest node."""
+
+    seconds: float = 0.0
+    command_bytes: list[int] = field(default_factory=list)
+    node_bytes: list[int] = field(default_factory=list)
+
+
+def resident_bytes(pid: int) -> int:
+    """0 if the process has ended. Unlike smaps, this file costs the process nothing."""
+    found = re.search(r"VmRSS:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())
+    return int(found[1]) * KIB if found else 0
+
+
+def run_sampled(cluster: Cluster, *arguments: str) -> CommandRun:
+    """Raises BenchmarkFailed."""
+    run, began = CommandRun(), time.perf_counter()
+    with subprocess.Popen(command_of(cluster, *arguments), stdout=subprocess.DEVNULL) as process:
+        while process.poll() is None:
+            run.command_bytes.append(resident_bytes(process.pid))
+            run.node_bytes.append(max(resident_bytes(each.process.pid) for each in cluster.servers))
+            time.sleep(SAMPLE_INTERVAL_S)
+    run.seconds = time.perf_counter() - began
+    if process.returncode:
+        raise BenchmarkFailed(f"`ringhold {' '.join(arguments)}` has failed")
+    print(f"{' '.join(arguments[:2])}: {run.seconds:.1f} s", flush=True)
+    return run
+
+
+def rows_of(numbers: Iterable[int], rng: random.Random) -> Iterator[str]:
+    """Their names are random, so that they compress no better than real ones."""
+    for number in numbers:
+        name, city = rng.randbytes(20).hex(), number % CITIES
+        yield f'{{"id": "{key_text(number)}", "city": "city-{city}", "age": {number % 90}, "name": "{name}"}}\n'
+
+
+async def backup_under_load(cluster: Cluster, place: Path) -> tuple[CommandRun, Latencies, Latencies]:
+    """Returns the run, and the latencies at rest and during it. Raises BenchmarkFailed."""
+    async with AsyncClient(cluster.addresses) as client:
+        await client.batch([Set(key_of(number), VALUE) for number in range(LOAD_KEYS)])
+        load = SteadyLoad(client, LOAD_KEYS)
+        async with load.running(LOAD_PER_S):
+            await asyncio.sleep(WARM_UP_S)
+            rest = load.latencies = Latencies()
+            await asyncio.sleep(REST_S)
+            during = load.latencies = Latencies()
+            run = await asyncio.to_thread(run_sampled, cluster, "backup", "create", str(place))
+    if failures := rest.failures + during.failures:
+        raise BenchmarkFailed(f"{len(failures)} operations have failed, the first with {failures[0]}")
+    return run, rest, during
+
+
+def change_one_percent(cluster: Cluster, records: int, rng: random.Random) -> int:
+    """A fifth of the changes are deletions, and a fifth new keys. Returns the records of the cluster."""
+    numbers = rng.sample(range(records), records // 100)
+    operations = [
+        Delete(key_text(number))
+        if at % 5 == 0
+        else Set(key_text(number + records * (at % 5 == 1)), row, indexes={"city": "moved", "age": number % 90})
+        for at, (number, row) in enumerate(zip(numbers, rows_of(numbers, rng), strict=True))
+    ]
+    with Client(cluster.addresses, timeout=60) as client:
+        for first in range(0, len(operations), BATCH):
+            client.batch(operations[first : first + BATCH])
+        return client.count()
+
+
+def check_count(cluster: Cluster, records: int) -> None:
+    with Client(cluster.addresses, timeout=60) as client:
+        if (found := client.count()) != records:
+            raise BenchmarkFailed(f"the restored cluster has {found} records instead of {records}")
+
+
+def size_of(place: Path) -> int:
+    return sum(path.stat().st_size for path in place.rglob("*") if path.is_file())
+
+
+def cost_rows(records: int) -> list[list[str]]:
+    """Raises BenchmarkFailed."""
+    rng = random.Random(1)
+    with tempfile.TemporaryDirectory(prefix="run-", dir=RESULTS) as name:
+        folder = Path(name)
+        place, file = folder / "backups", folder / "rows.jsonl"
+        with file.open("w") as rows:
+            rows.writelines(rows_of(range(records), rng))
+        with ExitStack() as stack:
+            cluster = running_cluster(stack, folder / "source", ENGINE)
+            load = run_sampled(cluster, "import", str(file), "--key", "id", "--index", "city", "--index", "age:number")
+            full, rest, during = asyncio.run(backup_under_load(cluster, place))
+            full_size, changed_records = size_of(place), change_one_percent(cluster, records, rng)
+            increment = run_sampled(cluster, "backup", "create", str(place), "--incremental")
+        share = size_of(place) / full_size - 1
+        with ExitStack() as stack:
+            cluster = running_cluster(stack, folder / "target", ENGINE)
+            restore = run_sampled(cluster, "backup", "restore", str(place))
+            check_count(cluster, changed_records)
+    rest_ms, during_ms = rest.percentiles.p99_ms, during.percentiles.p99_ms
+    runs = full, increment, restore
+    return [
+        [f"backup of {records:,} records, s", f"{full.seconds:.1f}"],
+        ["its size, MiB", f"{full_size / MIB:.1f}"],
+        ["p99 of the client at rest / during the backup, ms", f"{rest_ms:.1f} / {during_ms:.1f}"],
+        [
+            "its slowest operation at rest / during the backup, ms",
+            f"{1000 * rest.longest_s:.0f} / {1000 * during.longest_s:.0f}",
+        ],
+        ["increment, s", f"{increment.seconds:.1f}"],
+        ["its share of the size, %", f"{100 * share:.1f}"],
+        ["restore of both / import, s", f"{restore.seconds:.1f} / {load.seconds:.1f}"],
+        ["memory of the command in backup / increment / restore, MiB", mib(max(each.command_bytes) for each in runs)],
+        [
+            "memory of a node before the backup / in these three, MiB",
+            mib([full.node_bytes[0], *(max(each.node_bytes) for each in runs)]),
+        ],
+    ]
+
+
+def mib(sizes: Iterable[int]) -> str:
+    return " / ".join(str(size // MIB) for size in sizes)
+
+
+def write_small_records(place: Path, records: int) -> None:
+    """Write a backup without a cluster, which is faster than loading one. A hash tag gives each key its segment."""
+    files, each, segments, size = BackupDestination(place).backup(next_id([])), records // PARTITIONS_DEFAULT, [], 0
+    for segment in range(PARTITIONS_DEFAULT):
+        tag = next(tag for tag in (b"{%d}" % n for n in count()) if partition_of(tag, PARTITIONS_DEFAULT) == segment)
+        held = each + (segment < records % PARTITIONS_DEFAULT)
+        firsts = range(0, held, CHUNK_RECORDS)
+        for number, first in enumerate(firsts):
+            numbers = range(first + 1, min(held, first + CHUNK_RECORDS) + 1)
+            chunk = [RECORD_ENCODER.encode(ArchivedRecord(b"%s%010d" % (tag, n), b"%d" % n, n, n)) for n in numbers]
+            size += files.write(chunk_name(segment, number), encode_chunk(chunk))
+        segments.append(BackupSegment(chunks=len(firsts), records=held, revision=held))
+    manifest = BackupManifest(files.id, None, now_ms(), False, records, size)
+    files.write_document(INVENTORY, BackupInventory(manifest, (), AccessRules(), tuple(segments)))
+    files.write_document(MANIFEST, manifest)
+
+
+def memory_rows(records: int) -> list[list[str]]:
+    """Raises BenchmarkFailed."""
+    with tempfile.TemporaryDirectory(prefix="run-", dir=RESULTS) as name, ExitStack() as stack:
+        place = Path(name, "backups")
+        write_small_records(place, records)
+        cluster = running_cluster(stack, Path(name, "node"), ENGINE, nodes=1)
+        runs = {"restore": run_sampled(cluster, "backup", "restore", str(place))}
+        runs["backup"] = run_sampled(cluster, "backup", "create", str(place))
+        runs["increment"] = run_sampled(cluster, "backup", "create", str(place), "--incremental")
+        if (found := BackupDestination(place).finished().manifest().records) != records:
+            raise BenchmarkFailed(f"the backup has {found} records instead of {records}")
+
+    def early_and_all(samples: list[int]) -> str:
+        return mib([max(samples[: len(samples) // 4 + 1]), max(samples)])
+
+    return [
+        [title, f"{run.seconds:.0f}", early_and_all(run.command_bytes), early_and_all(run.node_bytes)]
+        for title, run in runs.items()
+    ]
