@@ -133,7 +133,7 @@ class BackupFiles:
     def inventory(self) -> BackupInventory:
         """Of a finished backup."""
         manifest = self.manifest()
-        inventory = manifest and self.read_document(INVENTORY, BackupInventory)
+        inventory = None if manifest is None else self.read_document(INVENTORY, BackupInventory)
         if inventory is None:
             raise BackupDamaged(f"{self.id}/{INVENTORY if manifest else MANIFEST} is missing")
         if inventory.manifest != manifest:
