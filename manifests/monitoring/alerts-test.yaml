@@ -211,13 +211,13 @@ tests:
           - {labels: '{alertname="RingholdWrongClusterSecret", instance="a"}', value: 1}
 
   - name: one cluster stops making backups, and another never had one
-    interval: 4m
+    interval: 1m
     input_series:
-      - {series: 'ringhold_last_backup_timestamp_seconds{job="db", instance="a"}', values: 1x730}
-      - {series: 'ringhold_last_backup_timestamp_seconds{job="other", instance="x"}', values: 0x730}
+      - {series: 'ringhold_last_backup_timestamp_seconds{job="db", instance="a"}', values: -172700x3}
+      - {series: 'ringhold_last_backup_timestamp_seconds{job="other", instance="x"}', values: 0x3}
     promql_expr_test:
-      - {eval_time: 47h, expr: *firing}
-      - eval_time: 2890m
+      - {eval_time: 1m, expr: *firing}
+      - eval_time: 3m
         expr: *firing
         exp_samples:
           - {labels: '{alertname="RingholdBackupOverdue"}', value: 1}

@@ -152,7 +152,7 @@ groups:
           runbook: docs/operate/alerts.md#ringholddatadamaged
 
       - alert: RingholdBackupOverdue
-        expr: time() - max by (namespace, job) (ringhold_last_backup_timestamp_seconds > 0) > 2 * 24 * 3600
+        expr: time() - max by (namespace, job) (ringhold_last_backup_timestamp_seconds != 0) > 2 * 24 * 3600
         labels: {severity: warning}
         annotations:
           summary: "The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
