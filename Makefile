@@ -20,6 +20,7 @@ RUNS ?= 5
 WORKERS ?= 3
 BENCH ?=
 STAGES ?=
+AXE_VERSION ?= 4.14.1
 ETCD_VERSION ?= 3.7.5
 CHAOS ?=
 DEMO_SCALE ?=
@@ -51,6 +52,7 @@ GROUPS_mutants := --group mutants
 EXTRAS_fuzz := rocksdb,parquet,xlsx
 GROUPS_fuzz := --group fuzz
 GROUPS_docs := --group docs
+GROUPS_browser := --group browser
 
 # Which versions of the dependencies an environment gets: those of constraints.txt, or the oldest that setup.cfg allows,
 # or the newest that there are.
@@ -129,7 +131,7 @@ constraints: .venv/checks/ready ## Renew constraints.txt with the newest version
 	$(CHECKS)/uv pip compile --quiet --upgrade --universal --python-version 3.11 --no-header --no-annotate \
 		--all-extras --group pyproject.toml:test --group pyproject.toml:lint --group pyproject.toml:bench \
 		--group pyproject.toml:mutants --group pyproject.toml:fuzz --group pyproject.toml:openapi \
-		--group pyproject.toml:docs --output-file build/constraints.txt setup.cfg
+		--group pyproject.toml:docs --group pyproject.toml:browser --output-file build/constraints.txt setup.cfg
 	{ head -n 1 constraints.txt; cat build/constraints.txt; } >build/constraints.new
 	mv build/constraints.new constraints.txt
 
@@ -317,6 +319,22 @@ install_missing = @missing=$$(for pair in $(1); do \
 	if [ -n "$$missing" ]; then \
 		if [ "$$(id -u)" = 0 ]; then run=; else run="sudo -n"; fi; \
 		$$run apt-get update -qq && $$run env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq $$missing; fi
+
+.PHONY: console-tools
+console-tools: ## Install what make console-test needs (Debian): chromium, npm.
+	$(call install_missing,chromium:chromium npm:npm)
+
+.PHONY: console-test
+console-test: .venv/browser/ready console-tools ## Use the console of three nodes in Chromium, and check it with axe-core.
+	$(call reinstall,browser)
+	npm install --silent --no-save --ignore-scripts --prefix .venv/axe axe-core@$(AXE_VERSION)
+	RINGHOLD_TEST_INSTALLED=1 .venv/browser/bin/pytest --confcutdir=tests tests/console/checks.py
+
+.PHONY: console-pictures
+console-pictures: .venv/browser/ready console-tools ## Pictures of all pages of the console in build/console, and that of the README.
+	$(call reinstall,browser)
+	cd tests && ../.venv/browser/bin/python -m console.pictures ../build/console
+	cp build/console/readme.png docs/operate/console.png
 
 .PHONY: test-tools
 test-tools: power-tools ## Install the programs without which tests are skipped (Debian, Ubuntu).

@@ -217,9 +217,11 @@ class NodeConfig(BaseModel):
 
     Requests of all other pages are refused."""
     http_host_names: Annotated[tuple[Name, ...], BeforeValidator(split_list), Help(SECURITY)] = ()
-    """Public DNS names under which a node without users and TLS serves the REST API.
+    """Public DNS names under which a node without users and TLS serves the REST API and the console.
 
     Other names are refused, as a defence against [DNS rebinding](rest.md#browsers)."""
+    console: Annotated[bool, Help(SECURITY)] = True
+    """Serve the [console](../operate/console.md) to browsers at `http`."""
 
     bootstrap_expect: Annotated[int | None, Field(ge=1, le=1_000), Help(NEW_CLUSTER, "N")] = None
     """Form a new cluster as soon as N nodes with the same seeds are up.

@@ -168,7 +168,7 @@ class Demo:
     def _show_commands(self) -> None:
         command = Path(sys.executable).with_name("ringhold")
         endpoints = ",".join(node.grpc for node in self._nodes)
-        self._step("Try it in another terminal:")
+        self._step(f"Open the console at http://{self._nodes[0].http}/, or try it in another terminal:")
         for line in (
             f"export RINGHOLD_ENDPOINTS={endpoints}",
             f"{command} get {ZONE}",

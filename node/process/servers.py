@@ -18,13 +18,15 @@ from ..peers.network_transport import NetworkTransport
 from ..runtime.clock import BootClock
 from ..server.access.access_control import AccessControl
 from ..server.activity_totals import activity_totals
+from ..server.console.context import ConsoleContext
+from ..server.console.front import ConsoleFront
 from ..server.direct.front import DirectFront
 from ..server.dispatcher import Dispatcher
 from ..server.grpc.grpc_choice import aio_server, fastest_server
 from ..server.grpc.reception import Reception
 from ..server.grpc.services import client_services
 from ..server.http import ClusterChecks, application
-from ..server.http_connections import serving_http
+from ..server.http_connections import HttpHandler, serving_http
 from ..server.listeners import bind
 from ..server.methods import Backends, handlers_of
 from ..server.metrics import NodeCollector
@@ -123,6 +125,36 @@ def backends_of(node: RunningNode, checks: ClusterChecks) -> Backends:
     )
 
 
+def rest_and_console(
+    node: RunningNode, dispatcher: Dispatcher, checks: ClusterChecks, config: NodeConfig
+) -> HttpHandler:
+    browsers = BrowserPolicy(
+        origins=config.cors_origins,
+        host_names={name.lower() for name in (*config.http_host_names, parse_address(config.http_address)[0])},
+        is_open=lambda: checks.tls is None and not node.access_rules.users,
+    )
+    rest = RestApi(
+        dispatcher=dispatcher,
+        cluster_id=lambda: node.topology_store.cluster_id,
+        limits=node.settings.limits,
+        browsers=browsers,
+        needs_certificate=config.tls_client_auth,
+    )
+    if not config.console:
+        return rest.handle
+    context = ConsoleContext(
+        dispatcher=dispatcher,
+        limits=node.settings.limits,
+        browsers=browsers,
+        secrets=checks.secrets,
+        cluster_id=lambda: node.topology_store.cluster_id,
+        cluster_name=node.settings.cluster,
+        node_name=node.settings.node.name,
+        needs_certificate=config.tls_client_auth,
+    )
+    return ConsoleFront(context, rest.handle).handle
+
+
 async def start_servers(
     node: RunningNode,
     engine: Engine,
@@ -161,17 +193,6 @@ async def start_servers(
         refused_callers=checks.refused_callers,
         clock=clock,
     )
-    rest = RestApi(
-        dispatcher=dispatcher,
-        cluster_id=lambda: node.topology_store.cluster_id,
-        limits=node.settings.limits,
-        browsers=BrowserPolicy(
-            origins=config.cors_origins,
-            host_names={name.lower() for name in (*config.http_host_names, parse_address(config.http_address)[0])},
-            is_open=lambda: checks.tls is None and not node.access_rules.users,
-        ),
-        needs_certificate=config.tls_client_auth,
-    )
     others = application(node, transport.accept_raft, checks, access, collector)
     context = checks.tls.server_context if checks.tls else None
     direct = DirectFront(
@@ -182,5 +203,6 @@ async def start_servers(
         needs_certificate=config.tls_client_auth,
         is_accepting=config.direct,
     )
-    await stack.enter_async_context(serving_http(others, rest.handle, listeners, context, config.memory, direct))
+    rest = rest_and_console(node, dispatcher, checks, config)
+    await stack.enter_async_context(serving_http(others, rest, listeners, context, config.memory, direct))
     return direct

@@ -31,6 +31,7 @@ def test_demo_in_ci() -> None:
     output = ended.stdout.decode()
     assert (ended.returncode, ended.stderr) == (0, b""), ended.stderr
     assert "time zones imported" in output
+    assert "console at http://127.0.0.1:" in output
     for number in (1, 2, 3):
         assert f"node-{number}: " in output
     assert output.count("Africa/Abidjan#") == 1

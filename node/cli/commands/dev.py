@@ -43,7 +43,7 @@ def dev(
     """Run a local cluster for development.
 
     The cluster runs until Ctrl-C. When all nodes serve, `ready` and the endpoints are printed to stdout. The logs go to
-    stderr; each line starts with the name of its node.
+    stderr, and so does the address of the console; each line starts with the name of its node.
     """
     check_nodes_run_here()
     if base_port + 2 * nodes - 1 > 65_535:
@@ -62,15 +62,24 @@ async def run_dev(nodes: "Sequence[LocalNode]") -> int:
     # With fewer nodes than replicas, a cluster is never healthy.
     is_small = len(nodes) < REPLICATION_FACTOR_DEFAULT and "RINGHOLD_REPLICATION_FACTOR" not in os.environ
     arguments = ["--replication-factor", str(len(nodes))] if is_small else []
-    cluster = LocalCluster(nodes=nodes, report=line_reporter(), arguments=arguments)
+    cluster = LocalCluster(nodes=nodes, report=(report := line_reporter()), arguments=arguments)
     stop = stop_on_signals(cluster)
     async with cluster:
         if await finishes_before(cluster.wait_until_ready(), stop):
+            if has_console():  # not to stdout, which scripts read
+                report(nodes[0].name, f"the console is at http://{nodes[0].http}/")
             typer.echo(f"ready {','.join(cluster.endpoints)}")
             if await finishes_before(cluster.wait_until_exited(), stop):
                 raise CommandFailed("all nodes have exited")
         raise_if_failed(await cluster.stop())
     return ExitCode.OK
+
+
+def has_console() -> bool:
+    """Whether the nodes serve it. They inherit the variable, and have accepted its value."""
+    from pydantic import TypeAdapter
+
+    return TypeAdapter(bool).validate_python(os.environ.get("RINGHOLD_CONSOLE") or True)
 
 
 def raise_if_failed(failures: Sequence[str]) -> None:

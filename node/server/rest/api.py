@@ -25,6 +25,7 @@ from .problems import malformed, problem_response
 from .routes import ROUTES
 
 PREFIX = "/v1/"
+CONSOLE_PREFIX = "/console/"
 
 PREFLIGHT_S = 600
 """How long a browser may remember which requests are allowed."""
@@ -49,8 +50,8 @@ class ServedRoute:
 
 
 def is_rest(path: str) -> bool:
-    """Whether a path of the HTTP port belongs to this API."""
-    return path.startswith(PREFIX) or path in ("/", "/v1")
+    """Whether a path of the HTTP port belongs to this API, or to the console, which limits its bodies alike."""
+    return path.startswith((PREFIX, CONSOLE_PREFIX)) or path in ("/", "/v1", "/console")
 
 
 class RestApi:

@@ -110,6 +110,7 @@ def test_every_setting_has_a_variable(tmp_path: Path, monkeypatch: pytest.Monkey
         "seeds": "s:1",
         "snapshot_bytes_per_s_max": "0",
         "sync_wait_ms_max": "0.5",
+        "console": "true",
         "direct": "true",
         "insecure": "true",
         "require_users": "true",

@@ -1,0 +1,1 @@
+"""The console: pages for browsers, which every node serves. See docs/operate/console.md."""

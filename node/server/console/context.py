@@ -1,0 +1,23 @@
+"""What the console gets from its node."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from ....api.limits import Limits
+from ....gossip.cluster_secrets import ClusterSecrets
+from ..dispatcher import Dispatcher
+from ..rest.browsers import BrowserPolicy
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConsoleContext:
+    """It has no other way to the cluster than `dispatcher`. With `needs_certificate`, each browser must show one."""
+
+    dispatcher: Dispatcher
+    limits: Limits
+    browsers: BrowserPolicy
+    secrets: ClusterSecrets
+    cluster_id: Callable[[], str]
+    cluster_name: str
+    node_name: str
+    needs_certificate: bool

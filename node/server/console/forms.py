@@ -1,0 +1,52 @@
+"""Decodes the fields of a form or a query (application/x-www-form-urlencoded), in slices and within limits."""
+
+from ....api.errors import Reason
+from ....api.limits import KIB, Limits, too_large
+from ...runtime.event_loop import next_slice
+from ..rest.problems import malformed
+from ..rest.values import raw_bytes, unescape
+
+FIELDS_MAX = 24
+LONG_FIELD = "value"
+FIELD_BYTES_MAX = 17 * KIB
+"""Of all other fields. It is enough for a key of 4 KiB in which each byte has an escape."""
+SMALL_FORM_BYTES_MAX = 64 * KIB
+SLICE_BYTES = 8 * KIB
+
+
+def record_form_bytes_max(limits: Limits) -> int:
+    """A browser sends each line end of a value as `%0D%0A`."""
+    return 6 * limits.value_bytes_max + SMALL_FORM_BYTES_MAX
+
+
+async def decode_form(encoded: bytes) -> dict[str, str]:
+    """Raises InvalidRequest."""
+    items = encoded.split(b"&", FIELDS_MAX)
+    if len(items) > FIELDS_MAX:
+        raise malformed(f"a form has at most {FIELDS_MAX} fields")
+    fields: dict[str, str] = {}
+    for item in filter(None, items):
+        encoded_name, _, encoded_text = item.partition(b"=")
+        name, text = await decode_text(encoded_name), await decode_text(encoded_text)
+        if name in fields:
+            raise malformed(f"the field {name[:50]!r} is given twice")
+        if name != LONG_FIELD and len(text) > FIELD_BYTES_MAX:
+            raise too_large(Reason.MESSAGE_TOO_LARGE, f"the field {name[:50]!r}", len(text), FIELD_BYTES_MAX)
+        fields[name] = text
+    return fields
+
+
+async def decode_text(encoded: bytes) -> str:
+    decoded, start = bytearray(), 0
+    while start < len(encoded):
+        if start:
+            await next_slice()
+        end = start + SLICE_BYTES
+        if (split_escape := encoded.find(b"%", end - 2, end)) >= 0:
+            end = split_escape
+        decoded += raw_bytes(unescape(encoded[start:end].replace(b"+", b" ").decode(errors="surrogateescape")))
+        start = end
+    try:
+        return decoded.decode()
+    except UnicodeDecodeError as error:
+        raise malformed("a field has bytes that are not UTF-8") from error

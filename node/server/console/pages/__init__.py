@@ -1,0 +1,1 @@
+"""The handlers of the pages, by subject. Each module has a table of its routes."""

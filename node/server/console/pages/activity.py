@@ -1,0 +1,52 @@
+"""What the nodes are busy with: the numbers for the plots, slow requests, hot keys and heavy callers."""
+
+from typing import Final
+
+import msgspec
+
+from .....api.errors import TRANSIENT_ERRORS
+from .....api.proto.ringhold.v1.cluster_pb2 import ActivityRequest, RequestStages
+from ..visit import PageRoute, RenderedPage, Visit, page
+
+ROWS_MAX = 20
+STAGES: Final = ("queue", "forward", "append", "sync", "apply", "other")
+
+
+async def plotted_sample(visit: Visit) -> str:
+    """The counters of each node as JSON. static/plots.js keeps them, and plots their differences."""
+    try:
+        answer = await visit.run(ActivityRequest(limit=1))
+    except TRANSIENT_ERRORS:  # the plots get a gap, and the health is shown when it matters most
+        return "{}"
+    nodes = {
+        node.name: {
+            "uptime_s": node.uptime_s,
+            "operations": node.operations,
+            "errors": node.errors,
+            "bounds_s": list(node.latency_bounds_s),
+            "counts": list(node.latency_counts),
+            "stored_bytes": node.stored_bytes,
+            "disk_bytes": node.disk_bytes,
+        }
+        for node in answer.nodes
+    }
+    return msgspec.json.encode(nodes).decode()
+
+
+def stage_spans(stages: RequestStages) -> list[tuple[str, float, float, float]]:
+    """The name and the seconds of each stage that took time, and its start and its width in percent of all."""
+    seconds = {name: getattr(stages, f"{name}_s") for name in STAGES}
+    total_s, start, spans = sum(seconds.values()), 0.0, []
+    for name, stage_s in seconds.items():
+        if stage_s > 0:
+            spans.append((name, stage_s, round(start, 1), round(100 * stage_s / total_s, 1)))
+            start += 100 * stage_s / total_s
+    return spans
+
+
+async def activity(visit: Visit) -> RenderedPage:
+    answer = await visit.run(ActivityRequest(limit=ROWS_MAX))
+    return page("activity", activity=answer, stages=STAGES, stage_spans=stage_spans)
+
+
+ROUTES: Final = (PageRoute("GET", "activity", activity),)

@@ -1,0 +1,138 @@
+"""The overview, the ring with its nodes, and the changes of nodes."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from itertools import islice
+from typing import Final
+
+import rich.text  # noqa: F401 - `notes` would import it at the first request, on the event loop
+from aiohttp import web
+
+from .....api.cli.views.cluster import natural_order, notes, sorted_by_name, version_lines
+from .....api.cli.views.health import HEALTH_STYLES
+from .....api.client._core.wire import result_of
+from .....api.client.results import ClusterStatus, Move, PlannedMove
+from .....api.errors import Reason, error_for
+from .....api.proto.ringhold.v1 import cluster_pb2
+from ...rest.problems import malformed
+from ..ring_picture import SEGMENTS_MAX, Placements, arcs_of, labels
+from ..visit import PageRoute, RenderedPage, Visit, link, page
+from .activity import plotted_sample
+
+COLOURS = 8
+MOVES_SHOWN_MAX = 12
+NOTES_SHOWN_MAX = 20
+PARTITIONS_SHOWN_MAX = 32
+
+ADVICE: Final = {
+    Reason.DISK_FULL: "Free some space on that disk, enlarge it, or add a node.",
+    "NAME_TAKEN": "Stop the new node, unless it is meant to replace the other.",
+    Reason.NO_HEALTHY_REPLICA: "Bring a disk back, or recover with `ringhold recover`.",
+    "NO_LEADER": "This is normal for two seconds after a failure. If it lasts, start the missing nodes.",
+    "NO_SYSTEM_LEADER": "Start the missing nodes. If they are gone, recover with `ringhold recover`.",
+    "NODE_DOWN": "Start the node again. If it is gone, remove it on the page Ring.",
+    "NODE_STOPPING": "The other nodes serve its keys. Start it again when it has stopped.",
+    "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",
+    "REBUILDING": "Wait, and stop no other node.",
+    "SYNC_STUCK": "Check the device. The node leads nothing until its syncs are fast again.",
+    "TOO_FEW_NODES": "Add or uncordon nodes, or lower the factor with `ringhold cluster set rf=N`.",
+    "UNDER_REPLICATED": "Stop no other node until the replicas are back.",
+}
+"""What to do about each reason of a HealthProblem. Commands stand in backticks."""
+
+EFFECTS: Final = {
+    "cordon": "The node keeps its replicas and gets no new ones.",
+    "uncordon": "The node may get new replicas again.",
+    "decommission": "The node serves until its last replica has moved. Then it is removed, and its process exits.",
+    "recommission": "The decommission is cancelled, and the node becomes a normal one again.",
+    "remove": "The replicas of the dead node are rebuilt on other nodes. It can never come back.",
+}
+"""By the field of ClusterOperation."""
+
+
+@dataclass(frozen=True, slots=True)
+class ShownCluster:
+    """`status` has only the first moves, running ones first. `colours` has a CSS class for each node's name."""
+
+    status: ClusterStatus
+    move_count: int
+    colours: Mapping[str, str]
+
+    @property
+    def health_word(self) -> str:
+        return HEALTH_STYLES[self.status.health][0]
+
+
+def shown_cluster(answer: cluster_pb2.StatusResponse) -> ShownCluster:
+    moves = sorted(answer.moves, key=lambda move: move.step == cluster_pb2.MOVE_STEP_WAITING)[:MOVES_SHOWN_MAX]
+    brief = cluster_pb2.StatusResponse()
+    brief.CopyFrom(answer)
+    del brief.moves[:], brief.nodes[:]
+    brief.nodes.extend(each for each in answer.nodes if each.node.state != cluster_pb2.NODE_STATE_REMOVED)
+    status = sorted_by_name(result_of(ClusterStatus, brief, moves=tuple(result_of(Move, move) for move in moves)))
+    colours = {each.node.name: f"n{at % COLOURS}" for at, each in enumerate(status.nodes)}
+    return ShownCluster(status, len(answer.moves), colours)
+
+
+async def overview(visit: Visit) -> RenderedPage | web.Response:
+    if not visit.may("cluster.view"):
+        return visit.redirect(link("records"))
+    cluster = shown_cluster(await visit.run(cluster_pb2.StatusRequest()))
+    lines = [*version_lines(cluster.status), *islice(notes(cluster.status), NOTES_SHOWN_MAX)]
+    return page(
+        "overview",
+        cluster=cluster,
+        advice=ADVICE,
+        notes=[line.plain.strip() for line in lines if line.style != "dim"],
+        sample=await plotted_sample(visit),
+    )
+
+
+async def ring(visit: Visit) -> RenderedPage:
+    status = await visit.run(cluster_pb2.StatusRequest())
+    placements = Placements(await visit.run(cluster_pb2.TopologyRequest()), status)
+    count = placements.count
+    first = min(visit.number("from"), count - 1) // PARTITIONS_SHOWN_MAX * PARTITIONS_SHOWN_MAX
+    listed = range(first, min(count, first + PARTITIONS_SHOWN_MAX))
+    return page(
+        "ring",
+        cluster=shown_cluster(status),
+        partitions=count,
+        per_segment=max(1, count // SEGMENTS_MAX),
+        segments=((each, arcs_of(each, count, status.replication_factor)) for each in placements.for_segments()),
+        labels=labels(count),
+        listed=listed,
+        placements=map(placements.of, listed),
+    )
+
+
+def change_request(visit: Visit, *, dry_run: bool) -> cluster_pb2.ChangeRequest:
+    if (action := visit.text("action")) not in EFFECTS:
+        raise malformed(f"the action is one of {', '.join(EFFECTS)}")
+    return cluster_pb2.ChangeRequest(operations=[{action: visit.text("node")}], dry_run=dry_run)
+
+
+async def plan(visit: Visit) -> RenderedPage:
+    answer = await visit.run(change_request(visit, dry_run=True))
+    shown = tuple(result_of(PlannedMove, move) for move in answer.moves[:MOVES_SHOWN_MAX])
+    loads = sorted(answer.loads, key=lambda load: natural_order(load.name))
+    return page("plan", plan=answer, moves=shown, loads=loads, effect=EFFECTS[visit.text("action")])
+
+
+async def change_node(visit: Visit) -> RenderedPage | web.Response:
+    """Makes the change unless its plan is outdated. Then the page has the new one."""
+    if (await visit.run(change_request(visit, dry_run=True))).epoch != visit.number("epoch"):
+        visit.error = error_for(
+            Reason.CHANGE_REFUSED, "the cluster has changed since the plan was made: check it again"
+        )
+        return await plan(visit)
+    await visit.run(change_request(visit, dry_run=False))
+    return visit.redirect(link("ring", done="changed"))
+
+
+ROUTES: Final = (
+    PageRoute("GET", "", overview),
+    PageRoute("GET", "ring", ring),
+    PageRoute("GET", "plan", plan, section="ring"),
+    PageRoute("POST", "plan", change_node, section="ring"),
+)

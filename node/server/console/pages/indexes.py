@@ -1,0 +1,101 @@
+"""Queries of indexes, and the declared indexes with their builds."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from aiohttp import web
+
+from .....api.cli.errors import UsageError
+from .....api.cli.index_values import conditions_of, leading_values
+from .....api.client._core.declared_indexes import create_request, declared_index_of
+from .....api.client._core.wire import query_request
+from .....api.errors import Reason, Unsupported
+from .....api.index_values import IndexValue, UntypedText
+from .....api.json_forms import TypeName, parse_token, token_text
+from .....api.proto.ringhold.v1 import indexes_pb2, kv_pb2
+from .....api.selections import require_select
+from ...rest.problems import malformed
+from ...rest.values import typed_value
+from ..visit import PageRoute, RenderedPage, Visit, link, page
+
+ROWS_MAX = 50
+CONDITIONS_MAX = 32
+
+
+async def declared_indexes(visit: Visit) -> Sequence[indexes_pb2.DeclaredIndex]:
+    """Those that the user may see. At feature level 1 there are only explicit indexes."""
+    try:
+        answer: indexes_pb2.ListDefinitionsResponse = await visit.run(indexes_pb2.ListDefinitionsRequest())
+    except Unsupported:
+        return ()
+    return answer.indexes
+
+
+def typed_index_value(visit: Visit, name: str) -> IndexValue | None:
+    if not visit.text(name):
+        return None
+    if not (kind := visit.text("type")):
+        return UntypedText(visit.key(name))
+    if kind not in tuple(TypeName):
+        raise malformed(f"the type is one of {', '.join(TypeName)}")
+    return typed_value(kind, visit.text(name))
+
+
+def typed_query(visit: Visit) -> kv_pb2.GetByIndexRequest:
+    """The fields mean what the options of `ringhold find` do. Raises InvalidRequest and UsageError."""
+    equals, start, end = (typed_index_value(visit, name) for name in ("equals", "from", "to"))
+    prefix = visit.key("prefix") or None
+    if (equals is not None) + (prefix is not None) + ((start, end) != (None, None)) > 1:
+        raise malformed("fill in only one of: the value that it equals, its beginning, or its range")
+    terms = [line.strip() for line in visit.text("where").splitlines() if line.strip()]
+    if len(terms) > CONDITIONS_MAX:
+        raise malformed(f"a query has at most {CONDITIONS_MAX} lines of conditions")
+    try:
+        fields = (*leading_values(visit.text("leading") or None), *(() if equals is None else (equals,)))
+        where = conditions_of(terms, ())
+    except UsageError as error:
+        raise malformed(str(error).replace("--where", "Conditions").replace("--leading", "Leading fields")) from error
+    hash_tag = visit.key("hash_tag") or None
+    query = query_request(visit.text("index"), fields or None, prefix, start, end, where, hash_tag)
+    query.limit, query.with_records, query.descending = ROWS_MAX, True, bool(visit.text("descending"))
+    query.page_token = parse_token(visit.text("page"), Reason.BAD_PAGE_TOKEN)
+    if visit.text("explain"):
+        query.explain = True
+        require_select(query)
+    return query
+
+
+async def find(visit: Visit) -> RenderedPage:
+    declared, answer, next_page = await declared_indexes(visit), None, ""
+    if visit.text("index"):
+        with visit.showing_errors():
+            answer = await visit.run(typed_query(visit))
+            next_page = token_text(answer.next_page_token)
+    asked = {name: text for name, text in visit.fields.items() if name != "page"}
+    return page("query", declared=declared, types=TypeName, answer=answer, asked=asked, next_page=next_page)
+
+
+async def list_indexes(visit: Visit) -> RenderedPage:
+    answer = await visit.run(indexes_pb2.ListDefinitionsRequest())
+    return page("indexes", indexes=list(map(declared_index_of, answer.indexes)))
+
+
+async def create_index(visit: Visit) -> RenderedPage | web.Response:
+    with visit.showing_errors():
+        fields = [field.strip() for field in visit.text("fields").split(",")]
+        await visit.run(create_request(visit.text("name"), visit.key("prefix"), fields))
+        return visit.redirect(link("indexes", done="declared"))
+    return await list_indexes(visit)
+
+
+async def drop_index(visit: Visit) -> web.Response:
+    await visit.run(indexes_pb2.DropIndexRequest(name=visit.text("name")))
+    return visit.redirect(link("indexes", done="dropped"))
+
+
+ROUTES: Final = (
+    PageRoute("GET", "query", find),
+    PageRoute("GET", "indexes", list_indexes),
+    PageRoute("POST", "indexes", create_index),
+    PageRoute("POST", "indexes/drop", drop_index, section="indexes"),
+)

@@ -1,0 +1,54 @@
+"""Signing in with a token, and signing out."""
+
+import re
+from typing import Final
+
+from aiohttp import web
+
+from .....api.client._core.access import check_token
+from ...access.authentication import wall_clock_ms
+from ...rest.api import CONSOLE_PREFIX
+from ..sessions import session_cookie
+from ..visit import PageRoute, RenderedPage, Visit, page
+
+OWN_ADDRESS = re.compile(rf"{CONSOLE_PREFIX}(?!sign-)[a-z/-]*(\?[!-~]*)?")
+
+
+def form(visit: Visit) -> RenderedPage:
+    """It stands in for any page that needs a user, and leads back to it."""
+    request = visit.call.request
+    if request.method == "GET" and not visit.cookie:
+        visit.error = None  # nothing has gone wrong at a first visit
+    visit.is_identified = False
+    return page("sign_in", then=request.raw_path if request.method == "GET" else visit.text("then"))
+
+
+async def sign_in(visit: Visit) -> RenderedPage | web.Response:
+    with visit.showing_errors():
+        token = visit.text("token").strip()
+        visit.identify(check_token(token))
+        then, request = visit.text("then"), visit.call.request
+        response = visit.redirect(then if OWN_ADDRESS.fullmatch(then) else CONSOLE_PREFIX)
+        if visit.permissions is not None:
+            response.set_cookie(
+                visit.cookie_name,
+                session_cookie(token, visit.context.secrets, wall_clock_ms()),
+                path=CONSOLE_PREFIX,
+                httponly=True,
+                samesite="Strict",
+                secure=request.secure or request.headers.get("Origin", "").startswith("https:"),  # or a proxy has TLS
+            )
+        return response
+    return form(visit)
+
+
+async def sign_out(visit: Visit) -> web.Response:
+    response = visit.redirect(CONSOLE_PREFIX)
+    response.del_cookie(visit.cookie_name, path=CONSOLE_PREFIX)
+    return response
+
+
+ROUTES: Final = (
+    PageRoute("POST", "sign-in", sign_in, needs_user=False),
+    PageRoute("POST", "sign-out", sign_out, needs_user=False),
+)

@@ -1,0 +1,53 @@
+"""The live watch: its page, and the events that static/watch.js adds to it."""
+
+from typing import Final
+
+from aiohttp import web
+
+from .....api.errors import RingholdError
+from .....api.proto.ringhold.v1 import kv_pb2
+from ...rest.events import KINDS, STREAM_HEADERS, WatchParameters, problem_event, retry_response, send_events
+from ..texts import SUMMARY_CHARACTERS_MAX, key_text, summary
+from ..visit import METHOD_BY_REQUEST, PageRoute, RenderedPage, Visit, link, page
+
+
+async def watch_page(visit: Visit) -> RenderedPage:
+    """Without a prefix, it begins with keys that the user may watch."""
+    if "prefix" not in visit.fields:
+        visit.fields = {**visit.fields, "prefix": key_text(min(visit.prefixes("watch"), default=b""))}
+    visit.key("prefix")  # a wrong escape is an error of the page, not of its stream
+    return page("watch")
+
+
+def change_row(change: kv_pb2.Change) -> dict[str, object]:
+    """A long key is cut and gets no link, so that each change costs little (P12)."""
+    is_long = len(change.key) > SUMMARY_CHARACTERS_MAX
+    key = summary(change.key) if is_long else key_text(change.key)
+    return {
+        "kind": KINDS[change.kind],
+        "key": key,
+        "link": "" if is_long else link("record", key=key),
+        "version": str(change.version),
+        "value": summary(change.record.value),
+    }
+
+
+async def watch_events(visit: Visit) -> web.StreamResponse:
+    """An EventSource can't read the body of an error, so each error is an event, also that of an unknown user."""
+    call = visit.call
+    prefix = visit.key("prefix").decode(errors="surrogateescape")
+    last_event_id = call.request.headers.get("Last-Event-ID", "")
+    given = WatchParameters(prefix=prefix, after=visit.text("after"), last_event_id=last_event_id)
+    try:
+        visit.identify()
+        call.admit(METHOD_BY_REQUEST[kv_pb2.WatchRequest])
+        return await send_events(call, given, change_row)
+    except RingholdError as error:
+        final = web.Response(body=problem_event(error), headers=[*call.headers, *STREAM_HEADERS])
+        return retry if (retry := retry_response(call, error)) is not None else final
+
+
+ROUTES: Final = (
+    PageRoute("GET", "watch", watch_page),
+    PageRoute("GET", "watch/events", watch_events, needs_user=False),
+)

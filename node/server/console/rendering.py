@@ -1,0 +1,110 @@
+"""The templates and the static files. Templates escape all that they insert, and none of them turns that off."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from hashlib import sha256
+from importlib.resources import files
+from importlib.resources.abc import Traversable
+from typing import Final
+
+from jinja2 import Environment, PackageLoader, StrictUndefined
+
+from ....api.cli.index_values import index_value_text
+from ....api.cli.output import count_text, size_text
+from ....api.cli.views import access, changes, cluster, indexes, moves
+from ....api.escaping import escaped
+from ....api.limits import KIB
+from ...runtime.event_loop import next_slice
+from .texts import key_text, pieces, summary
+from .visit import link
+
+PACKAGE: Final = __name__.rpartition(".")[0]
+CONTENT_TYPES: Final = {"css": "text/css", "js": "text/javascript", "svg": "image/svg+xml", "txt": "text/plain"}
+SLICE_BYTES = 4 * KIB
+
+
+@dataclass(frozen=True, slots=True)
+class StaticFile:
+    content: bytes
+    content_type: str
+    etag: str
+
+
+def static_files(folder: Traversable | None = None, path: str = "static/") -> Iterator[tuple[str, StaticFile]]:
+    """All files with their paths. No path of a request ever reaches the file system."""
+    for each in (folder or files(PACKAGE) / "static").iterdir():
+        if each.is_dir():
+            yield from static_files(each, f"{path}{each.name}/")
+        elif content_type := CONTENT_TYPES.get(each.name.rpartition(".")[2]):
+            content = each.read_bytes()
+            yield path + each.name, StaticFile(content, content_type, f'"{sha256(content).hexdigest()[:16]}"')
+
+
+def sentence(text: str) -> str:
+    """A message of the API or the command line, as a page shows it. A name at its beginning keeps its case.
+
+    >>> sentence("the key is empty"), sentence("node-1 is stopping")
+    ('The key is empty.', 'node-1 is stopping.')
+    """
+    is_word = text.partition(" ")[0].isalpha()
+    return escaped((text[:1].upper() if is_word else text[:1]) + text[1:]).removesuffix(".") + "."
+
+
+def latency_text(seconds: float) -> str:
+    """
+    >>> latency_text(0.00042), latency_text(0.25), latency_text(2.5)
+    ('0.4 ms', '250 ms', '2.50 s')
+    """
+    return f"{seconds:.2f} s" if seconds >= 1 else f"{seconds * 1000:.{int(seconds < 0.01)}f} ms"
+
+
+FILTERS: Final = {
+    "age": cluster.age_text,
+    "counted": count_text,
+    "expiry": access.expiry_text,
+    "figure": "{:,.0f}".format,
+    "grants": access.grant_texts,
+    "group": moves.group_name,
+    "index_state": indexes.state_text,
+    "index_value": index_value_text,
+    "key": key_text,
+    "latency": latency_text,
+    "limits": access.limits_text,
+    "liveness": cluster.liveness_text,
+    "moves": changes.moves_text,
+    "pieces": pieces,
+    "rate": lambda rate: f"{rate:,.{int(0 < rate < 10)}f}",
+    "safe_line": escaped,
+    "sentence": sentence,
+    "size": size_text,
+    "summary": summary,
+    "uptime": cluster.uptime_text,
+}
+
+
+class Templates:
+    """All are compiled at once, so that no request does that on the event loop."""
+
+    def __init__(self) -> None:
+        self._environment = environment = Environment(
+            loader=PackageLoader(PACKAGE),
+            autoescape=True,
+            undefined=StrictUndefined,
+            auto_reload=False,
+            trim_blocks=True,
+            lstrip_blocks=True,
+        )
+        environment.filters.update(FILTERS)
+        environment.globals["link"] = link
+        for name in environment.list_templates():
+            environment.get_template(name)
+
+    async def render(self, template: str, values: Mapping[str, object]) -> bytes:
+        """A template calls its filters as its output is taken, so pauses between parts divide all its work (P8)."""
+        body, paused_at = bytearray(), 0
+        for part in self._environment.get_template(f"{template}.html").generate(values):
+            body += part.encode(errors="backslashreplace")
+            if len(body) - paused_at > SLICE_BYTES:
+                paused_at = len(body)
+                await next_slice()
+        return bytes(body)

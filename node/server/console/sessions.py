@@ -1,0 +1,67 @@
+"""The cookie of a browser that has signed in, and the checks that keep other sites from using it.
+
+No node stores a session. The cookie is the user's token, encrypted under a key that is derived from the cluster secret.
+So every node accepts it, it ends when the token does, and it is of no use at the API.
+"""
+
+import base64
+import hmac
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESSIV
+
+from ....api.errors import Reason, error_for
+from ....api.json_forms import token_text
+from ....gossip.cluster_secrets import ClusterSecrets, prove
+
+SESSION_MS_MAX = 12 * 3_600 * 1_000
+TIME_BYTES = 8
+NONCE_BYTES = 16
+"""The cipher is deterministic. With these, no two sessions have the same cookie and the same proof in their forms."""
+
+
+def session_cookie(token: str, secrets: ClusterSecrets, now_ms: int) -> str:
+    content = (now_ms + SESSION_MS_MAX).to_bytes(TIME_BYTES) + os.urandom(NONCE_BYTES) + token.encode()
+    return token_text(session_cipher(secrets.first).encrypt(content, None))
+
+
+def token_in(cookie: str, secrets: ClusterSecrets, now_ms: int) -> str | None:
+    """The inverse of `session_cookie`. None if the cookie is too old, damaged, or made with another secret."""
+    for secret in secrets.accepted if cookie else ():
+        with suppress(InvalidTag, ValueError):
+            content = session_cipher(secret).decrypt(base64.urlsafe_b64decode(cookie + "=="), None)
+            is_valid = now_ms < int.from_bytes(content[:TIME_BYTES])
+            return content[TIME_BYTES + NONCE_BYTES :].decode() if is_valid else None
+    return None
+
+
+def session_cipher(secret: bytes) -> AESSIV:
+    return AESSIV(prove(secret, b"ringhold console session"))
+
+
+def form_proof(cookie: str, secret: bytes) -> str:
+    """What each form of a session contains. Pages of other sites can't read it."""
+    return token_text(prove(secret, b"ringhold console form", cookie.encode(errors="replace")))
+
+
+def check_form_proof(proof: str, cookie: str, secrets: ClusterSecrets) -> None:
+    """Raises AccessDenied unless the form was made for this session."""
+    if not any(hmac.compare_digest(proof.encode(), form_proof(cookie, each).encode()) for each in secrets.accepted):
+        raise error_for(Reason.PERMISSION_DENIED, "the form belongs to another session: load its page again")
+
+
+def check_same_origin(method: str, headers: Mapping[str, str]) -> None:
+    """Raises AccessDenied if a page of another origin has made the request, unless it only follows a link.
+
+    Browsers send Sec-Fetch-Site only to secure origins and to localhost. It comes first, because it also holds behind a
+    proxy that replaces the Host.
+    """
+    if site := headers.get("Sec-Fetch-Site"):
+        is_allowed = site in ("same-origin", "none") or (method, headers.get("Sec-Fetch-Dest")) == ("GET", "document")
+    else:
+        is_allowed = "Origin" not in headers or headers["Origin"].partition("://")[2] == headers.get("Host")
+    if not is_allowed:
+        raise error_for(Reason.PERMISSION_DENIED, "pages of other sites may not use the console")

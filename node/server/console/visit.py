@@ -1,0 +1,137 @@
+"""One request of a browser: what the handler of a page gets, and what it returns."""
+
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import KW_ONLY, dataclass
+from typing import Any, Final
+from urllib.parse import urlencode
+
+from aiohttp import web
+from google.protobuf.message import Message
+
+from ....api.cli.errors import UsageError
+from ....api.errors import InvalidRequest, Reason, RingholdError
+from ....api.proto.ringhold.v1.cluster_pb2 import TopologyRequest
+from ....ring.access import Permissions, Right
+from ..access.authentication import wall_clock_ms
+from ..methods import METHODS
+from ..rest.api import CONSOLE_PREFIX
+from ..rest.call import RestCall
+from ..rest.problems import malformed
+from .context import ConsoleContext
+from .sessions import token_in
+from .texts import typed_key
+
+METHOD_BY_REQUEST: Final = {method.request_type: method for method in METHODS.values()}
+
+
+@dataclass(frozen=True, slots=True)
+class RenderedPage:
+    """The name of a template, and its variables."""
+
+    template: str
+    values: Mapping[str, object]
+
+
+def page(template: str, /, **values: object) -> RenderedPage:
+    return RenderedPage(template, values)
+
+
+def link(path: str, /, **fields: object) -> str:
+    """The address of a page. Empty fields are left out.
+
+    >>> link("record", key="a/b c", done="")
+    '/console/record?key=a%2Fb+c'
+    """
+    query = urlencode({name: value for name, value in fields.items() if value})
+    return f"{CONSOLE_PREFIX}{path}{'?' * bool(query)}{query}"
+
+
+class Visit:
+    """`fields` are those of the query, or of the form in a POST. The page shows `error` above its content."""
+
+    def __init__(self, context: ConsoleContext, request: web.BaseRequest) -> None:
+        self.context = context
+        self.call = RestCall(request=request, dispatcher=context.dispatcher, limits=context.limits)
+        self.fields: Mapping[str, str] = {}
+        self.error: RingholdError | None = None
+        self.is_identified = False
+        # Browsers send a cookie to all ports of its host, where other clusters may listen.
+        self.cookie_name = f"ringhold-{context.cluster_id()[:8]}"
+        self.cookie = request.cookies.get(self.cookie_name, "")
+
+    def identify(self, token: str | None = None) -> None:
+        """Find the user of a token, or else of the cookie or the certificate. Raises RingholdError."""
+        token = token or token_in(self.cookie, self.context.secrets, wall_clock_ms())
+        self.call.request_headers = [] if token is None else [("authorization", f"Bearer {token}")]
+        self.call.admit(METHOD_BY_REQUEST[TopologyRequest])  # which any user may call, also during an outage
+        self.is_identified = True
+
+    @property
+    def permissions(self) -> Permissions | None:
+        """None if the cluster has no users."""
+        return self.call.caller.permissions if self.is_identified else None
+
+    def prefixes(self, right: str) -> tuple[bytes, ...]:
+        """For which the user has a right. This only decides what a page offers: the dispatcher checks each request."""
+        return (b"",) if self.permissions is None else self.permissions.prefixes[Right(right)]
+
+    def may(self, right: str, subject: bytes = b"") -> bool:
+        """See `prefixes`."""
+        return self.permissions is None or self.permissions.allows(Right(right), subject)
+
+    async def run(self, request: Message) -> Any:
+        """The response of the method that takes this request. Raises RingholdError."""
+        self.call.admit(METHOD_BY_REQUEST[type(request)])
+        return await self.call.run(request)
+
+    def text(self, name: str) -> str:
+        return self.fields.get(name, "")
+
+    def key(self, name: str = "key") -> bytes:
+        """A field that has a key, a prefix or an index value. Raises UsageError."""
+        return typed_key(self.text(name))
+
+    def number(self, name: str) -> int:
+        """0 if the field is empty. Raises InvalidRequest."""
+        text = self.text(name) or "0"
+        if not (text.isascii() and text.isdecimal() and len(text) <= 19):
+            raise malformed(f"the field {name} is not a whole number")
+        return int(text)
+
+    def redirect(self, location: str) -> web.Response:
+        return web.Response(status=303, headers=[*self.call.headers, ("Location", location)])
+
+    def showing_errors(self) -> "ErrorCatcher":
+        """An error ends the block, but not the page, so that its form keeps what was typed."""
+        return ErrorCatcher(self)
+
+
+@dataclass(frozen=True, slots=True)
+class ErrorCatcher:
+    """It is a class, because type checkers assume that a generator as a context lets all errors pass."""
+
+    visit: Visit
+
+    def __enter__(self) -> None:
+        return None
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> bool:
+        if isinstance(error, UsageError):
+            error = InvalidRequest(Reason.ARGUMENT_INVALID, str(error))
+        if isinstance(error, RingholdError):
+            self.visit.error = error
+        return isinstance(error, RingholdError)
+
+
+@dataclass(frozen=True, slots=True)
+class PageRoute:
+    """`path` follows CONSOLE_PREFIX. The handler may raise RingholdError and UsageError."""
+
+    method: str
+    path: str
+    handler: Callable[[Visit], Awaitable[RenderedPage | web.StreamResponse]]
+    _: KW_ONLY
+    section: str = ""
+    """The path of the item of the navigation to which it belongs, if that is another one."""
+    needs_user: bool = True
+    takes_value: bool = False

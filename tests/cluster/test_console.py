@@ -1,0 +1,264 @@
+"""The console of a real node over HTTP: sessions, rights, forms, and what pages make of any bytes."""
+
+import re
+import ssl
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import urlencode
+
+import pytest
+from support.console import PlainBrowser
+from support.node_certificates import certificates
+from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
+
+from ringhold import Client, Grant, Right, Role, Tls
+from ringhold.api.limits import MIB
+from ringhold.node.server.console.site import ROUTES
+from ringhold.node.server.console.texts import key_text
+
+MARKUP = "\"'><script>alert(1)</script>"
+FIELDS = {"key": "a/k", "action": "cordon", "node": "node-1", "index": "tag", "version": 1, "name": "n", "fields": "f"}
+
+
+@dataclass
+class Served:
+    node: NodeProcess
+    client: Client
+    tokens: dict[str, str]
+
+    def browser(self, user: str = "root") -> PlainBrowser:
+        browser = PlainBrowser(self.node.http)
+        assert browser.sign_in(self.tokens[user]).status == 303
+        return browser
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
+    arguments = ["--partitions", "4", "--replication-factor", "1", "--slow-request-ms", "0.001"]
+    with running_nodes(node_processes(tmp_path_factory.mktemp("console"), 1, arguments)) as (node,):
+        with Client(node.grpc, timeout=60) as client:
+            tokens = {"root": client.admin.create_user("root", roles=["admin"])}
+        with Client(node.grpc, token=tokens["root"], timeout=60) as client:
+            client.admin.change_access(Role("a", (Grant(Right.READ, b"a/"), Grant(Right.WRITE, b"a/"))))
+            tokens["ann"] = client.admin.create_user("ann", roles=["a"])
+            tokens["nobody"] = client.admin.create_user("nobody")
+            client.create_index("city", prefix="a/", fields=["city"])
+            client.set("a/k", "v")
+            yield Served(node, client, tokens)
+        assert "Traceback" not in node.output
+
+
+def test_only_browsers_are_led_to_the_console(served: Served) -> None:
+    """Other callers get the JSON of `/`. Each answer of the console has the protective headers."""
+    stranger, root = PlainBrowser(served.node.http), served.browser()
+    assert stranger.ask("GET", "/", Accept="*/*").headers["Content-Type"] == "application/json"
+    assert stranger.ask("GET", "/", Accept="text/html,*/*").headers["Location"] == "/console/"
+    style = stranger.get("static/console.css")
+    assert stranger.ask("GET", "/console/static/console.css", If_None_Match=style.headers["ETag"]).status == 304
+    answers = [
+        style,
+        stranger.get(""),
+        root.get(""),
+        root.get("static/../site.py"),
+        root.get("record/value", key="a/k"),
+    ]
+    assert [each.status for each in answers] == [200, 401, 200, 404, 200]
+    for each in answers:
+        policy = each.headers["Content-Security-Policy"]
+        assert "default-src 'none'" in policy
+        assert "frame-ancestors 'none'" in policy
+        assert "unsafe" not in policy
+        assert each.headers["X-Content-Type-Options"] == "nosniff"
+    assert answers[-1].headers["Content-Type"] == "application/octet-stream"
+
+
+def test_a_session_is_only_for_the_console_and_ends_with_its_token(served: Served) -> None:
+    """Its cookie does not show the token, and signing in leads to no other site."""
+    browser, token = PlainBrowser(served.node.http), served.client.admin.create_token("ann", description="short")
+    assert [browser.sign_in(wrong).status for wrong in ("rh_wrong", "", "ä")] == [401, 422, 422]
+    answer = browser.sign_in(f" {token} ", then="//elsewhere.invalid/console/")
+    cookie = answer.headers["Set-Cookie"]
+    assert answer.headers["Location"] == "/console/"
+    assert {"HttpOnly", "SameSite=Strict", "Path=/console/"} <= set(cookie.split("; "))
+    assert token not in cookie
+    assert browser.get("record", key="a/k").status == 200
+    assert browser.ask("GET", "/v1/kv/a%2Fk").status == 401
+    as_token = f"Bearer {browser.headers['Cookie'].partition('=')[2]}"
+    assert browser.ask("GET", "/v1/kv/a%2Fk", Authorization=as_token).status == 401
+    (listed,) = [each for each in served.client.admin.list_access().tokens if each.description == "short"]
+    assert served.browser().post("access", action="revoke_token", name=listed.id).status == 303
+    refused = browser.get("record", key="a/k")
+    assert (refused.status, refused.form["then"]) == (401, "/console/record?key=a%2Fk")
+    assert browser.sign_in(served.tokens["ann"], refused.form["then"]).headers["Location"] == refused.form["then"]
+    assert "Max-Age=0" in browser.post("sign-out").headers["Set-Cookie"]
+
+
+def test_each_route_needs_a_user_and_a_right(served: Served) -> None:
+    """A user without rights gets only empty forms, and the refusals are in the audit log."""
+    stranger, nobody = PlainBrowser(served.node.http), served.browser("nobody")
+    stranger.get("")
+    allowed = {("GET", ""): 303, ("GET", "indexes"): 200, ("GET", "watch"): 200}
+    for (method, path), route in ROUTES.items():
+        if route.needs_user:
+            fields = FIELDS | {"notation": "lf"} | ({"action": "delete_role"} if path == "access" else {})
+            answers = [getattr(each, method.lower())(path, **fields) for each in (stranger, nobody)]
+            assert [each.status for each in answers] == [401, allowed.get((method, path), 403)], (method, path)
+    assert b"UNAUTHENTICATED" in stranger.get("watch/events").body
+    assert b"PERMISSION_DENIED" in nobody.get("watch/events").body
+    wait_until(lambda: re.search("request_refused.*nobody", served.node.output), "a refusal is logged")
+    assert served.client.get("a/k").value == b"v"
+
+
+def test_other_sites_cannot_send_forms(served: Served) -> None:
+    """A form needs the proof of its own session, and must come from the console's origin."""
+    browser, other = served.browser(), served.browser()
+    for method, path in ROUTES:
+        if method == "POST":
+            assert [browser.post(path, proof=proof).status for proof in ("", other.proof)] == [403, 403], path
+    form = urlencode({"proof": browser.proof, "key": "forged", "notation": "lf"}).encode()
+    for headers in ({"Origin": "http://127.0.0.1:1"}, {"Origin": "null"}, {"Sec_Fetch_Site": "same-site"}):
+        assert browser.ask("POST", "/console/record/edit", form, **headers).status == 403
+    assert browser.ask("GET", "/console/records", Sec_Fetch_Site="cross-site", Sec_Fetch_Dest="image").status == 403
+    assert browser.ask("POST", "/console/record/edit", form, Origin=f"http://{served.node.http}").status == 303
+
+
+def test_markup_and_controls_stay_text(served: Served) -> None:
+    """In keys, values, index entries, descriptions and every field that a page repeats."""
+    browser, hostile = served.browser(), f"{MARKUP}\u202e"
+    served.client.set(hostile, hostile, indexes={MARKUP: hostile})
+    served.client.admin.create_token("ann", description=MARKUP)
+    key = key_text(hostile.encode())
+    pages = [browser.get(path, key=key, index=MARKUP) for path in ("records", "record", "query", "activity", "access")]
+    assert all("<script>alert(1)" in each.text and "\u202e" not in each.text for each in pages)
+    names = ("key", "prefix", "index", "equals", "where", "node", "name", "then", "find", "done", "value", "ttl")
+    for method, path in ROUTES:
+        if path not in ("sign-out", "watch/events", "record/value"):
+            pages.append(getattr(browser, method.lower())(path, action="cordon", **dict.fromkeys(names, MARKUP)))
+    assert [each.text for each in pages if b"<script>alert" in each.body or each.status >= 500] == []
+
+
+@pytest.mark.parametrize(
+    "value",
+    [b"", b"\na\n", b"a\r\nb", b"a\r\nb\n", bytes(range(256)) * 4_096, b"<\n" + b"x" * (MIB - 2)],
+    ids=["empty", "lf", "crlf", "mixed", "large binary", "large text"],
+)
+def test_a_value_that_is_not_edited_is_not_written(served: Served, value: bytes) -> None:
+    """Its pages stay small, and its download is exact."""
+    browser, key = served.browser(), b"\xff\n key "
+    version = served.client.set(key, value)
+    form = browser.get("record/edit", key=key_text(key)).form
+    assert browser.post("record/edit", **form).headers["Location"].endswith("done=unchanged")
+    assert served.client.get(key).version == version
+    assert len(browser.get("record", key=form["key"]).body) < 100_000
+    assert len(browser.get("records", prefix=form["key"]).body) < 10_000
+    assert browser.get("record/value", key=form["key"]).body == value
+
+
+def test_an_edit_keeps_the_rest_of_a_record(served: Served) -> None:
+    """Line ends, the TTL and explicit entries stay, and derived ones follow."""
+    browser = served.browser("ann")
+    served.client.set("a/1", b'{\r\n"city": "Lyon"}', indexes={"tag": [b"\xff", 5]}, ttl=3_600)
+    before, form = served.client.get("a/1"), browser.get("record/edit", key="a/1").form
+    assert browser.post("record/edit", **form | {"value": form["value"].replace("Lyon", "Graz")}).status == 303
+    after = served.client.get("a/1")
+    assert after.value == b'{\r\n"city": "Graz"}'
+    assert after.indexes == before.indexes != {}
+    assert served.client.admin.explain("a/1").indexes["city"] == [b"Graz"]
+    assert 0 < after.ttl_s <= before.ttl_s
+    assert browser.post("record/edit", **browser.get("record/edit", key="a/1").form | {"ttl": "never"}).status == 303
+    assert (served.client.get("a/1").ttl_s, served.client.get("a/1").value) == (None, after.value)
+
+
+def test_only_the_version_that_was_shown_is_changed(served: Served) -> None:
+    """After a conflict the form still has what was typed. A new record never replaces one."""
+    browser = served.browser()
+    old = served.client.set("c", "old")
+    form = browser.get("record/edit", key="c").form | {"value": "mine"}
+    new = served.client.set("c", "theirs")
+    conflict, taken = browser.post("record/edit", **form), browser.post("record/edit", **form | {"version": 0})
+    assert (conflict.status, conflict.form["value"], conflict.form["version"]) == (412, "mine", str(new))
+    assert (taken.status, taken.form["version"]) == (412, "0")
+    assert browser.post("record/delete", key="c", version=old).status == 412
+    assert served.client.get("c").value == b"theirs"
+    assert browser.post("record/delete", key="c", version=new).status == 303
+    assert "There is no record" in browser.get("record", key="c").text
+
+
+def test_queries_and_changes_of_access(served: Served) -> None:
+    """The forms take the notation of the command line. A session can't lock itself out."""
+    browser = served.browser()
+    for number in range(3):
+        served.client.set(f"q{number}", "v", indexes={"n": number, "parity": str(number % 2)})
+    found = browser.get("query", index="n", type="number", where="parity=0", explain="on", **{"from": "1"}).text
+    assert (re.findall(r"\bq\d\b", found), "Entries examined" in found) == (["q2"], True)
+    assert browser.post("access", action="put_role", name="q", rights="read,watch:q query").status == 303
+    assert browser.post("access", action="put_user", name="quinn", roles="q").status == 303
+    (token,) = re.findall(r"rh_\S+", browser.post("access", action="put_token", name="quinn", expires_in="1h").text)
+    with Client(served.node.grpc, token=token, timeout=60) as client:
+        assert client.get("q1").value == b"v"
+    assert "own session" in browser.post("access", action="put_user", name="root").text
+
+
+def test_an_outdated_plan_is_shown_again(served: Served) -> None:
+    """The change is made only for the epoch of its plan."""
+    browser = served.browser()
+    form = browser.get("plan", action="uncordon", node="node-1").form
+    served.client.admin.create_user("later")
+    again = browser.post("plan", **form)
+    assert "has changed since the plan" in again.text
+    assert browser.post("plan", **again.form).status == 303
+
+
+@pytest.mark.parametrize(
+    ("request_line", "fields", "message"),
+    [
+        ("GET record", "key=", "key is empty"),
+        ("GET record", "key=%22%5Cq%22", "is not an escape"),
+        ("GET record", "key=%ff", "not UTF-8"),
+        ("GET record", "key=a&key=b", "given twice"),
+        ("GET records", "page=AAAA", "token"),
+        ("GET ring", "from=-1", "not a whole number"),
+        ("GET plan", "action=add_nodes", "action is one of"),
+        ("GET query", "index=i&equals=a&prefix=b", "only one of"),
+        ("GET query", "index=i&type=date&equals=x", "is not a date"),
+        ("GET query", "index=i&where=x", "Conditions"),
+        ("POST record/edit", "key=k&notation=base64&value=*", "Base64"),
+        ("POST record/edit", "key=k&notation=lf&ttl=soon", "not a time"),
+        ("POST record/edit", "key=k&notation=lf&value=100%", "hexadecimal"),
+        ("POST indexes", "name=i&fields=a..b", "is invalid"),
+        ("POST access", "action=put_role&name=r&rights=fly", "unknown right"),
+        ("POST access", "&" * 100, "at most 24 fields"),
+    ],
+)
+def test_wrong_input_is_explained(served: Served, request_line: str, fields: str, message: str) -> None:
+    """On a page, with a status below 500."""
+    browser, (method, path) = served.browser(), request_line.split()
+    body = f"proof={browser.proof}&{fields}".encode() if method == "POST" else None
+    answer = browser.ask(method, f"/console/{path}?{'' if body else fields}", body)
+    assert 400 <= answer.status < 500
+    assert message in re.search(r'id="error".*', answer.body.decode())[0]
+
+
+def test_with_tls_the_cookie_is_secure(tmp_path: Path) -> None:
+    """A node with TLS and without users needs no session."""
+    (node,) = node_processes(tmp_path, 1, ["--partitions", "1", "--cluster", "c"])
+    node.certificates = certificates(tmp_path / "certs", node.name, cluster="c")
+    context = ssl.create_default_context(cafile=node.certificates / "ca.crt")
+    context.check_hostname = False
+    with running_nodes([node]):
+        browser = PlainBrowser(node.http, context)
+        assert [browser.get(path).status for path in ("", "ring", "access")] == [200, 200, 200]
+        with Client(node.grpc, tls=Tls(ca_file=node.certificates / "ca.crt"), timeout=60) as client:
+            token = client.admin.create_user("root", roles=["admin"])
+        assert "Secure" in browser.sign_in(token).headers["Set-Cookie"].split("; ")
+
+
+def test_a_setting_turns_it_off(tmp_path: Path) -> None:
+    """Then browsers get what other callers do."""
+    (node,) = node_processes(tmp_path, 1, ["--partitions", "1"])
+    node.environment = {"RINGHOLD_CONSOLE": "false"}
+    with running_nodes([node]):
+        browser = PlainBrowser(node.http)
+        assert browser.ask("GET", "/", Accept="text/html").headers["Content-Type"] == "application/json"
+        assert browser.get("").status == 404

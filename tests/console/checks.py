@@ -1,0 +1,220 @@
+"""The console of three nodes, used in Chromium. `make console-test` runs this file."""
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.parse import urlencode
+
+import pytest
+from console.browser import NARROW, WIDE, chromium, sign_in
+from console.shop import PAGES, Shop, running_shop
+from playwright.sync_api import Browser, Page, expect
+
+from ringhold.node.server.console.texts import key_text
+
+AXE = Path(__file__).resolve().parents[2] / ".venv" / "axe" / "node_modules" / "axe-core" / "axe.min.js"
+MARKUP = "</textarea></pre></title>\"'><img src=x onerror=alert(1)><script>alert(1)</script>{{7*7}}&amp;"
+FAILED_REQUEST = re.compile(r"Failed to load resource: (the server responded with a status of (401|403|412|503)|net::)")
+"""Chromium reports each answer with an error, also those that a page is meant to show."""
+
+expect.set_options(timeout=60_000)
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    with running_shop(tmp_path_factory.mktemp("shop")) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with chromium() as started:
+        yield started
+
+
+@pytest.fixture
+def stranger(browser: Browser, shop: Shop) -> Iterator[Page]:
+    """A new browser at `/`. Fails the test after an error in a script, a violation of the policy, or an alert."""
+    problems: list[str] = []
+    with browser.new_context(viewport=WIDE) as context:
+        page = context.new_page()
+        page.on("console", lambda line: line.type in ("error", "warning") and problems.append(line.text))
+        page.on("pageerror", lambda error: problems.append(str(error)))
+        page.on("dialog", lambda dialog: problems.append(f"alert: {dialog.message}"))
+        page.goto(f"http://{shop.nodes[0].http}/")
+        yield page
+    assert [problem for problem in problems if not FAILED_REQUEST.match(problem)] == []
+
+
+@pytest.fixture
+def page(stranger: Page, shop: Shop) -> Page:
+    sign_in(stranger, shop.tokens["root"])
+    return stranger
+
+
+def check_looks(page: Page) -> None:
+    """In both schemes axe finds nothing serious, and at 360 px nothing but tables scrolls sideways."""
+    page.evaluate(AXE.read_text())
+    for scheme, size in (("light", WIDE), ("dark", NARROW)):
+        page.emulate_media(color_scheme=scheme)
+        page.set_viewport_size(size)
+        violations = page.evaluate("axe.run({resultTypes: ['violations']})")["violations"]
+        serious = [each for each in violations if each["impact"] in ("serious", "critical")]
+        assert [(each["id"], node["html"]) for each in serious for node in each["nodes"]] == [], (page.url, scheme)
+    assert page.evaluate("document.documentElement.scrollWidth") <= NARROW["width"], page.url
+
+
+def record_url(shop: Shop, path: str, key: bytes) -> str:
+    return shop.url(f"{path}?{urlencode({'key': key_text(key)})}")
+
+
+def test_every_page_is_accessible(stranger: Page, shop: Shop) -> None:
+    """Each is served without an error, in light and dark, wide and narrow."""
+    check_looks(stranger)
+    sign_in(stranger, shop.tokens["root"])
+    for path in PAGES.values():
+        assert stranger.goto(shop.url(path)).status == 200
+        check_looks(stranger)
+
+
+def test_the_load_is_plotted_and_its_keys_are_named(page: Page, shop: Shop) -> None:
+    """Without loading a page again."""
+    with shop.load():
+        for name in ("operations", "latency", "storage"):
+            expect(page.locator(f"#plot-{name} dd").first).to_have_text(re.compile("[1-9]"))
+        page.get_by_role("link", name="Activity").click()
+        expect(page.locator("#hot-keys")).to_contain_text("customer:0001")
+        expect(page.locator("#callers")).to_contain_text("webshop")
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        b"\n\nfirst\n\tsecond \n",
+        b"\r\na\r\nb\r\n",
+        b"a\r\nb\nc\r",
+        bytes(range(256)),
+        "\ufeff\x1b\x85\xa0\u202e𝄞".encode(),
+    ],
+)
+def test_a_form_returns_a_value_as_it_was(page: Page, shop: Shop, value: bytes) -> None:
+    """Whatever the browser does to line ends and controls, saving it unchanged writes nothing."""
+    key = b" k\xff\n"
+    shop.client.set(key, value)
+    page.goto(record_url(shop, "record/edit", key))
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("status")).to_contain_text("Nothing was changed")
+
+
+def test_an_edit_a_conflict_and_a_deletion(page: Page, shop: Shop) -> None:
+    """What was typed survives a conflict, and replaces the newer version only on request."""
+    shop.client.set("note", b"one\r\ntwo")
+    page.goto(shop.url("records"))
+    page.get_by_label("One key").fill("note")
+    page.keyboard.press("Enter")
+    page.get_by_role("link", name="Edit").click()
+    page.get_by_label("Value").fill("one\nthree")
+    shop.client.set("note", b"other")
+    page.keyboard.press("Control+Enter")
+    expect(page.locator("#error")).to_contain_text("Nothing was saved")
+    assert shop.client.get("note").value == b"other"
+    check_looks(page)
+    page.get_by_role("button", name="Replace version").click()
+    expect(page.get_by_role("status")).to_contain_text("saved")
+    assert shop.client.get("note").value == b"one\r\nthree"
+    page.get_by_role("button", name="Delete this record").click()
+    check_looks(page)
+    page.get_by_role("dialog").get_by_role("button", name="Delete").click()
+    expect(page.get_by_text("There is no record under this key")).to_be_visible()
+
+
+def test_markup_stays_text(page: Page, shop: Shop) -> None:
+    """In a watch, a scan, a record, its form and a query."""
+    page.goto(shop.url("watch?prefix=%3C"))
+    expect(page.locator("#watch-state")).to_have_text("watching")
+    shop.client.set(MARKUP, MARKUP, indexes={"markup": MARKUP})
+    expect(page.locator("#watch tbody .summary")).to_have_text(MARKUP)
+    page.get_by_role("link", name=MARKUP).click()
+    expect(page.locator("h1")).to_have_text(MARKUP)
+    expect(page.locator("#value")).to_have_text(MARKUP)
+    page.get_by_role("link", name="Edit").click()
+    expect(page.get_by_label("Value")).to_have_value(MARKUP)
+    for path in ("records?prefix=%3C", "query?index=markup"):
+        page.goto(shop.url(path))
+        expect(page.locator(".summary")).to_have_text(MARKUP)
+        expect(page.locator("main img, main script")).to_have_count(0)
+
+
+def test_a_query_has_pages(page: Page, shop: Shop) -> None:
+    """They have each match once."""
+    page.get_by_role("link", name="Query").click()
+    page.get_by_role("link", name="by_city").click()
+    found = []
+    for has_next in (True, True, False):
+        expect(page.get_by_role("link", name="Next page")).to_have_count(int(has_next))
+        page.wait_for_load_state()
+        found += page.locator("a.key").all_text_contents()
+        if has_next:
+            page.goto(f"http://{shop.nodes[0].http}" + page.get_by_role("link", name="Next page").get_attribute("href"))
+    assert found == [match.key.decode() for match in shop.client.find("by_city")]
+
+
+def test_an_index_is_built_and_a_node_cordoned(page: Page, shop: Shop) -> None:
+    """The list follows the build, and the plan comes before the change."""
+    page.goto(shop.url("indexes"))
+    page.get_by_label("Name").fill("by_name")
+    page.get_by_role("textbox", name="Fields").fill("name")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("row", name="by_name")).to_contain_text("ready")
+    page.goto(shop.url("ring"))
+    for action, is_cordoned in (("Cordon", True), ("Uncordon", False)):
+        page.get_by_role("link", name=f"{action} node-3", exact=True).click()
+        expect(page.get_by_text("Nothing has been changed yet")).to_be_visible()
+        assert any(node.cordoned for node in shop.client.admin.topology().nodes) != is_cordoned
+        page.get_by_role("button", name=f"{action} node-3").click()
+        expect(page.get_by_role("status")).to_contain_text("The change was made")
+        expect(page.get_by_text("cordoned", exact=True)).to_have_count(int(is_cordoned))
+
+
+def test_a_user_is_refused_and_signed_out(stranger: Page, shop: Shop) -> None:
+    """The session holds at another node, with the user's rights, until its token is revoked."""
+    token = shop.client.admin.create_token("dana", description="revoked")
+    sign_in(stranger, token)
+    expect(stranger.get_by_role("link", name="customer:0001")).to_be_visible()
+    stranger.goto(shop.url("record?key=order:00001", node=1))
+    expect(stranger.locator("#error")).to_contain_text("dana does not have the right read")
+    check_looks(stranger)
+    stranger.goto(shop.url("watch"))
+    expect(stranger.locator("#watch-problem")).to_contain_text("does not have the right watch")
+    stranger.goto(shop.url("indexes"))
+    with stranger.context.browser.new_context() as context:
+        root = context.new_page()
+        root.goto(shop.url("access"))
+        sign_in(root, shop.tokens["root"])
+        root.get_by_role("row", name="revoked").get_by_role("button", name="Revoke token").click()
+        root.get_by_role("dialog").get_by_role("button", name="Revoke").click()
+        expect(stranger.get_by_role("heading", name="Sign in")).to_be_visible()
+
+
+def test_nodes_die_while_one_looks(page: Page, shop: Shop) -> None:
+    """First another node, then the one that serves the page and a watch. Both recover by themselves."""
+    serving, other = shop.nodes[0], shop.nodes[2]
+    other.kill()
+    expect(page.locator("#health")).to_contain_text(re.compile("does not answer: node-3.*Start the node", re.DOTALL))
+    check_looks(page)
+    other.start()
+    expect(page.locator("#health-title")).to_have_text("Healthy")
+    watch = page.context.new_page()
+    watch.goto(shop.url("watch?prefix=meanwhile"))
+    expect(watch.locator("#watch-state")).to_have_text("watching")
+    shop.client.set("meanwhile:before", "v")
+    expect(watch.locator("#watch tbody tr")).to_have_count(1)
+    serving.kill()
+    for each in (page, watch):
+        expect(each.locator("#connection")).to_contain_text("does not answer")
+    expect(page.get_by_role("link", name="Open at node-2")).to_be_visible()
+    shop.client.set("meanwhile:down", "v")
+    serving.start()
+    expect(page.locator("#connection")).to_be_hidden()
+    expect(page.locator("#health-title")).to_have_text("Healthy")
+    expect(watch.locator("#watch tbody .key")).to_have_text(["meanwhile:down", "meanwhile:before"])

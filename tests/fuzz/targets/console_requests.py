@@ -1,0 +1,81 @@
+"""The cookies, queries and forms that a browser sends to the console."""
+
+from functools import cache
+from urllib.parse import quote
+
+from aiohttp import web
+from fuzz.choices import Choices
+from fuzz.served_node import NO_USERS, USERS, dispatcher_for
+from fuzz.targets.rest_requests import DiscardingTransport
+from support.console import SECRETS, console_context
+from support.rest import request_bytes
+from support.small_cluster import small_cluster
+from support.virtual_time import eventually, pass_time, virtual_time
+
+from ringhold.node.memory_budget import MemoryBudget
+from ringhold.node.server.console.rendering import Templates
+from ringhold.node.server.console.sessions import form_proof, session_cookie
+from ringhold.node.server.console.site import ROUTES, ConsoleSite
+from ringhold.node.server.console.texts import editable_value, edited_value, key_text, shown_value, typed_key
+from ringhold.node.server.http_connections import HttpConnection
+from ringhold.node.server.unchecked_bytes import UncheckedBytes
+
+SERVED = [route for route in ROUTES if route[1] not in ("", "ring", "activity")]
+"""The others need the reports of other nodes, and take no input but a number."""
+NAMES = (
+    *("key", "value", "notation", "version", "ttl", "prefix", "page", "after", "index", "equals", "from", "to", "type"),
+    *("where", "leading", "hash_tag", "explain", "name", "fields", "action", "node", "epoch", "token", "then"),
+    *("roles", "rights", "expires_in", "purpose", "requests_per_s_max"),
+)
+TEXTS = (
+    *("k", "", "1", "9" * 19, "lf", "crlf", "base64", "1ms", "never", "99999999d", "number", "NaN", "datetime", "a"),
+    *('"\\xff"', '"\\q"', '"\\ud800"', "i>=1\ni<2", '["v", null]', "%", "%ff", "root", "/console/", "read:k", "cordon"),
+    *("decommission", "put_user", "put_role", "put_token", "revoke_token", "delete_role"),
+)
+COOKIES = [session_cookie(token, SECRETS, 2**62) for token in ("root", "u", "other")]
+
+templates = cache(Templates)
+
+
+def any_text(choices: Choices) -> str:
+    return quote(choices.pick(TEXTS) if choices.byte() % 4 < 3 else choices.octets()[:5_000], safe="%")
+
+
+def any_request(choices: Choices, cluster_id: str) -> bytes:
+    method, path = choices.pick(SERVED)
+    cookie = choices.pick(COOKIES) if choices.byte() < 240 else any_text(choices)
+    fields = {"proof": form_proof(cookie, SECRETS.first), "key": "k", "index": "i", "notation": "lf", "node": "a"}
+    while choices.byte() % 8:
+        fields[choices.pick(NAMES)] = any_text(choices)
+    form = "&".join(f"{name}={text}" for name, text in fields.items())
+    headers = [f"Cookie: ringhold-{cluster_id[:8]}={cookie}"]
+    if method == "GET":
+        return request_bytes(f"GET /console/{path}?{form}", None, headers)
+    return request_bytes(f"POST /console/{path}", form.encode(), headers)
+
+
+@virtual_time
+async def check(data: bytes) -> None:
+    """Any bytes return from a form as they were. Each request gets a page, and gives back its part of the limits."""
+    assert typed_key(key_text(data)) == edited_value(*editable_value(data)) == data
+    assert "\0" not in "".join(shown_value(data).parts)
+    choices, errors = Choices(data), []
+    async with small_cluster("a") as cluster:
+        dispatcher = dispatcher_for(cluster, choices.pick((NO_USERS, USERS)), errors)
+        site = ConsoleSite(console_context(dispatcher, cluster.topology.cluster_id), templates())
+
+        async def handle(request: web.BaseRequest) -> web.StreamResponse:
+            with cluster.supervisor.report_unexpected("request"):
+                return await site.handle(request)
+
+        server, unchecked = web.Server(handle), UncheckedBytes(MemoryBudget().unfinished_http_bytes)
+        while choices.has_more:
+            connection = HttpConnection(server, unchecked)
+            connection.connection_made(DiscardingTransport())
+            connection.data_received(any_request(choices, cluster.topology.cluster_id))
+            await pass_time(0.02)
+            connection.connection_lost(None)
+        await eventually(lambda: dispatcher.counters.in_flight == dispatcher.counters.unread_answers.bytes == 0)
+        await server.shutdown()
+        for error in (*errors, *cluster.failures):
+            raise error

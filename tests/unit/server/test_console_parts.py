@@ -1,0 +1,130 @@
+"""The parts of the console that need no cluster: its files, sessions, forms and picture, and its checks of browsers."""
+
+import re
+import socket
+import subprocess
+import sys
+from importlib.resources import files
+from pathlib import Path
+from urllib.parse import quote_plus
+
+import pytest
+from aiohttp import web
+from hypothesis import example, given
+from hypothesis import strategies as st
+from support.console import SECRETS, console_context
+from support.rest import rest_node
+
+from ringhold.api.proto.ringhold.v1 import cluster_pb2
+from ringhold.gossip.cluster_secrets import ClusterSecrets
+from ringhold.node.server.console.forms import SLICE_BYTES, decode_form
+from ringhold.node.server.console.front import ConsoleFront
+from ringhold.node.server.console.pages.cluster import ADVICE, shown_cluster
+from ringhold.node.server.console.rendering import static_files
+from ringhold.node.server.console.ring_picture import SEGMENTS_MAX, Placements
+from ringhold.node.server.console.sessions import SESSION_MS_MAX, session_cookie, token_in
+from ringhold.node.server.console.texts import editable_value, edited_value, key_text, typed_key
+from ringhold.node.server.http_connections import serving_http
+
+ROOT = Path(__file__).resolve().parents[3]
+SOURCE = ROOT / "node" / "server" / "console"
+TRICKY = st.lists(st.sampled_from([b"\r", b"\n", b"\\", b'"', b" ", b"x41", b"\xff", b"\0", "\xa0".encode()]))
+
+
+def test_its_files_are_small_installed_and_licensed() -> None:
+    """A browser loads at most 200 KB, all from the node."""
+    served = dict(static_files())
+    assert sum(len(file.content) for file in served.values()) <= 200_000
+    installed = Path(str(files("ringhold.node.server.console")))
+    for path in (*SOURCE.glob("static/**/*.*"), *SOURCE.glob("templates/*")):
+        assert (installed / path.relative_to(SOURCE)).read_bytes() == path.read_bytes()
+    assert all(f"{path.partition('-')[0]}-LICENSE.txt" in served for path in served if "/vendor/" in path)
+    templates = "".join(path.read_text() for path in SOURCE.glob("templates/*"))
+    assert set(re.findall(r"'(static/[^']+)'", templates)) <= served.keys()
+    assert (
+        re.findall(r"\|\s*safe\b|autoescape|https?://|\sstyle=|\son[a-z]+=|<style|<script(?![^>]*src=)", templates)
+        == []
+    )
+
+
+def test_a_node_starts_without_it() -> None:
+    """Neither the pages nor the library of the templates are imported."""
+    code = "import sys, ringhold.node.process.servers; print(*sys.modules)"
+    modules = subprocess.run([sys.executable, "-P", "-c", code], capture_output=True, text=True, check=True).stdout
+    loaded = {name.rpartition(".")[2] for name in modules.split() if "jinja2" in name or ".console." in name}
+    assert loaded == {"context", "front"}
+
+
+def test_each_problem_has_advice() -> None:
+    """For all reasons that the contract lists."""
+    contract = (ROOT / "api" / "proto" / "ringhold" / "v1" / "cluster.proto").read_text()
+    assert set(re.findall(r"[A-Z_]{8,}", contract.partition("message HealthProblem")[2].partition("}")[0])) == {*ADVICE}
+
+
+def test_a_session_outlasts_the_change_of_a_secret_but_not_its_time() -> None:
+    """Another cluster can't read it."""
+    cookie = session_cookie("token", SECRETS, 0)
+    assert token_in(cookie, ClusterSecrets([b"new", b"secret"]), SESSION_MS_MAX - 1) == "token"
+    assert token_in(cookie, SECRETS, SESSION_MS_MAX) is None
+    assert token_in(cookie, ClusterSecrets([b"new"]), 0) is None
+    assert [token_in(each, SECRETS, 0) for each in ("", "a", "ä", cookie[4:])] == [None] * 4
+
+
+@given(st.binary() | TRICKY.map(b"".join))
+@example("\xa0\\".encode())
+def test_any_bytes_return_from_a_form(content: bytes) -> None:
+    """As a key in one line, and as a value whose line ends the browser replaces."""
+    assert typed_key(key_text(content)) == content
+    assert not re.search(r"[\0-\x1f]", key_text(content))
+    notation, text = editable_value(content)
+    assert edited_value(notation, re.sub(r"\r\n?|\n", "\r\n", text)) == content
+
+
+@pytest.mark.parametrize("shift", range(7))
+async def test_a_slice_of_a_form_may_end_anywhere(shift: int) -> None:
+    """Also within an escape or a character."""
+    text = "x" * shift + "ä" * (SLICE_BYTES // 2) + " +%"
+    assert await decode_form(f"value={quote_plus(text)}&empty".encode()) == {"value": text, "empty": ""}
+
+
+def test_thousands_of_partitions_make_no_larger_picture() -> None:
+    """Its segments show those that have no leader or move, and the list of moves begins with running ones."""
+    topology = cluster_pb2.TopologyResponse(
+        nodes=[{"name": name} for name in "abc"], partitions=[{"replicas": [0, 1], "leader": 1}] * 4_096
+    )
+    moves = [{"partition": number, "adding": ["a"], "removing": ["c"], "step": 1} for number in range(100, 4_000)]
+    moves[-1]["step"] = cluster_pb2.MOVE_STEP_COPYING
+    status = cluster_pb2.StatusResponse(unavailable_partitions=[70], moves=moves)
+    segments = list(Placements(topology, status).for_segments())
+    assert len(segments) == SEGMENTS_MAX
+    assert (segments[1].number, segments[1].has_leader) == (70, False)
+    assert segments[2].replicas == [("b", "leader"), ("a", "arriving"), ("c", "leaving")]
+    shown = shown_cluster(status)
+    assert (len(shown.status.moves), shown.move_count, shown.status.moves[0].partition) == (12, 3_900, 3_999)
+
+
+async def test_without_users_it_checks_names_and_certificates_and_edits_at_level_1() -> None:
+    """A public name may be one that an attacker points at the node. No request keeps a part of the limits."""
+    async with rest_node() as node:
+        strict = ConsoleFront(console_context(node.calls, "", needs_certificate=True), node.api.handle)
+        front = ConsoleFront(console_context(node.calls, ""), node.api.handle)
+        listener = socket.create_server(("127.0.0.1", 0))
+        node.port = listener.getsockname()[1]
+
+        def handle(request: web.BaseRequest):
+            return (strict if "Strict" in request.headers else front).handle(request)
+
+        async with serving_http(web.Application(), handle, [listener], None):
+            for header in ("Host: rebound.example.com", "Strict: 1"):
+                assert (await node.ask("GET /console/records", None, [header])).status == 403
+            await node.ask("PUT /v1/kv/k", b"old", ["Ringhold-TTL: 1h"])
+            page = (await node.ask("GET /console/record/edit?key=k")).body.decode()
+            fields = "&".join(map("=".join, re.findall(r'name="(\w+)" value="([^"]*)"', page)))
+            assert (await node.ask("POST /console/record/edit", b"key=k&notation=lf")).status == 403
+            assert (
+                await node.ask("POST /console/record/edit", f"{fields}&notation=lf&value=new".encode())
+            ).status == 303
+            saved = await node.ask("GET /v1/kv/k")
+            assert (saved.body, "Ringhold-TTL" in saved.headers) == (b"new", True)
+            assert (await node.ask("POST /console/sign-in", None, ["Content-Length: 70000"])).status == 413
+        assert node.is_idle
