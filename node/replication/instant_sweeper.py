@@ -11,7 +11,7 @@ from ..raft.support import Support
 from ..statemachine.backup_commands import encode_backup_command
 from ..statemachine.instants import SWEPT_ROWS_MAX
 from ..statemachine.records import RecordStateMachine
-from .pending import Applied
+from .pending import AnchorOutOfRange, Applied
 from .proposals import Proposals
 from .replicas import ReplicaSet
 
@@ -46,7 +46,7 @@ class InstantSweeper:
             if replica.is_leader and machine.instants.needs_sweep(log_time_ms, is_disk_full=is_disk_full):
                 self._due_at = now
                 if len(self._sweeping) < SWEEPS_MAX and group not in self._sweeping:
-                    with suppress(Overloaded, Unavailable):  # the next tick tries again
+                    with suppress(Overloaded, Unavailable, AnchorOutOfRange):  # the next tick tries again
                         self._propose(group, log_time_ms, is_disk_full)
 
     def _propose(self, group: int, log_time_ms: int, is_disk_full: bool) -> None:

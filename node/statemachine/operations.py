@@ -105,6 +105,8 @@ _ADDITION_HEAD = Struct(">IBI")
 _CONDITION = Struct(">BQ")
 RESTORED_HEAD = Struct(">?QQ")
 """Whether a RESTORE replaces another record, and the version and the create version of its own."""
+RESTORED_PARTS = Struct(">Qx16s")
+"""All before the content of a RESTORE without a condition: the TTL, and both versions as a row has them."""
 BRANCH_SIZES = Struct(">HH")
 """The numbers of comparisons and of operations for THEN, which follow a TRANSACT. The rest is for OTHERWISE."""
 

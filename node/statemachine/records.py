@@ -4,7 +4,7 @@ It applies each command at most once (P3). A row, its index entries, the dedupli
 are written atomically (P4). See docs/internals/storage.md.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import accumulate
 from operator import itemgetter
 
@@ -57,6 +57,8 @@ from .operations import (
     PLAIN_KINDS,
     READ,
     REFUSE,
+    RESTORE,
+    RESTORED_PARTS,
     SET,
     TRANSACT,
     Operation,
@@ -256,6 +258,8 @@ class RecordStateMachine:
             progress.effects = NO_EFFECT
         elif command.has_patches:
             progress.effects = self._patch(operations, staged)
+        elif kind == RESTORE and not progress.operations and (effects := self._restore_new(operations, staged)):
+            progress.effects = effects
         else:
             assert kind not in GROUP_KINDS, f"the kind {kind} has a row of OPCODES, but no effect"
             for operation in operations[progress.operations :]:
@@ -361,12 +365,31 @@ class RecordStateMachine:
             self.expiry_index.attach(key, self._row(key, staged), expiry_ms, staged)
         return bytes([effect[0] | COUNTED]) + plain.number if plain.number else effect
 
+    def _restore_new(self, operations: Sequence[Operation], staged: StagedBatch) -> bytes:
+        """What `_evaluate` would do with the usual command of a restore, but faster: new records without a TTL.
+
+        Returns the effects. For any other command it changes nothing, and returns none.
+        """
+        state, sets = self.state, []
+        versions: dict[bytes, bytes] = {}
+        if state.instants:
+            return b""
+        for kind, key, rest in operations:
+            if kind != RESTORE or key in versions or staged.get(self._row_prefix + key) is not None:
+                return b""
+            ttl_ms, versions[key] = RESTORED_PARTS.unpack_from(rest)
+            if ttl_ms or not may_keep_version(state, int.from_bytes(versions[key][:8], "big"), 0):
+                return b""
+            sets.append((SET, key, rest[RESTORED_PARTS.size :]))
+        self._change_records(sets, staged, NO_EXPIRIES, versions)
+        return b"".join([b"%c%b" % (RESTORED, kept[:8]) for kept in versions.values()])
+
     def _restore(self, key: bytes, plain: PlainOperation, row: bytes, expiries: Expiries, staged: StagedBatch) -> bytes:
         """Store a record of a backup over `row`, with its own versions if that is safe. Returns the effect."""
         version = int.from_bytes(plain.versions[:8], "big")
         if not may_keep_version(self.state, version, version_of(row) if row else 0):
             return self._change_records([(SET, key, plain.content)], staged, expiries)
-        self._change_records([(SET, key, plain.content)], staged, expiries, plain.versions)
+        self._change_records([(SET, key, plain.content)], staged, expiries, {key: plain.versions})
         return encode_effect(RESTORED, version)
 
     def _change_records(
@@ -374,13 +397,13 @@ class RecordStateMachine:
         operations: Sequence[Operation],
         staged: StagedBatch,
         expiries: Expiries = NO_EXPIRIES,
-        versions: bytes = b"",
+        versions: Mapping[bytes, bytes] | None = None,
     ) -> bytes:
         """Apply plain Sets and Deletes to rows without an expiry, in their order. Returns the effect of each.
 
         Ends early, after at least one, if `staged.must_pause`.
         `expiries` are for the history: those that the caller has detached, and will attach.
-        `versions` are those that a restored record keeps.
+        `versions` are those that restored records keep, by key.
         """
         state = self.state
         revision, keys, size, has_history = state.revision, state.keys, state.bytes, state.history_until_ms
@@ -407,7 +430,7 @@ class RecordStateMachine:
             if kind == SET:
                 version = revision.to_bytes(8, "big")
                 create_version = version if stored is None else old[9:ROW_HEAD_BYTES]
-                new = ROW + (versions or version + create_version) + content
+                new = ROW + (versions[key] if versions else version + create_version) + content
                 staged.changes[row_key] = add_checksum(new)
                 size += len(content) - len(old_content)
             else:
