@@ -5,6 +5,8 @@ from typing import TypeAlias
 
 from fuzz.targets import (
     activity_reports,
+    backup_calls,
+    backup_commands,
     backup_files,
     client_requests,
     commands,
@@ -45,6 +47,8 @@ Check: TypeAlias = Callable[[bytes], None]
 TARGETS: Mapping[str, Check] = {
     "activity_reports": activity_reports.check,
     "backup_files": backup_files.check,
+    "backup_calls": backup_calls.check,
+    "backup_commands": backup_commands.check,
     "client_requests": client_requests.check,
     "commands": commands.check,
     "configuration_files": configuration_files.check,
