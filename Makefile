@@ -190,6 +190,10 @@ sim-crashes: installed ## Crash each machine at every step of a join and a decom
 sim-indexes: installed ## Create, build and drop declared indexes under all faults, for SEEDS seeds of the simulator.
 	cd tests && ../$(CHECKS)/python -m simulation indexes --seeds $(SEEDS)
 
+.PHONY: sim-backups
+sim-backups: installed ## Take, read and restore backups under all faults, for SEEDS seeds of the simulator.
+	cd tests && ../$(CHECKS)/python -m simulation backups --seeds $(SEEDS)
+
 .PHONY: sim-links
 sim-links: installed ## Break each carrier of one node in the simulator; print the slowest calls.
 	cd tests && ../$(CHECKS)/python -m simulation links

@@ -180,3 +180,32 @@ def test_an_index_needs_rights_for_its_name_and_its_records(
             return any(all(word in line for word in words) for node in nodes for line in node.output.splitlines())
 
         wait_until(is_audited, f"the audit log has {method}")
+
+
+def test_backups_have_their_own_right(nodes: Sequence[NodeProcess], root: str) -> None:
+    """It allows reading an instant and nothing else. Administrators are not told of it, for earlier clients."""
+    with Client([nodes[0].grpc], token=root, timeout=60) as admin:
+        admin.set("saved", "x")
+        admin.admin.change_access(Role("saver", (Grant(Right.BACKUP),)), Role("reader", (Grant(Right.READ),)))
+        saver, reader = (admin.admin.create_user(name, roles=[name]) for name in ("saver", "reader"))
+        assert Right.BACKUP not in {grant.right for grant in admin.whoami().grants}
+        partition = admin.admin.explain("saved").partition
+    with Client([nodes[0].grpc], token=saver, timeout=60) as client, Client([nodes[0].grpc], token=reader) as other:
+        backups = client.admin.backups
+        instant = backups.begin().instant
+        assert [each.value for each in backups.read(instant, partition, prefix=b"saved").records] == [b"x"]
+        for call in (
+            lambda: other.admin.backups.read(instant, partition),
+            other.admin.backups.begin,
+            lambda: client.get("saved"),
+            lambda: backups.prepare_restore([1]),
+            lambda: backups.restore([]),
+        ):
+            with pytest.raises(AccessDenied):
+                call()
+        backups.end(instant)
+
+    def is_audited() -> bool:
+        return any("BeginInstant" in line and "saver" in line for node in nodes for line in node.output.splitlines())
+
+    wait_until(is_audited, "the audit log has the backup")

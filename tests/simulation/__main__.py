@@ -3,7 +3,7 @@
 `python -m simulation bugs [NAME...]` plants known bugs and prints the first seed that detects each. `python -m
 simulation crashes` crashes a machine at every step of a join and a decommission. `python -m simulation links` prints
 the slowest calls under each fault of one node's links. `python -m simulation indexes` runs the seeds of declared
-indexes.
+indexes, and `python -m simulation backups` those of backups.
 """
 
 import argparse
@@ -19,7 +19,7 @@ from .planted_bugs import BUGS as PLANTED
 from .probes import FAULTS, RARE_PATHS
 from .report import SEEDS_TO_MEET_ALL, Report
 from .simulator import FAULTS_S
-from .workers import WorkerPool, processes_for, run_index_seed, run_with_bug
+from .workers import SCENARIOS, WorkerPool, processes_for, run_scenario_seed, run_with_bug
 
 LINK_SEEDS = 10
 
@@ -30,7 +30,7 @@ def main() -> int:
     parser.add_argument("names", nargs="*", metavar="bug", help="planted bugs (default: all that are usually detected)")
     parser.add_argument("--seeds", type=int, help=f"how many (default: {SEEDS_TO_MEET_ALL}; bugs: {BUG_SEEDS_MAX})")
     parser.add_argument("--first", type=int, default=0, help="the first seed (default: %(default)s)")
-    parser.add_argument("--faults-s", type=float, default=FAULTS_S, help="indexes: how long (default: %(default)s)")
+    parser.add_argument("--faults-s", type=float, default=FAULTS_S, help="indexes, backups (default: %(default)s)")
     parser.add_argument("--trace", action="store_true", help="print every event of every run")
     parser.add_argument("--processes", type=int, help="parallel processes (default: one per processor)")
     arguments = parser.parse_args()
@@ -58,7 +58,9 @@ def run_seeds(arguments: argparse.Namespace) -> int:
     report = Report()
     count = arguments.seeds or SEEDS_TO_MEET_ALL
     seeds = range(arguments.first, arguments.first + count)
-    run = partial(run_index_seed, faults_s=arguments.faults_s) if arguments.what == "indexes" else run_with_bug
+    run = run_with_bug
+    if arguments.what in SCENARIOS:
+        run = partial(run_scenario_seed, scenario=arguments.what, faults_s=arguments.faults_s)
     with WorkerPool(arguments.processes or processes_for(count)) as pool:
         for result in pool.map(partial(run, keep_trace=arguments.trace), seeds):
             report.add(result)
@@ -103,7 +105,13 @@ def run_links(arguments: argparse.Namespace) -> int:
     return 1 if failed else 0
 
 
-RUNS = {"seeds": run_seeds, "indexes": run_seeds, "bugs": run_bugs, "crashes": run_crashes, "links": run_links}
+RUNS = {
+    "seeds": run_seeds,
+    **dict.fromkeys(SCENARIOS, run_seeds),
+    "bugs": run_bugs,
+    "crashes": run_crashes,
+    "links": run_links,
+}
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
 """Which test detects which planted bug. Those that a script exposes are in script_tables.py."""
 
+from .backup_bugs import BACKUP_BUGS
 from .bug_search import first_detection, is_broken_patch
 from .index_bugs import INDEX_BUGS
 from .workers import WorkerPool
@@ -43,7 +44,7 @@ FOUND_BY_FEW_SEEDS = frozenset(
 
 LONG_TESTS_ONLY = frozenset(
     [
-        *(bug.__name__ for bug in INDEX_BUGS),
+        *(bug.__name__ for bug in (*INDEX_BUGS, *BACKUP_BUGS)),
         "conflicting_entries_kept",
         "staleness_bound_before_first_commit",
         "node_removed_while_holding_replicas",

@@ -426,7 +426,7 @@ def watch_effects(checker: InvariantChecker) -> Callable[[Any], Any]:
         def run(self: RecordStateMachine, command: ParsedCommand, staged: Any) -> Any:
             before = self.state.revision
             outcome = original(self, command, staged)
-            if self.state.revision > before:
+            if self.state.revision > before and command.backup_command is None:  # that one is no request
                 checker.request_applied(self._group, command.request_id, self.state.applied_index)
             return outcome
 

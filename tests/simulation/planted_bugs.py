@@ -20,6 +20,7 @@ from ringhold.node.storage.keyspace import Bounds, Kind
 from ringhold.node.storage.memory import MemoryEngine
 
 from . import seams
+from .backup_bugs import BACKUP_BUGS
 from .index_bugs import INDEX_BUGS
 from .patches import patched
 from .raft_bugs import RAFT_BUGS, RARE_RAFT_BUGS
@@ -226,6 +227,7 @@ BUGS: dict[str, PlantedBug] = {
         *REBALANCE_BUGS,
         *RESOLVE_BUGS,
         *INDEX_BUGS,
+        *BACKUP_BUGS,
     )
 }
 

@@ -15,6 +15,8 @@ from ringhold.api import merge, page_token
 from ringhold.api.client._core import page_calls, watch_stream
 from ringhold.api.client._core.routing import Routing
 from ringhold.api.merge import merge_page
+from ringhold.node.backups import pages
+from ringhold.node.backups.leader import BackupLeader
 from ringhold.node.datadir import verification
 from ringhold.node.gateway import delete_matches
 from ringhold.node.gateway.delete_range import RangeDeletes
@@ -47,6 +49,7 @@ from ringhold.node.rebalance.topology_changes import TopologyChanges
 from ringhold.node.replication import groups, raft_storage, replicas, write_loop
 from ringhold.node.replication.expiry import RecordExpiry
 from ringhold.node.replication.groups import Groups
+from ringhold.node.replication.holds import Holds
 from ringhold.node.replication.leader_transfer import LeaderTransfers
 from ringhold.node.replication.membership_change import MembershipChanges
 from ringhold.node.replication.proposals import Proposals
@@ -59,7 +62,7 @@ from ringhold.node.snapshots import chunks
 from ringhold.node.snapshots.chunks import SnapshotRows
 from ringhold.node.snapshots.installer import SnapshotInstaller
 from ringhold.node.snapshots.source import SnapshotSource
-from ringhold.node.statemachine import history, operations, patches, queries, records
+from ringhold.node.statemachine import history, instants, operations, patches, queries, records
 from ringhold.node.statemachine.assumed_indexes import check_assumed
 from ringhold.node.statemachine.declared_indexes import DeclaredIndexes
 from ringhold.node.statemachine.dedupe import DedupeTable
@@ -109,6 +112,8 @@ def constant(module: ModuleType, name: str) -> Seam:
 
 
 ATTEMPTS_HANDLE_FAILURE = method(Attempts.handle_failure)
+BACKUP_LEADER_HOLD = method(BackupLeader.hold)
+BACKUP_LEADER_RELEASE = method(BackupLeader.release)
 BUILDER_NEXT_STEP = used_by(builder, builder.next_step)
 BUILDER_STEP_RECORDS_MAX = constant(builder, "STEP_RECORDS_MAX")
 CHECKS_DERIVATION_PROBLEM = used_by(checks, checks.derivation_problem)
@@ -135,8 +140,12 @@ GROUPS_READ_TIMES = method(Groups.read_times)
 GROUPS_VERIFY_CHECKSUM = used_by(groups, verify_checksum)
 HISTORY_BYTES_MAX = constant(history, "HISTORY_BYTES_MAX")
 HISTORY_RECORD = method(History.record)
+HOLDS_RELEASE = method(Holds.release)
 INCARNATIONS_JUDGE = method(Incarnations.judge)
 INCARNATIONS_REASON_TO_REFUSE = method(Incarnations.reason_to_refuse)
+INSTANTS_PRESERVE = method(instants.Instants.preserve)
+INSTANTS_STEP_ROWS_MAX = constant(instants, "STEP_ROWS_MAX")
+INSTANTS_SWEPT_ROWS_MAX = constant(instants, "SWEPT_ROWS_MAX")
 KEYSPACE_BOUNDS_AFTER = used_by(keyspace, keyspace.bounds_after)
 LEADER_CACHE_UPDATE_TOPOLOGY = method(LeaderCache.update_topology)
 LEADER_TRANSFERS_START_DUE_TRANSFERS = method(LeaderTransfers.start_due_transfers)
@@ -153,6 +162,7 @@ MEMORY_ENGINE_TRY_SYNC = method(MemoryEngine.try_sync)
 MEMORY_ENGINE_WRITE = method(MemoryEngine.write)
 MERGE_UP_TO_FIRST_CUT = used_by(merge, merge._up_to_first_cut)
 NODE_ADMISSION_COMMIT_DIFFERENCES = method(NodeAdmission._commit_differences)
+PAGES_PAGE_BYTES_MAX = constant(pages, "PAGE_BYTES_MAX")
 PAGE_TOKEN_QUERY_CHECKSUM = used_by(page_token, page_token.query_checksum)
 PAGE_CALLS_HAS_EACH_PARTITION_ONCE = used_by(page_calls, page_calls.has_each_partition_once)
 PAGE_CALLS_MERGE_SHARES = used_by(page_calls, page_calls.merge_shares)
@@ -172,6 +182,8 @@ READ_INDEX_ROUNDS_TAKE_CONFIRMED = method(ReadIndexRounds.take_confirmed)
 REBALANCER_COMPLETE_MOVES = used_by(rebalancer, complete_moves)
 REBALANCER_RUN_ROUND = method(Rebalancer._run_round)
 RECORDS_DEPENDS_ON_CATALOG = used_by(records, records.depends_on_catalog)
+RECORDS_MAY_KEEP_VERSION = used_by(records, records.may_keep_version)
+RECORDS_NOTE_DELETED = used_by(records, records.note_deleted)
 RECORDS_PARSE_COMMAND = used_by(records, operations.parse_command)
 RECORDS_RANGE_KEYS_MAX = constant(records, "RANGE_KEYS_MAX")
 RECORDS_REFUSED = constant(records, "REFUSED")

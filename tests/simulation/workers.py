@@ -15,6 +15,8 @@ from typing import Self, TypeVar
 from ringhold.node.runtime.garbage_collector import collect_rarely, freeze_existing_objects
 
 from .applications import APPLICATION_SEEDS, run_applications
+from .backup_bugs import BACKUP_BUGS
+from .backup_scenario import run_backups
 from .index_bugs import INDEX_BUGS
 from .index_scenario import run_indexes
 from .mixed_workload import MIXED_SEEDS, run_mixed
@@ -32,12 +34,16 @@ SEEDS_AHEAD = 2
 SEEDS_FOR_ANOTHER_PROCESS_MIN = 3
 """For fewer seeds, starting another process takes longer than it saves."""
 
+SCENARIOS = {"indexes": run_indexes, "backups": run_backups}
+"""Those that have seeds of their own."""
+SCENARIO_OF_BUG = dict.fromkeys(INDEX_BUGS, run_indexes) | dict.fromkeys(BACKUP_BUGS, run_backups)
+
 
 def run_with_bug(seed: int, bug: str | None = None, keep_trace: bool = False) -> RunResult:
     """Run a seed. If a bug is planted, the run ends at the first violation. The trace is dropped unless it is kept."""
     if bug is not None:
         with ALL_BUGS[bug]():
-            result = (run_indexes if ALL_BUGS[bug] in INDEX_BUGS else run_seed)(seed, stops_at_violation=True)
+            result = SCENARIO_OF_BUG.get(ALL_BUGS[bug], run_seed)(seed, stops_at_violation=True)
     elif seed in APPLICATION_SEEDS:
         result = run_applications(seed)
     else:
@@ -46,9 +52,9 @@ def run_with_bug(seed: int, bug: str | None = None, keep_trace: bool = False) ->
     return result if keep_trace else replace(result, trace=[])
 
 
-def run_index_seed(seed: int, faults_s: float, keep_trace: bool = False) -> RunResult:
-    """Run a seed of the scenario of declared indexes."""
-    result = run_indexes(seed, faults_s=faults_s)
+def run_scenario_seed(seed: int, scenario: str, faults_s: float, keep_trace: bool = False) -> RunResult:
+    """Run a seed of one of the SCENARIOS."""
+    result = SCENARIOS[scenario](seed, faults_s=faults_s)
     return result if keep_trace else replace(result, trace=[])
 
 

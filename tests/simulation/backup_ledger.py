@@ -1,0 +1,121 @@
+"""Follows the records of each partition through its log, and tells whether a backup has those of one instant (P17)."""
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from math import inf
+from typing import Any
+
+from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord, BeginInstantResponse
+from ringhold.node.statemachine.encoding import DERIVED, ROW_HEAD_BYTES, StoredRecord, decode_indexes, decode_row
+from ringhold.node.storage.checksums import verify_checksum
+from ringhold.node.storage.keyspace import row_key
+
+from . import seams
+from .index_ledger import GROUPS, group_of
+from .patches import patched
+
+INDEXED = b"restored/"
+"""The prefix of the declared index. All its records have the field."""
+
+
+class BackupLedger:
+    """It learns of each command when the first replica has applied it. `report` takes a violation."""
+
+    report: Callable[[str], None]
+
+    def __init__(self) -> None:
+        self.highest_versions: dict[bytes, int] = {}
+        self._records: dict[int, dict[bytes, StoredRecord]] = {group: {} for group in GROUPS}
+        self._changed_at: dict[int, list[float]] = {group: [-inf] for group in GROUPS}
+        self._positions = dict.fromkeys(GROUPS, (0, 0))
+        self._at_barrier: dict[int, int] = {}
+        self._at_marker: dict[tuple[int, bytes], tuple[dict[bytes, StoredRecord], int]] = {}
+        """By group and instant: the records, and the position of their last change in `_changed_at`."""
+
+    @contextmanager
+    def following(self) -> Iterator[None]:
+        """Follow all replicas during the block."""
+
+        def follow(original: Any) -> Any:
+            def run(machine: Any, command: Any, staged: Any) -> Any:
+                group, position = machine._group, (machine.state.applied_index, len(machine._progress.outcomes))
+                outcome = original(machine, command, staged)
+                if position > self._positions[group]:
+                    self._command_applied(group, command, staged.changes)
+                    if outcome is not None:  # else it has paused
+                        self._positions[group] = position
+                return outcome
+
+            return run
+
+        with patched(seams.RECORD_STATE_MACHINE_RUN, follow):
+            yield
+
+    def _command_applied(self, group: int, command: Any, changes: Mapping[bytes, bytes | None]) -> None:
+        records = self._records[group]
+        if command.backup_command is not None:
+            kind, last_change = command.backup_command.WhichOneof("kind"), len(self._changed_at[group]) - 1
+            if kind == "barrier":
+                self._at_barrier[group] = last_change
+            elif kind == "marker":
+                self._at_marker[group, command.backup_command.instant] = dict(records), last_change
+                if last_change != self._at_barrier[group]:
+                    self.report(f"group {group} has changed a record between a barrier and its marker")
+        for _, key, _ in command.operations:
+            if row_key(group, key) not in changes:
+                continue
+            row = (stored := changes[row_key(group, key)]) and verify_checksum(stored)
+            before, after = records.pop(key, None), decode_row(row) if row else None
+            if after != before:
+                self._changed_at[group].append(asyncio.get_running_loop().time())
+            if after is not None:
+                records[key] = after
+                self._check_write(key, before, after, row)
+
+    def _check_write(self, key: bytes, before: StoredRecord | None, after: StoredRecord, row: bytes) -> None:
+        highest = self.highest_versions.get(key, 0)
+        if after.version < highest or (before and after.version == highest and after.value != before.value):
+            self.report(f"the version of {key!r} has gone from {highest} to {after.version}")
+        self.highest_versions[key] = max(highest, after.version)
+        if key.startswith(INDEXED) and not decode_indexes(row[ROW_HEAD_BYTES:], DERIVED):
+            self.report(f"{key!r} was restored without the entry of its declared index")
+
+    def check_instant(self, begun: BeginInstantResponse, found: Mapping[bytes, BackupRecord]) -> None:
+        """There was a moment at which all partitions had the records of their markers, and the backup has these."""
+        expected, began, ended = {}, -inf, inf
+        for group, partition in zip(GROUPS, begun.partitions, strict=True):
+            records, changes = self._at_marker[group, begun.instant]
+            last, following, *_ = *self._changed_at[group][changes : changes + 2], inf
+            began, ended = max(began, last), min(ended, following)
+            for key, record in records.items():
+                if not 0 < record.expiry_ms <= partition.log_time_ms:
+                    expected[key] = as_backed_up(key, record, partition.log_time_ms)
+        if began > ended:
+            self.report(f"a backup has a change of {began:.4f}, and lacks one of {ended:.4f}")
+        for key in sorted(expected.keys() | found.keys()):
+            if expected.get(key) != found.get(key):
+                self.report(f"a backup has {[found.get(key)]} instead of {[expected.get(key)]}")
+
+    def check_restored(self, restored: Iterable[BackupRecord], versions_up_to: int = 0) -> None:
+        """The records are stored. With `versions_up_to`, they have their versions or a version above it."""
+        for record in restored:
+            stored = self._records[group_of(record.key)].get(record.key, StoredRecord(b"", 0, 0))
+            found = as_backed_up(record.key, stored, 0)
+            has_versions = (found.version, found.create_version) == (record.version, record.create_version)
+            if (found.value, found.indexes, bool(found.ttl_ms)) != (record.value, record.indexes, bool(record.ttl_ms)):
+                self.report(f"{[record]} was restored as {stored}")
+            elif not has_versions and found.version <= max(record.version, versions_up_to):
+                self.report(f"{[record]} was restored with the versions of {stored}")
+
+
+def as_backed_up(key: bytes, record: StoredRecord, log_time_ms: int) -> BackupRecord:
+    return BackupRecord(
+        key=key,
+        value=record.value,
+        version=record.version,
+        create_version=record.create_version,
+        indexes=[{"name": name, "value": value} for name, value in record.indexes],
+        ttl_ms=record.expiry_ms and record.expiry_ms - log_time_ms,
+        expiry_ms=record.expiry_ms,
+    )

@@ -1,0 +1,218 @@
+"""The clients of backup_scenario.py."""
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
+from google.protobuf.message import Message
+
+from ringhold.api.client._core.calls import Call
+from ringhold.api.client._core.client_core import ClientCore
+from ringhold.api.client._core.config import ClientConfig
+from ringhold.api.client.operations import Delete, Set, Touch
+from ringhold.api.errors import ConditionNotMet, InDoubt, Reason, RingholdError
+from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
+from ringhold.api.proto.ringhold.v1.indexes_pb2 import CreateIndexRequest
+
+from .backup_ledger import INDEXED, BackupLedger
+from .machines import PARTITIONS
+from .rpc import ClientNetwork
+from .simulator import Simulator
+from .workload import REFUSALS, WorkloadClient
+
+CHAIN = tuple(b"chain/%d" % number for number in range(12))
+CHURNED = tuple(b"{%c}/%d" % (tag, number) for number in range(5) for tag in b"abc")
+"""They are in three partitions at most, so that restored records keep their versions in the others."""
+
+LEASE_S = 20
+LEASE_SHARE_SURE = 0.8
+"""Clocks differ in their rates. That of the client counts, because it runs on while all machines are suspended."""
+
+RESTORED_VERSIONS = 1_000_000
+"""Each foreign backup is so much further than the one before."""
+
+
+class BackupClient(WorkloadClient, ABC):
+    """Repeats its `step`, which may end with an error that `_call` has checked."""
+
+    def __init__(self, name: str, simulator: Simulator, ledger: BackupLedger) -> None:
+        first, network, rng = simulator.clients[0], ClientNetwork(simulator._client_network), simulator._derived_rng()
+        super().__init__(name, first.endpoints, network, first._call_clock, rng, simulator.history, simulator.trace)
+        self._ledger = ledger
+        self._kinds = {self._try_step: 1}
+
+    @abstractmethod
+    async def step(self) -> None:
+        """Raises RingholdError."""
+
+    async def _try_step(self) -> None:
+        with suppress(RingholdError):
+            await self.step()
+
+    async def _call(self, call: Call[Any], *expected: str) -> Any:
+        """Raises RingholdError. Only a fault explains a reason that is not `expected`."""
+        self._record_start(type(call).__name__, b"")
+        try:
+            return await self._run_call(call)
+        except RingholdError as error:
+            if error.reason not in expected:
+                self._check_failure(error, InDoubt)
+            raise
+
+    async def _ask(self, request: Message, *expected: str) -> Any:
+        return await self._call(self._core.bulk_read(request, self._settings.timeout_s), *expected)
+
+    async def _mutate_key(self, mutation: Any, *expected: str) -> int:
+        return await self._call(self._core.mutate(mutation, self._settings.timeout_s), *expected)
+
+    async def set(self, key: bytes, ttl: float | None = None) -> None:
+        value = b"%d" % self._rng.getrandbits(32)
+        await self._mutate_key(Set(key, value, self._rng.choice([{}, {"tag": value[:1]}]), ttl=ttl))
+
+    async def delete(self, key: bytes) -> None:
+        await self._mutate_key(Delete(key))
+
+
+class ChainWriter(BackupClient):
+    """Writes 0, 1, 2 and so on to the keys of CHAIN in turn, each only when the one before is acknowledged."""
+
+    def __init__(self, name: str, simulator: Simulator, ledger: BackupLedger) -> None:
+        super().__init__(name, simulator, ledger)
+        self._number = 0
+        self._versions: dict[bytes, int] = {}
+
+    async def step(self) -> None:
+        for _ in range(2):
+            key = CHAIN[self._number % len(CHAIN)]
+            condition = {"if_version": self._versions[key]} if key in self._versions else {"if_absent": True}
+            try:
+                version = await self._mutate_key(Set(key, b"%d" % self._number, **condition), Reason.CONDITION_NOT_MET)
+            except ConditionNotMet as error:  # an attempt without an answer has written it
+                version = error.current_version
+            self._versions[key] = version
+            self._number += 1
+
+
+class Churner(BackupClient):
+    """Changes a few records in every way, and lets some expire."""
+
+    async def step(self) -> None:
+        key, ttl, chance = self._rng.choice(CHURNED), self._rng.choice([None, None, 0.4, 30.0]), self._rng.random()
+        if chance < 0.55:
+            await self.set(key, ttl)
+        elif chance < 0.75:
+            await self.delete(key)
+        else:
+            await self._mutate_key(Touch(key, ttl), Reason.KEY_NOT_FOUND)
+
+
+class Archivist(BackupClient):
+    """Takes backups and checks them. It is sometimes killed, and then continues with a new client."""
+
+    _leased_at = 0.0
+
+    async def step(self) -> None:
+        begun = await self.begin()
+        await asyncio.sleep(self._rng.choice([0, 0.3, 2]))
+        await self.keep(begun)
+        await self.read(begun)
+        await self.end(begun)
+
+    async def begin(self) -> pb2.BeginInstantResponse:
+        self._leased_at = self._call_clock()
+        request = pb2.BeginInstantRequest(request_id=self._rng.randbytes(16), lease_ms=LEASE_S * 1000)
+        begun = await self._ask(request, Reason.TOO_MANY_INSTANTS)
+        if [each.prefix for each in begun.definitions] != [INDEXED]:
+            self._ledger.report(f"an instant has the definitions {begun.definitions}")
+        return begun
+
+    async def keep(self, begun: pb2.BeginInstantResponse) -> None:
+        began = self._call_clock()
+        await self._insist(pb2.KeepInstantRequest(instant=begun.instant, lease_ms=LEASE_S * 1000))
+        self._leased_at = began
+
+    async def end(self, begun: pb2.BeginInstantResponse) -> None:
+        await self._ask(pb2.EndInstantRequest(instant=begun.instant))
+
+    async def read(self, begun: pb2.BeginInstantResponse) -> dict[bytes, pb2.BackupRecord]:
+        found: dict[bytes, pb2.BackupRecord] = {}
+        for partition in range(PARTITIONS):
+            request, keys = pb2.ReadInstantRequest(instant=begun.instant, partition=partition), []
+            while True:
+                page = await self._insist(request)
+                keys += [each.key for each in page.records]
+                found |= {each.key: each for each in page.records}
+                if not page.next_after:
+                    break
+                request.after = page.next_after
+            if keys != sorted(set(keys)):
+                self._ledger.report(f"the pages of a partition have the keys {keys}")
+        numbers = sorted(int(found[key].value) for key in CHAIN if key in found)
+        if numbers and numbers != list(range(max(0, numbers[-1] + 1 - len(CHAIN)), numbers[-1] + 1)):
+            self._ledger.report(f"a backup has a hole in the chain {numbers}")
+        self._ledger.check_instant(begun, found)
+        self._trace.count("backup checked under faults" if self._settings.may_fail else "backup checked")
+        return found
+
+    async def _insist(self, request: Message) -> Any:
+        """Within its lease, no fault loses an instant."""
+        while True:
+            if self._rng.random() < 0.02:
+                self._core = ClientCore(endpoints=self.endpoints, timeout=10.0, config=ClientConfig(), rng=self._rng)
+            try:
+                return await self._ask(request, Reason.INSTANT_LOST)
+            except RingholdError as error:
+                is_leased = self._call_clock() - self._leased_at < LEASE_S * LEASE_SHARE_SURE
+                if error.reason == Reason.INSTANT_LOST and is_leased:
+                    self._ledger.report(f"an instant was lost within its lease: {error}")
+                if not is_leased or not isinstance(error, REFUSALS):
+                    raise
+
+
+class Restorer(BackupClient):
+    """Restores the backups of a cluster with one partition, over its own records and those of the churner."""
+
+    _backups = 0
+
+    async def step(self) -> None:
+        records = await self.prepare()
+        await asyncio.sleep(self._rng.uniform(0, 1.5))
+        await self.write(records)
+        own = [each for each in records if each.key.startswith(INDEXED)]
+        self._ledger.check_restored(own, self._backups * RESTORED_VERSIONS)
+        await asyncio.sleep(1)
+
+    async def declare_index(self) -> None:
+        await self._ask(CreateIndexRequest(definition={"name": "n", "prefix": INDEXED, "fields": ["n"]}))
+
+    async def prepare(self) -> list[pb2.BackupRecord]:
+        """Returns the records of the next backup. Its own keys are new, so that a late request replaces none."""
+        self._backups += 1
+        revision = self._backups * RESTORED_VERSIONS
+        await self.raise_revisions([revision])
+        return [
+            pb2.BackupRecord(
+                key=key,
+                value=b'{"n": %d}' % self._backups,
+                version=revision - number,
+                create_version=1 + number,
+                indexes=[{"name": "tag", "value": b"r"}] * (number % 2),
+                ttl_ms=0 if number % 3 else 3_600_000,
+            )
+            for number, key in enumerate(
+                (*(b"%b%d/%d" % (INDEXED, self._backups, at) for at in range(3)), *CHURNED[:4])
+            )
+        ]
+
+    async def raise_revisions(self, revisions: Sequence[int]) -> None:
+        await self._ask(pb2.PrepareRestoreRequest(revisions=revisions))
+
+    async def write(self, records: Sequence[pb2.BackupRecord]) -> None:
+        counts = await self._ask(pb2.RestoreRecordsRequest(records=records, overwrite=True))
+        if counts.restored + counts.renumbered + counts.unchanged != len(records):
+            self._ledger.report(f"{len(records)} records were restored as {[counts]}")
+        for kind in ("restored", "renumbered", "unchanged"):
+            if getattr(counts, kind):
+                self._trace.count(f"records {kind}")
