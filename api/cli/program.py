@@ -25,6 +25,7 @@ from .commands import (
     queries,
     records,
     scrub,
+    top,
     transactions,
     watches,
 )
@@ -45,7 +46,7 @@ class Program:
         lines = ("ringhold shell", "ringhold shell --context production -o json", "ringhold shell < commands.txt")
         shell.subcommand("shell", *lines)(self._run_shell)
         for_records = (module.app for module in (records, patches, queries, indexes, transactions, watches, bulk))
-        for_clusters = (module.app for module in (cluster, changes, access, backups, scrub, bench))
+        for_clusters = (module.app for module in (cluster, top, changes, access, backups, scrub, bench))
         self._parts = (*for_records, shell, *for_clusters, *further)
         self._parsers: dict[str | None, Any] = {}
         self.app = application(*self._parts)

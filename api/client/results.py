@@ -434,6 +434,94 @@ class ClusterChange:
 
 
 @dataclass(frozen=True, slots=True)
+class NodeActivity:
+    """What a node has served since its process started. A batch counts once for each of its `operations`.
+
+    `latency_counts` has the requests up to each of `latency_bounds_s` and above the one before, then the longer ones.
+    `keys` and `stored_bytes` count the partitions that it leads. `sync_s` is the median of its latest syncs.
+    """
+
+    name: str
+    uptime_s: float
+    operations: int
+    errors: int
+    latency_bounds_s: tuple[float, ...]
+    latency_counts: tuple[int, ...]
+    keys: int
+    stored_bytes: int
+    disk_bytes: int
+    slow_requests: int
+    slow_request_s: float
+    sync_s: float
+    descriptors: int
+    descriptors_max: int
+
+
+@dataclass(frozen=True, slots=True)
+class SilentNode:
+    """A node that has not reported its activity. If it `is_outdated`, its release can't."""
+
+    name: str
+    is_outdated: bool
+
+
+@dataclass(frozen=True, slots=True)
+class RequestStages:
+    """Where the time of a request went. See docs/operate/diagnose.md."""
+
+    queue_s: float
+    forward_s: float
+    append_s: float
+    sync_s: float
+    apply_s: float
+    other_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class SlowRequest:
+    """A request that ended `age_s` ago at the gateway `node`. `key` is empty if it has none, or `is_key_hidden`."""
+
+    node: str
+    age_s: float
+    method: str
+    caller: str
+    key: bytes
+    is_key_hidden: bool
+    reason: str
+    duration_s: float
+    stages: RequestStages
+    leader: str
+
+
+@dataclass(frozen=True, slots=True)
+class HotKey:
+    """The first 256 bytes of a key with many operations."""
+
+    key: bytes
+    reads_per_s: float
+    writes_per_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class HeavyCaller:
+    """A user with many operations, or a host if there are no users."""
+
+    caller: str
+    operations_per_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterActivity:
+    """What the nodes are busy with. The newest or the busiest come first. All lists lack the `silent_nodes`."""
+
+    nodes: tuple[NodeActivity, ...]
+    silent_nodes: tuple[SilentNode, ...]
+    slow_requests: tuple[SlowRequest, ...]
+    hot_keys: tuple[HotKey, ...]
+    heavy_callers: tuple[HeavyCaller, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class Explanation:
     """Where a key is stored, and the size and versions of its record.
 

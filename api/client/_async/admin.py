@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from ....ring.access import AccessOperation
 from ...arguments import Duration, Text, check_int, to_bytes, wrong_type
 from ...proto.ringhold.v1.auth_pb2 import ListAccessRequest
-from ...proto.ringhold.v1.cluster_pb2 import ExplainRequest, StatusRequest, TopologyRequest
+from ...proto.ringhold.v1.cluster_pb2 import ActivityRequest, ExplainRequest, StatusRequest, TopologyRequest
 from .._core import wire
 from .._core.access import (
     AccessChange,
@@ -28,7 +28,7 @@ from .._core.cluster_operations import (
     SetReplicationFactor,
     UncordonNode,
 )
-from ..results import ClusterChange, ClusterStatus, ClusterTopology, Explanation
+from ..results import ClusterActivity, ClusterChange, ClusterStatus, ClusterTopology, Explanation
 from .base_client import AsyncRun
 
 if TYPE_CHECKING:
@@ -59,6 +59,11 @@ class AsyncAdmin:
     async def status(self, *, timeout: Duration | None = None) -> ClusterStatus:
         """Returns the health and the load of the cluster and of every node."""
         return wire.result_of(ClusterStatus, await self._run(self._core.bulk_read(StatusRequest(), timeout)))
+
+    async def activity(self, *, limit: int = 20, timeout: Duration | None = None) -> ClusterActivity:
+        """Returns the counts of each node, and up to `limit` slow requests, hot keys and heavy callers, at most 100."""
+        request = ActivityRequest(limit=max(1, min(check_int("limit", limit), 100)))
+        return wire.result_of(ClusterActivity, await self._run(self._core.bulk_read(request, timeout)))
 
     async def change(
         self, *operations: ClusterOperation, dry_run: bool = False, timeout: Duration | None = None

@@ -1,0 +1,56 @@
+"""`top`: shows what the cluster is busy with."""
+
+import math
+import time
+from typing import TYPE_CHECKING, Annotated, NoReturn
+
+from ...errors import TRANSIENT_ERRORS
+from ..declarations import Commands, option
+from ..errors import UsageError, error_message
+from ..options import ClientOptions
+from ..output import OutputFormat, console, stacked, styled
+from ..views.activity import activity_view
+
+if TYPE_CHECKING:
+    from ...client import Client
+
+app = Commands("Cluster")
+
+
+@app.subcommand("top", "ringhold top", "ringhold top --once --limit 50", "ringhold top -o json")
+def show_top(
+    options: ClientOptions,
+    limit: Annotated[int, option("--limit N", "Show this many keys, callers and slow requests.", min=1, max=100)] = 5,
+    interval: Annotated[float, option("--interval SECONDS", "Measure rates over this time.", min=0.1, max=3_600)] = 1.0,
+    once: Annotated[bool, option("--once", "Print one table, also on a terminal.")] = False,
+) -> None:
+    """Show the load of each node, hot keys, heavy callers and slow requests.
+
+    On a terminal the tables are renewed until Ctrl-C. Otherwise they are printed once, after one interval.
+    """
+    if math.isnan(interval):
+        raise UsageError("--interval must be a number")
+    with options.connect() as client:
+        if not once and options.output is OutputFormat.TABLE and console().is_terminal:
+            show_live(client, limit, interval)
+        before = client.admin.activity(limit=limit)
+        time.sleep(interval)
+        options.show(activity_view(before, client.admin.activity(limit=limit)))
+
+
+def show_live(client: "Client", limit: int, interval_s: float) -> NoReturn:
+    """An outage does not end it, because that is when an operator looks."""
+    from rich.live import Live
+
+    before = client.admin.activity(limit=limit)
+    tables = activity_view(before, before).table()
+    with Live(tables, console=console(), auto_refresh=False) as live:
+        while True:
+            time.sleep(interval_s)
+            try:
+                latest = client.admin.activity(limit=limit)
+            except TRANSIENT_ERRORS as error:
+                live.update(stacked(styled(f"not current: {error_message(error)}", "bold red"), tables), refresh=True)
+                continue
+            tables, before = activity_view(before, latest).table(), latest
+            live.update(tables, refresh=True)
