@@ -72,6 +72,21 @@ def random_node_id() -> str:
     return secrets.token_hex(16)
 
 
+def read_identity(folder: Path) -> Identity | None:
+    """As `DataFolder.identity`, without creating or locking the folder."""
+    path = folder / IDENTITY_FILE
+    try:
+        return parse_identity(path.read_bytes())
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise folder_error(folder, error) from error
+    except OtherFormat as error:
+        raise other_format_error(folder, *error.args) from error
+    except (ValueError, RecursionError) as error:
+        raise FolderError(f"the identity file {path} is damaged: {error}; restore it from a backup") from error
+
+
 class DataFolder:
     """The folder of one node, created if necessary, and locked until `close`.
 
@@ -90,17 +105,7 @@ class DataFolder:
 
     def identity(self) -> Identity | None:
         """The identity in the folder; None if the folder is new. Raises FolderError if it is damaged."""
-        path = self.path / IDENTITY_FILE
-        try:
-            return parse_identity(path.read_bytes())
-        except FileNotFoundError:
-            return None
-        except OSError as error:
-            raise folder_error(self.path, error) from error
-        except OtherFormat as error:
-            raise other_format_error(self.path, *error.args) from error
-        except (ValueError, RecursionError) as error:
-            raise FolderError(f"the identity file {path} is damaged: {error}; restore it from a backup") from error
+        return read_identity(self.path)
 
     def open_identity(
         self, *, name: str, cluster: str, engine: str, new_node_id: Callable[[], str] = random_node_id

@@ -62,7 +62,15 @@ class OpenedFolder:
 
 
 def prepare_process() -> None:
-    """Set what the whole process needs. Raises StartupError if this interpreter can't run a node."""
+    """Set what the whole process needs. Raises as `check_interpreter`."""
+    check_interpreter()
+    os.umask(0o077)  # for the files of the storage engine
+    limit_descriptors()
+    limit_arenas()
+
+
+def check_interpreter() -> None:
+    """Raises StartupError if this interpreter can't run a node."""
     if not __debug__:
         raise StartupError(
             "Python runs with -O or PYTHONOPTIMIZE, which removes checks that protect the data: start it without"
@@ -73,9 +81,6 @@ def prepare_process() -> None:
             "PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION. On musl (Alpine), which has no such wheel, use an image with "
             "glibc, or compile it: pip install --force-reinstall --no-binary protobuf protobuf"
         )
-    os.umask(0o077)  # for the files of the storage engine
-    limit_descriptors()
-    limit_arenas()
 
 
 def open_tls(config: NodeConfig) -> NodeTls | None:

@@ -459,6 +459,8 @@ def test_help_names_every_command(ringhold: RunCommand) -> None:
         "export",
         "status",
         "health",
+        "top",
+        "doctor",
         "ring",
         "explain",
         "node",

@@ -1,0 +1,49 @@
+"""`doctor`: checks a machine before a node starts on it, or a running cluster."""
+
+import typer
+
+from ....api.cli.declarations import Commands
+from ....api.cli.errors import check_nodes_run_here
+from ....api.cli.options import ClientOptions, Output
+from ....api.cli.output import OutputFormat
+from ..setting_flags import CommandWithSettings, ConfigFile, given_flags
+
+app = Commands("Nodes")
+doctor = app.group(
+    "doctor",
+    "Check ports, descriptors, disks, versions and certificates.",
+    "ringhold doctor cluster",
+    "ringhold doctor node --config /etc/ringhold.toml",
+)
+
+
+@doctor.subcommand(
+    "node",
+    "ringhold doctor node --config /etc/ringhold.toml",
+    "ringhold doctor node --data-dir d -o json",
+    cls=CommandWithSettings,
+)
+def check_node(context: typer.Context, config: ConfigFile = None, output: Output = OutputFormat.TABLE) -> None:
+    """Check whether a node can start on this machine.
+
+    Takes the same options, environment variables and file as `serve`; run it as the same user. It connects only to the
+    seeds, and leaves nothing on the disk. The exit code is 0 if all is well, 1 for warnings, and 2 for failures.
+    """
+    check_nodes_run_here()
+    from ..doctor.findings import report
+    from ..doctor.machine import machine_findings
+
+    raise typer.Exit(report(output, list(machine_findings(given_flags(context), config))))
+
+
+@doctor.subcommand("cluster", "ringhold doctor cluster", "ringhold doctor cluster --endpoints 10.0.0.1:50051 -o json")
+def check_cluster(options: ClientOptions) -> None:
+    """Check all nodes of a running cluster.
+
+    It connects only to the endpoints and to the addresses in the topology. The exit code is 0 if all is well, 1 for
+    warnings, and 2 for failures.
+    """
+    from ..doctor.cluster import cluster_findings
+    from ..doctor.findings import report
+
+    raise typer.Exit(report(options.output, list(cluster_findings(options))))

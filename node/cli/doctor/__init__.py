@@ -1,0 +1,1 @@
+"""The checks of `ringhold doctor`. See docs/operate/diagnose.md."""

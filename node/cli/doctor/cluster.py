@@ -1,0 +1,100 @@
+"""Checks a running cluster by what its nodes report, and tries their ports from this machine."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from ....api.cli.errors import error_message
+from ....api.cli.options import ClientOptions
+from ....api.client import ClusterStatus, NodeActivity, NodeStatus
+from ....api.errors import AccessDenied, InvalidRequest, RingholdError
+from .findings import Finding, connection_problems, judge_certificate, judge_descriptors, judge_sync
+
+HEALTH_ADVICE = {
+    "NO_LEADER": "Start the missing nodes. If they are gone, see `ringhold recover`.",
+    "NO_SYSTEM_LEADER": "Start the missing nodes. If they are gone, see `ringhold recover`.",
+    "NO_HEALTHY_REPLICA": "Bring a disk back, or see `ringhold recover`.",
+    "DISK_FULL": "Free some space, or add a node.",
+    "NODE_DOWN": "Start it again. If it is gone, replace it or run `ringhold node remove NAME`.",
+    "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",
+    "NODE_STOPPING": "Start it again when it has stopped.",
+    "UNDER_REPLICATED": "Stop no other node until the replicas are back.",
+    "REBUILDING": "Wait, and stop no other node.",
+    "TOO_FEW_NODES": "Add nodes, or lower the replication factor with `ringhold cluster set rf=N`.",
+    "SYNC_STUCK": "Check the device of its data directory.",
+    "NAME_TAKEN": "Stop the new node, unless it is meant to replace the other.",
+}
+
+
+def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
+    """Raises InvalidRequest for wrong options."""
+    activities: dict[str, NodeActivity] = {}
+    silence = "it does not report descriptors and syncs"
+    try:
+        with options.connect() as client:
+            status = client.admin.status()
+            try:
+                activities = {node.name: node for node in client.admin.activity(limit=1).nodes}
+            except RingholdError as error:  # an earlier release, or an outage
+                silence = f"descriptors and syncs are unknown: {error_message(error)}"
+    except InvalidRequest:
+        raise
+    except AccessDenied as error:
+        yield Finding("failure", "connection", error_message(error), "Use a token with the right cluster.view.")
+        return
+    except RingholdError as error:
+        advice = "If a node does not start, run `ringhold doctor node` on its machine."
+        yield Finding("failure", "connection", error_message(error), advice)
+        return
+    nodes = sorted((each for each in status.nodes if each.node.state != "REMOVED"), key=lambda each: each.node.name)
+    yield from check_health(status)
+    yield check_versions(status, [each for each in nodes if each.reachable])
+    problems = connection_problems([at for each in nodes for at in (each.node.grpc_address, each.node.http_address)])
+    for each in nodes:
+        findings = check_node(each, activities.get(each.node.name), problems, silence)
+        yield from (finding._replace(node=each.node.name) for finding in findings)
+
+
+def check_health(status: ClusterStatus) -> Iterator[Finding]:
+    if not status.problems:
+        yield Finding("ok", "health", "every partition has a leader and all its replicas")
+    for problem in status.problems:
+        advice = HEALTH_ADVICE.get(problem.reason, "See `ringhold status`.")
+        yield Finding("failure" if status.health == "NOT_SERVING" else "warning", "health", problem.message, advice)
+
+
+def check_versions(status: ClusterStatus, reachable: Sequence[NodeStatus]) -> Finding:
+    releases: dict[tuple[str, int], list[str]] = {}
+    for each in reachable:
+        releases.setdefault((each.version, each.feature_level_max or 1), []).append(each.node.name)
+    message = "; ".join(
+        f"{version} with feature level {level} on {', '.join(names)}" for (version, level), names in releases.items()
+    )
+    if len(releases) > 1:
+        return Finding("warning", "versions", message, "Upgrade the remaining nodes, one by one.")
+    if any(level > (status.feature_level or 1) for _, level in releases):
+        advice = "Run `ringhold cluster upgrade` when you no longer want to go back."
+        return Finding("warning", "versions", f"{message}, but the cluster uses a lower level", advice)
+    return Finding("ok", "versions", message)
+
+
+def check_node(
+    status: NodeStatus, activity: NodeActivity | None, problems: Mapping[str, str], silence: str
+) -> Iterator[Finding]:
+    addresses = (status.node.grpc_address, status.node.http_address)
+    if closed := [problems[address] for address in addresses if address in problems]:
+        advice = "Clients on this machine need them. Check the firewall, --advertise-grpc and --advertise-http."
+        yield Finding("warning", "ports", "; ".join(closed), advice if status.reachable else "Start the node.")
+    else:
+        yield Finding("ok", "ports", f"{' and '.join(addresses)} accept connections")
+    if not status.reachable:
+        return
+    for peer in status.unreachable:
+        message = f"it has no connection to {peer.name} at {peer.address}{peer.error and f': {peer.error}'}"
+        yield Finding("warning", "ports", message, "If that node runs, open both of its ports to all other nodes.")
+    yield judge_certificate(status.certificate_expires_in_s, is_exposed=status.insecure)
+    if activity is None:
+        yield Finding("warning", "activity", silence, "Upgrade the nodes of earlier releases, or try again.")
+        return
+    if activity.descriptors_max:
+        yield judge_descriptors(activity.descriptors, activity.descriptors_max)
+    if activity.sync_s:
+        yield judge_sync(activity.sync_s)

@@ -1,0 +1,112 @@
+"""What a check finds, how that is shown, and the rules that hold both before and after the start of a node."""
+
+import socket
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Literal, NamedTuple
+
+from rich.console import RenderableType
+from rich.table import Table
+
+from ....api.addresses import parse_address
+from ....api.cli.output import OutputFormat, OutputView, count_text, show, stacked, styled, tab_separated
+
+EXIT_CODES = {"ok": 0, "warning": 1, "failure": 2}
+STYLES = {"ok": "green", "warning": "yellow", "failure": "bold red"}
+
+SYNC_S_WARNING = 0.01
+"""Each write waits for a sync, and often for the one before."""
+SYNC_S_FAILURE = 1.0
+"""A node gives up its leaderships."""
+
+DESCRIPTORS_MIN = 3_500
+"""A hard limit of 4,096 passes, of which a node keeps an eighth in reserve."""
+DESCRIPTORS_USED_RATIO_MAX = 0.5
+
+DAY_S = 86_400
+EXPIRY_WARNING_DAYS = 30
+
+CONNECT_S_MAX = 2.0
+CONNECTIONS_MAX = 32
+
+
+class Finding(NamedTuple):
+    """`advice` says what to do, unless all is well. `node` is empty unless it concerns one node of a cluster."""
+
+    level: Literal["ok", "warning", "failure"]
+    check: str
+    message: str
+    advice: str = ""
+    node: str = ""
+
+
+def judge_sync(sync_s: float) -> Finding:
+    message = f"a sync takes {sync_s * 1000:,.1f} ms"
+    if sync_s < SYNC_S_WARNING:
+        return Finding("ok", "sync", message)
+    advice = "Each write waits for it. Put the data directory on a local SSD that no other busy program uses."
+    return Finding("warning" if sync_s < SYNC_S_FAILURE else "failure", "sync", message, advice)
+
+
+def judge_descriptors(used: int, limit: int) -> Finding:
+    message = f"{used:,} of {limit:,} are in use" if used else f"the limit is {limit:,}"
+    if limit >= DESCRIPTORS_MIN and used <= DESCRIPTORS_USED_RATIO_MAX * limit:
+        return Finding("ok", "descriptors", message)
+    advice = "A node that is short of them closes connections. Raise the hard limit: LimitNOFILE=65536, or `ulimit -n`."
+    return Finding("warning", "descriptors", message, advice)
+
+
+def judge_certificate(expires_in_s: float | None, *, is_exposed: bool) -> Finding:
+    if expires_in_s is None and is_exposed:
+        advice = "Create certificates with `ringhold certs`, unless you trust the network."
+        return Finding("warning", "certificate", "other machines can connect without TLS", advice)
+    if expires_in_s is None:
+        return Finding("ok", "certificate", "none is needed, because only this machine can connect")
+    advice = "Renew it with `ringhold certs create-node NAME HOST --replace`. The node needs no restart."
+    if expires_in_s <= 0:
+        return Finding("failure", "certificate", "it has expired", advice)
+    message = f"it is valid for {expires_in_s / DAY_S:,.1f} more days"
+    if expires_in_s < EXPIRY_WARNING_DAYS * DAY_S:
+        return Finding("warning", "certificate", message, advice)
+    return Finding("ok", "certificate", message)
+
+
+def connection_problems(addresses: Sequence[str]) -> dict[str, str]:
+    """Why no connection can be opened, for each address for which that is so. Nothing is sent."""
+
+    def problem_of(address: str) -> str:
+        try:
+            socket.create_connection(parse_address(address), CONNECT_S_MAX).close()
+        except (OSError, ValueError) as error:
+            return f"can't connect to {address}: {getattr(error, 'strerror', None) or error}"
+        return ""
+
+    with ThreadPoolExecutor(CONNECTIONS_MAX) as threads:
+        problems = zip(addresses, threads.map(problem_of, addresses), strict=True)
+        return {address: problem for address, problem in problems if problem}
+
+
+def report(form: OutputFormat, findings: Sequence[Finding]) -> int:
+    """Print the findings, and return the exit code."""
+    worst = max((each.level for each in findings), key=EXIT_CODES.__getitem__)
+    view = OutputView(
+        table=lambda: stacked(*findings_table(findings)),
+        json=lambda: {"level": worst, "findings": [each._asdict() for each in findings]},
+        plain=lambda: tab_separated(findings),
+    )
+    show(form, view)
+    return EXIT_CODES[worst]
+
+
+def findings_table(findings: Sequence[Finding]) -> Iterator[RenderableType]:
+    table = Table.grid(padding=(0, 2))
+    for _ in range(3):
+        table.add_column(overflow="fold")
+    for each in findings:
+        message = f"{each.node}: {each.message}" if each.node else each.message
+        table.add_row(styled(each.level, STYLES[each.level]), styled(each.check), styled(message))
+        if each.advice:
+            table.add_row("", "", styled(each.advice, "bold"))
+    levels = Counter(each.level for each in findings)
+    yield from (table, "", f"{count_text(levels['failure'], 'failure')}, {count_text(levels['warning'], 'warning')}")

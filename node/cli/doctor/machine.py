@@ -1,0 +1,141 @@
+"""Checks whether a node with certain settings can start here, with the code that its start uses."""
+
+import os
+import platform
+import shutil
+import statistics
+import tempfile
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack
+from importlib.util import find_spec
+from pathlib import Path
+
+from .... import __version__
+from ....api import system
+from ....api.addresses import parse_address
+from ....api.cli.errors import CommandFailed
+from ....api.cli.output import size_text
+from ...config import NodeConfig
+from ...datadir.cluster_secret import ClusterSecretError, read_cluster_secrets
+from ...datadir.disk_space import reserve_in_bytes
+from ...datadir.folder import read_identity
+from ...process.startup import StartupError, check_interpreter, open_tls, secret_file
+from ...server.listeners import AddressUnavailable, bind
+from ...storage.folder_lock import FolderError, folder_error
+from ...tls.credentials import is_valid_for
+from ...tls.errors import CertificateError
+from ..settings import given_settings, make_config
+from .findings import Finding, connection_problems, judge_certificate, judge_descriptors, judge_sync
+
+SYNCS = 21
+SYNCING_S_MAX = 2.0
+
+
+def machine_findings(flags: Mapping[str, str], file: Path | None) -> Iterator[Finding]:
+    try:
+        config = make_config(given_settings(flags, file))
+    except CommandFailed as error:
+        yield Finding("failure", "settings", str(error), "Correct it, and run the other checks again.")
+        return
+    yield Finding("ok", "settings", "they are valid")
+    for check in (check_versions, check_ports, check_seeds, check_folder, check_certificate):
+        yield from check(config)
+    yield judge_descriptors(0, system.descriptors_max())
+
+
+def check_versions(config: NodeConfig) -> Iterator[Finding]:
+    try:
+        check_interpreter()
+    except StartupError as error:
+        yield Finding("failure", "versions", str(error), "Do that in the environment of the node.")
+        return
+    if config.engine == "rocksdb" and find_spec("rocksdict") is None:
+        yield Finding("failure", "versions", "RocksDB is not installed", "Run: pip install 'ringhold[rocksdb]'")
+    else:
+        yield Finding("ok", "versions", f"Ringhold {__version__}, Python {platform.python_version()}, {config.engine}")
+
+
+def check_ports(config: NodeConfig) -> Iterator[Finding]:
+    for server, address in (("gRPC", config.grpc), ("HTTP", config.http)):
+        try:
+            with ExitStack() as opened:
+                for listener in bind(address, server):
+                    opened.enter_context(listener)
+        except AddressUnavailable as error:
+            advice = f"Change --{server.lower()}, or stop what listens there. For a running node, use `doctor cluster`."
+            yield Finding("failure", "ports", str(error), advice)
+        else:
+            yield Finding("ok", "ports", f"{server} can listen on {address}")
+
+
+def check_seeds(config: NodeConfig) -> Iterator[Finding]:
+    """With the secret, without which they would refuse this node."""
+    seeds = [seed for seed in config.seeds if seed != config.http_address]
+    problems = connection_problems(seeds)
+    for seed in seeds:
+        if seed in problems:
+            advice = "Unless that node is yet to start, check the address and the firewall. A seed is an HTTP address."
+            yield Finding("warning", "seeds", problems[seed], advice)
+        else:
+            yield Finding("ok", "seeds", f"{seed} accepts connections")
+    advice = "Set --cluster-secret-file to a file with the same content on all nodes, which only this user can read."
+    if config.cluster_secret_file is not None:
+        try:
+            read_cluster_secrets(config.cluster_secret_file)
+        except ClusterSecretError as error:
+            yield Finding("failure", "secret", str(error), advice)
+        else:
+            yield Finding("ok", "secret", f"{config.cluster_secret_file} can be used")
+    elif seeds and not os.path.exists(secret_file(config)):
+        yield Finding("failure", "secret", "a node with seeds needs the cluster secret", advice)
+
+
+def check_folder(config: NodeConfig) -> Iterator[Finding]:
+    """A folder that is missing is not created. Its nearest parent stands for it."""
+    folder = config.data_dir.absolute()
+    existing = next(each for each in (folder, *folder.parents) if os.path.exists(each))
+    try:
+        identity = read_identity(folder)
+        sync_s, space = measure_sync_s(existing), shutil.disk_usage(existing)
+    except (FolderError, OSError) as error:
+        problem = folder_error(folder, error) if isinstance(error, OSError) else error
+        yield Finding("failure", "disk", str(problem), "Correct that, or set --data-dir to another directory.")
+        return
+    if identity is not None and (identity.cluster, identity.engine) != (config.cluster, config.engine):
+        advice = f"Set --cluster {identity.cluster} --engine {identity.engine}, or another --data-dir."
+        yield Finding("failure", "disk", f"{folder} was created for another cluster or engine", advice)
+    free = f"{size_text(space.free)} are free for {folder}"
+    if space.free < 2 * (reserve_bytes := reserve_in_bytes(config.disk_reserve_bytes, space.total)):
+        advice = f"Free some space: below {size_text(reserve_bytes)} the node rejects writes."
+        yield Finding("failure" if space.free < reserve_bytes else "warning", "disk", free, advice)
+    else:
+        yield Finding("ok", "disk", free)
+    yield judge_sync(sync_s)
+
+
+def measure_sync_s(folder: Path) -> float:
+    """The median time to make a small append durable, in a file without a name. Raises OSError."""
+    durations_s: list[float] = []
+    with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
+        while len(durations_s) < SYNCS and sum(durations_s) < SYNCING_S_MAX:
+            file.write(os.urandom(4_096))
+            began_at = time.monotonic()
+            system.sync(file.fileno())
+            durations_s.append(time.monotonic() - began_at)
+    return statistics.median(durations_s)
+
+
+def check_certificate(config: NodeConfig) -> Iterator[Finding]:
+    advice = "Check the three TLS files. `ringhold certs create-node NAME HOST --replace` creates a new certificate."
+    try:
+        tls = open_tls(config)
+        if tls is not None and config.name:
+            tls.check_name(config.name)
+    except CertificateError as error:
+        yield Finding("failure", "certificate", str(error), advice)
+        return
+    yield judge_certificate(None if tls is None else tls.expires_in_s, is_exposed=config.is_exposed)
+    for host in dict.fromkeys(parse_address(each)[0] for each in (config.grpc_address, config.http_address)):
+        if tls is not None and not is_valid_for(tls.credentials, host):
+            yield Finding("warning", "certificate", f"clients that connect to {host} reject it", advice)

@@ -1,0 +1,89 @@
+"""`ringhold doctor` before a node starts, and the rules that it shares with the check of a cluster."""
+
+import json
+import socket
+from pathlib import Path
+
+import pytest
+from support.command_line import RunCommand, runner_for
+from support.node_certificates import CLUSTER, certificates
+from support.ports import free_ports
+
+from ringhold.node.cli.doctor.findings import DAY_S, judge_certificate, judge_descriptors, judge_sync
+from ringhold.node.datadir.folder import DataFolder
+
+OF_THE_MACHINE = ("sync", "descriptors")
+
+
+@pytest.fixture
+def ringhold(monkeypatch: pytest.MonkeyPatch, capsysbinary: pytest.CaptureFixture[bytes]) -> RunCommand:
+    return runner_for([f"127.0.0.1:{free_ports(1)[0]}"], monkeypatch, capsysbinary)
+
+
+def problems(ringhold: RunCommand, folder: Path, *flags: str) -> list[tuple[str, str]]:
+    """The levels and checks of the findings that the settings cause. Each has advice, and the exit code fits."""
+    grpc, http = (f"127.0.0.1:{port}" for port in free_ports(2))
+    usual = ("--data-dir", str(folder), "--grpc", grpc, "--http", http, "--disk-reserve-bytes", "0")
+    ended = ringhold("doctor", "node", *usual, *flags, "-o", "json")
+    report = json.loads(ended.out)
+    found = [each for each in report["findings"] if each["level"] != "ok"]
+    assert all(each["advice"] for each in found)
+    assert ended.code == ("ok", "warning", "failure").index(report["level"])
+    return [(each["level"], each["check"]) for each in found if each["check"] not in OF_THE_MACHINE]
+
+
+def test_good_settings_pass_and_leave_nothing(ringhold: RunCommand, tmp_path: Path) -> None:
+    """The data directory is not created."""
+    assert problems(ringhold, tmp_path / "new" / "node") == []
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_wrong_settings_and_addresses_are_found(ringhold: RunCommand, tmp_path: Path) -> None:
+    """An invalid value, a port in use, a seed that is down, and a missing secret."""
+    assert problems(ringhold, tmp_path, "--partitions", "3") == [("failure", "settings")]
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        assert problems(ringhold, tmp_path, "--http", f"127.0.0.1:{taken.getsockname()[1]}") == [("failure", "ports")]
+    seed = f"127.0.0.1:{free_ports(1)[0]}"
+    assert problems(ringhold, tmp_path, "--seeds", seed) == [("warning", "seeds"), ("failure", "secret")]
+    assert problems(ringhold, tmp_path, "--cluster-secret-file", str(tmp_path / "none")) == [("failure", "secret")]
+
+
+def test_unusable_folders_are_found(ringhold: RunCommand, tmp_path: Path) -> None:
+    """A file, a full disk, and the folder of another cluster."""
+    (tmp_path / "file").touch()
+    assert problems(ringhold, tmp_path / "file") == [("failure", "disk")]
+    assert problems(ringhold, tmp_path, "--disk-reserve-bytes", str(2**50)) == [("failure", "disk")]
+    folder = DataFolder(tmp_path / "other")
+    folder.open_identity(name="a", cluster="other", engine="sqlite")
+    folder.close()
+    assert problems(ringhold, folder.path) == [("failure", "disk")]
+
+
+def test_certificates_are_checked(ringhold: RunCommand, tmp_path: Path) -> None:
+    """That of another node and a wrong key are failures."""
+    folder = certificates(tmp_path / "certs", "a", "b")
+    files = {"--tls-cert-file": "a.crt", "--tls-key-file": "a.key", "--tls-ca-file": "ca.crt"}
+    flags = ["--cluster", CLUSTER, *(word for flag, name in files.items() for word in (flag, str(folder / name)))]
+    assert ("failure", "certificate") not in problems(ringhold, tmp_path, *flags, "--name", "a")
+    assert problems(ringhold, tmp_path, *flags, "--name", "b") == [("failure", "certificate")]
+    assert problems(ringhold, tmp_path, *flags, "--tls-key-file", str(folder / "b.key")) == [("failure", "certificate")]
+
+
+def test_a_cluster_that_is_down_is_a_failure(ringhold: RunCommand) -> None:
+    """It is a finding, so that the output has the same form."""
+    ended = ringhold("doctor", "cluster", "--timeout", "0.2", "-o", "plain")
+    assert (ended.code, ended.out.split(b"\t")[:2]) == (2, [b"failure", b"connection"])
+
+
+def test_thresholds() -> None:
+    """Of syncs, descriptors and certificates."""
+    assert [judge_sync(each).level for each in (0.002, 0.02, 1.5)] == ["ok", "warning", "failure"]
+    used = ((0, 4_096), (0, 1_024), (3_000, 4_096))
+    assert [judge_descriptors(*each).level for each in used] == ["ok", "warning", "warning"]
+    left_s = (90 * DAY_S, 3 * DAY_S, -1, None)
+    assert [judge_certificate(each, is_exposed=True).level for each in left_s] == [
+        "ok",
+        "warning",
+        "failure",
+        "warning",
+    ]
