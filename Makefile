@@ -36,15 +36,15 @@ INTERPRETER := $(shell for name in $(PYTHON) python3.14 python3.13 python3.12 py
 	$$name -c 'import sys, ensurepip, venv; sys.exit(sys.version_info < (3, 11))' >/dev/null 2>&1 \
 	&& echo $$name && break; done)
 
-EXTRAS_checks := rocksdb,parquet,xlsx,s3,demo
+EXTRAS_checks := rocksdb,parquet,xlsx,s3,demo,otel
 EXTRAS_demo := demo
 EXTRAS_scale := rocksdb
 EXTRAS_bench := rocksdb,parquet
 GROUPS_checks := --group lint --group test --group openapi
 GROUPS_scale := --group plots
 GROUPS_bench := --group bench
-EXTRAS_lowest := rocksdb,parquet,xlsx,s3,demo
-EXTRAS_newest := rocksdb,parquet,xlsx,s3,demo
+EXTRAS_lowest := rocksdb,parquet,xlsx,s3,demo,otel
+EXTRAS_newest := rocksdb,parquet,xlsx,s3,demo,otel
 GROUPS_lowest := --group lint --group test
 GROUPS_newest := --group lint --group test
 EXTRAS_mutants := rocksdb,parquet,xlsx

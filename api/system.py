@@ -146,6 +146,16 @@ def descriptors_max() -> int:
     return DESCRIPTORS_MAX if soft == resource.RLIM_INFINITY else max(soft, DESCRIPTORS_MAX)
 
 
+def asks_for_traces() -> bool:
+    """Whether OpenTelemetry's variables name a collector. Its default one must be asked for, as the exporter `otlp`."""
+    exporters = os.environ.get("OTEL_TRACES_EXPORTER", "").lower().replace(",", " ").split()
+    if os.environ.get("OTEL_SDK_DISABLED", "").strip().lower() == "true":
+        return False
+    if exporters:
+        return "otlp" in exporters
+    return bool(os.environ.get("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") or os.environ.get("OTEL_EXPORTER_OTLP_ENDPOINT"))
+
+
 def unblock_signal(number: signal.Signals) -> None:
     """Receive a signal even if the parent process has blocked it."""
     if hasattr(signal, "pthread_sigmask"):

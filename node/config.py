@@ -312,6 +312,10 @@ class NodeConfig(BaseModel):
     """Record requests that take at least this long. 0 records none.
 
     `ringhold top` shows [where their time went](../operate/diagnose.md#slow-requests)."""
+    trace_keys: Annotated[bool, Help(PROCESS)] = False
+    """Put the keys of requests into [traces](../operate/diagnose.md#traces).
+
+    Everybody who can read the traces then sees them."""
 
     limits: Annotated[Limits, Help("Limits")] = Field(default_factory=Limits)
     """Limits of requests. A record, a batch and a page must each fit into a message."""

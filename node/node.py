@@ -33,6 +33,7 @@ from .membership.feature_levels import PinLevel
 from .membership.topology_contact import TopologyContact
 from .own_records.topology_store import SaveCluster, TopologyReplaced, TopologyStore
 from .peers.dial_log import DialLog
+from .peers.exchange import RequestServer
 from .peers.incarnations import Incarnations
 from .peers.links import LinkChanged
 from .peers.sessions import peer_sessions
@@ -241,11 +242,15 @@ class RunningNode:
         }
         self.peer_service = PeerService(handlers, self.supervisor)
 
-    async def start(self) -> None:
-        """Start all loops. `is_ready` becomes true when the node serves requests."""
+    async def start(self, peer_server: RequestServer | None = None) -> None:
+        """Start all loops. `is_ready` becomes true when the node serves requests.
+
+        `peer_server` stands in front of `peer_service`.
+        """
         self.membership.save_start()
         inbox, source = self.replication.inbox, self.snapshots.source
-        self.peering.start(server=self.peer_service, groups=inbox, snapshots=source, riders=[self.topology_contact])
+        server = peer_server or self.peer_service
+        self.peering.start(server=server, groups=inbox, snapshots=source, riders=[self.topology_contact])
         await self.membership.gossip.start()
         self.supervisor.spawn("startup", self._run())
 

@@ -114,14 +114,14 @@ async def run_once(config: NodeConfig, signals: StopSignals, above_generation: i
 
         health = await add_standard_services(server)
         node = make_node(config, opened, checks, exchange, health, note_damage_and_fail)
-        direct = await start_servers(node, opened.engine, checks, config, server, listeners, stack)
+        direct, peer_server = await start_servers(node, opened.engine, checks, config, server, listeners, stack)
         start_upkeep(node, opened, config, checks)
         start_pod_upkeep(node, folder, config, signals.graceful)
         if first_users is not None:
             warn = event_log(get_logger("node").warning)
             node.supervisor.spawn("first users", create_first_users(node, first_users, BootClock(), warn))
         try:
-            await node.start()
+            await node.start(peer_server)
             freeze_existing_objects()
             make_shutdown(node, folder, config, signals, result.stop_requested.set).start()
             await result.stop_requested.wait()

@@ -14,6 +14,7 @@ from ..config import GrpcImplementation, NodeConfig
 from ..logs import event_log, get_logger
 from ..memory_budget import MemoryBudget
 from ..node import RunningNode
+from ..peers.exchange import RequestServer
 from ..peers.network_transport import NetworkTransport
 from ..runtime.clock import BootClock
 from ..server.access.access_control import AccessControl
@@ -30,12 +31,12 @@ from ..server.http_connections import HttpHandler, serving_http
 from ..server.listeners import bind
 from ..server.methods import Backends, handlers_of
 from ..server.metrics import NodeCollector
-from ..server.observer import RequestObserver
 from ..server.rest.api import RestApi
 from ..server.rest.browsers import BrowserPolicy
 from ..storage.engine import Engine
 from ..tls.node_tls import NodeTls
 from .startup import StartupError
+from .traces import observer_of
 
 MESSAGE_BYTES_HARD_MAX_FACTOR = 4
 """gRPC accepts messages up to this multiple of `message_bytes_max`, and the node refuses them with a clear error."""
@@ -163,10 +164,10 @@ async def start_servers(
     server: grpc.aio.Server,
     listeners: Sequence[socket.socket],
     stack: AsyncExitStack,
-) -> DirectFront:
-    """Start the gRPC server, and the HTTP server on `listeners`. `stack` stops the latter. Returns its direct front.
+) -> tuple[DirectFront, RequestServer]:
+    """Start the gRPC server, and the HTTP server on `listeners`. `stack` stops the latter.
 
-    Until the node is ready they refuse requests, and say why.
+    Until the node is ready they refuse requests, and say why. Returns the direct front, and what serves other nodes.
     """
     clock, access = BootClock(), access_control(node, config)
     dispatcher = Dispatcher(
@@ -178,7 +179,7 @@ async def start_servers(
         supervisor=node.supervisor,
         access=access,
     )
-    dispatcher.report_to(RequestObserver(node))
+    dispatcher.report_to(observer := observer_of(node, with_keys=config.trace_keys))
     node.administration.activity_log.start(lambda: activity_totals(node, engine, dispatcher.counters))
     transport = node.peering.transport
     assert isinstance(transport, NetworkTransport)
@@ -205,4 +206,4 @@ async def start_servers(
     )
     rest = rest_and_console(node, dispatcher, checks, config)
     await stack.enter_async_context(serving_http(others, rest, listeners, context, config.memory, direct))
-    return direct
+    return direct, observer.peer_server

@@ -18,7 +18,7 @@ from google.protobuf.message import DecodeError
 from .clock import Clock
 from .log_limit import LogRateLimit
 
-LIBRARIES = ("aiohttp", "asyncio", "grpc")
+LIBRARIES = ("aiohttp", "asyncio", "grpc", "opentelemetry")
 TEXT_MAX = 160
 """Characters that are logged of a text that came from another machine."""
 

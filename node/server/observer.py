@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.proto.ringhold.v1.cluster_pb2 import RequestStages, SlowRequest
 from ..node import RunningNode
+from ..peers.exchange import RequestServer
 from ..peers.unauthenticated_callers import host_of
 from .access.caller import Caller
 from .methods import Method
@@ -59,6 +60,8 @@ class RequestObserver:
         self._mean_gap = self._gap = 1
         self._sampled_at = -inf
         self._phase = 0.0
+        self.peer_server: RequestServer = node.peer_service
+        """What must serve the requests of other nodes."""
         if slow_s:
             self._journeys.start(NOTED_SHARE * slow_s)
 

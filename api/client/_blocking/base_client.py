@@ -41,7 +41,7 @@ from ...proto.ringhold.v1.kv_pb2 import (
 from .._core import wire
 from .._core.access import AuthenticatedUser, authenticated_user_of
 from .._core.calls import AllEnded, Call, Fail, Finish, RunAll, SendRequest, SleepEnded
-from .._core.client_core import ClientCore
+from .._core.client_core import ClientCore, find_tracer
 from .._core.config import ClientConfig
 from .._core.conflicts import conflict_pauses
 from .._core.pages import Pages
@@ -123,6 +123,7 @@ class BaseClient:
         self._connections = BlockingConnections(
             config=self._core.config, routing=self._core.routing, tls=ClientTls.load(tls), tokens=tokens
         )
+        self._tracer = find_tracer()
 
     def __repr__(self) -> str:
         return f"<Client of {', '.join(self._core.endpoints)}: {self._connections}>"
@@ -798,6 +799,9 @@ class BaseClient:
             return error
 
     def _run(self, call: Call[Result]) -> Result:
+        if self._tracer is not None and self._tracer.needs_span(call):
+            with self._tracer.span_of(call) as traced:
+                return self._run(traced)
         connections = self._connections
         effect = connections.start(call)
         while True:

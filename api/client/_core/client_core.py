@@ -3,10 +3,12 @@
 `Client` and `AsyncClient` run the calls, and so does the simulator. See docs/reference/python.md.
 """
 
+import os
 import random
+import sys
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from google.protobuf.message import Message
 
@@ -24,6 +26,7 @@ from ...arguments import (
 from ...commands import REQUEST_ID_BYTES
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
+from ...system import asks_for_traces
 from ...transactions import keys_of_transaction
 from ..operations import Consistency, Mutation, Operation, Patch, check_operations, consistency_of, fill_condition
 from ..results import ClusterChange, Record, Resolution, TransactionResult, WithPrevious
@@ -46,6 +49,26 @@ from .retry_state import ChangeRetryState, ReadRetryState
 from .routing import Routing
 from .split_batch import SplitBatch
 from .watch_stream import WatchMultiplexer, WatchStreamCall
+
+if TYPE_CHECKING:
+    from .traced_calls import CallTracer
+
+
+def find_tracer() -> "CallTracer | None":
+    """None unless the program or its environment uses OpenTelemetry. The variables may be meant for another library."""
+    if "opentelemetry.trace" not in sys.modules and not asks_for_traces():
+        return None
+    if "ringhold" in os.environ.get("OTEL_PYTHON_DISABLED_INSTRUMENTATIONS", "").replace(",", " ").split():
+        return None
+    try:
+        from .traced_calls import call_tracer
+
+        return call_tracer()
+    except (ImportError, ValueError) as error:
+        import logging
+
+        logging.getLogger("ringhold").info("calls are not traced: %s", error)
+        return None
 
 
 class ClientCore:

@@ -62,7 +62,9 @@ async def ask_leaders(question: Question, groups: Sequence[int], *, deadline: fl
     missing, rounds, unanswered = list(groups), 0, 0
     while missing:
         began_at, timeout_s = clock.now(), policy.timeout_s(deadline, unanswered)
-        asking = [ask_node(question, node, some, timeout_s) for node, some in question.assign(missing).items()]
+        asking = [
+            ask_node(question, node, some, timeout_s, deadline) for node, some in question.assign(missing).items()
+        ]
         refused = set[int]().union(*await asyncio.gather(*asking))
         missing, rounds = [group for group in missing if group in refused], rounds + 1
         unanswered += clock.now() - began_at >= 0.9 * timeout_s  # more time, or a slow node would only ever begin
@@ -73,14 +75,17 @@ async def ask_leaders(question: Question, groups: Sequence[int], *, deadline: fl
     return missing
 
 
-async def ask_node(question: Question, node: str, groups: Sequence[int], timeout_s: float) -> Refusals:
-    """Ask one node once. The router learns from its refusals whom to ask next."""
+async def ask_node(
+    question: Question, node: str, groups: Sequence[int], timeout_s: float, deadline: float = 0.0
+) -> Refusals:
+    """Ask one node once. The router learns from its refusals whom to ask next. `deadline` names a traced request."""
     router = question.router
     try:
         if node == router.node_id:
             refusals = await question.ask_here(groups)
         else:
-            reply = await router.request(node, groups[0], question.request(groups), timeout_s)
+            request = router.journeys.prepare(question.request(groups), deadline)
+            reply = await router.request(node, groups[0], request, timeout_s)
             refusals = question.take(node, groups, reply)
     except PEER_ERRORS as error:
         refusals = question.fail(node, groups, error)

@@ -1,0 +1,81 @@
+"""A span for each call of a client, with all its attempts. It is imported only if traces are wanted."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, Generic, TypeVar, cast
+
+from opentelemetry import trace
+
+from ...errors import RingholdError
+from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
+from ...system import asks_for_traces
+from ...tracing import end_span, headers_of, provider_from_environment
+from .calls import Call, Effect, Event, RunAll, SendRequest, StartedCall
+from .watch_stream import WatchStreamCall
+
+Result = TypeVar("Result")
+
+
+class TracedCall(Generic[Result]):
+    """Stands for a call, and adds the headers of its span to its requests and to those of its parts."""
+
+    def __init__(self, call: Call[Result], span: trace.Span) -> None:
+        self._call = call
+        self._span = span
+
+    def start(self, now: float) -> Effect[Result]:
+        return self._traced(self._call.start(now))
+
+    def handle(self, event: Event, now: float) -> Effect[Result]:
+        return self._traced(self._call.handle(event, now))
+
+    def _traced(self, effect: Effect[Result]) -> Effect[Result]:
+        span = self._span
+        if isinstance(effect, RunAll):
+            return RunAll([cast("Call[Any]", TracedCall(call, span)) for call in effect.calls])
+        if not isinstance(effect, SendRequest):
+            return effect
+        if span.is_recording():
+            method = type(effect.request).__name__.removesuffix("Request")
+            span.add_event("attempt", {"db.operation.name": method, "network.peer.address": effect.address})
+            if not isinstance(effect.request, TopologyRequest):  # any call may have to ask for that
+                span.update_name(method)
+                span.set_attribute("db.operation.name", method)
+        # A shared call has the headers of only one of its operations.
+        may_coalesce = effect.may_coalesce and not span.get_span_context().trace_flags.sampled
+        metadata = (*effect.metadata, *headers_of(span).items())
+        return SendRequest(effect.address, effect.request, effect.timeout_s, metadata, may_coalesce)
+
+
+class CallTracer:
+    def __init__(self, provider: trace.TracerProvider) -> None:
+        self._tracer = provider.get_tracer("ringhold")
+
+    @staticmethod
+    def needs_span(call: object) -> bool:
+        """Not a part of another call, and not the stream of watches, which may last for days."""
+        return not isinstance(call, TracedCall | StartedCall | WatchStreamCall)
+
+    @contextmanager
+    def span_of(self, call: Call[Result]) -> Iterator[Call[Result]]:
+        """The span is a child of the program's current one."""
+        span = self._tracer.start_span(
+            "Topology", kind=trace.SpanKind.CLIENT, attributes={"db.system.name": "ringhold"}
+        )
+        reason = "CANCELLED"
+        try:
+            yield cast("Call[Result]", TracedCall(call, span))
+            reason = "OK"
+        except RingholdError as error:
+            reason = error.reason
+            raise
+        finally:
+            end_span(span, reason)
+
+
+def call_tracer() -> CallTracer | None:
+    """With the provider of the program, or else one as the environment says. Raises ImportError and ValueError."""
+    provider = trace.get_tracer_provider()
+    if not isinstance(provider, trace.ProxyTracerProvider | trace.NoOpTracerProvider):
+        return CallTracer(provider)
+    return CallTracer(provider_from_environment("ringhold-client")) if asks_for_traces() else None
