@@ -46,6 +46,7 @@ def nodes(receiver: SpanReceiver, tmp_path_factory: pytest.TempPathFactory) -> I
             "OTEL_BSP_SCHEDULE_DELAY": "100",
             **dict.fromkeys(("no_proxy", "NO_PROXY"), "127.0.0.1"),
         }
+    new[1].command_prefix = ["env"]  # a forked process would skip the flush at its end
     with running_nodes(processes):
         yield processes
 

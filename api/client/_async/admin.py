@@ -63,7 +63,7 @@ class AsyncAdmin:
     async def activity(self, *, limit: int = 20, timeout: Duration | None = None) -> ClusterActivity:
         """Returns the counts of each node, and up to `limit` slow requests, hot keys and heavy callers, at most 100."""
         request = ActivityRequest(limit=max(1, min(check_int("limit", limit), 100)))
-        return wire.result_of(ClusterActivity, await self._run(self._core.bulk_read(request, timeout)))
+        return await self._run(self._core.activity(request, timeout))
 
     async def change(
         self, *operations: ClusterOperation, dry_run: bool = False, timeout: Duration | None = None

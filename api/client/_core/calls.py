@@ -455,6 +455,17 @@ class ReadCall(Call[Result]):
         return Fail(self._retries.deadline_error())
 
 
+class AnyReleaseCall(ReadCall[Result]):
+    """A read that any node can answer for the cluster. During an upgrade it looks for one that knows the method."""
+
+    def _handle_error(self, error: RingholdError, now: float) -> Effect[Result]:
+        if error.reason == Reason.UNIMPLEMENTED:
+            self._tried.add(self._address)
+            if self._context.routing.has_untried(self._tried):
+                return self._next_step(now)
+        return super()._handle_error(error, now)
+
+
 class ResolveCall(ReadCall[Result]):
     """Determines the outcome of a mutation. Resolve is idempotent, so it is retried like a read."""
 

@@ -29,10 +29,11 @@ from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ...system import asks_for_traces
 from ...transactions import keys_of_transaction
 from ..operations import Consistency, Mutation, Operation, Patch, check_operations, consistency_of, fill_condition
-from ..results import ClusterChange, Record, Resolution, TransactionResult, WithPrevious
+from ..results import ClusterActivity, ClusterChange, Record, Resolution, TransactionResult, WithPrevious
 from . import wire
 from .access import AccessChange, check_token, credentials
 from .calls import (
+    AnyReleaseCall,
     Call,
     CallContext,
     MutationCall,
@@ -162,6 +163,11 @@ class ClientCore:
         timeout_s, attempt_timeout_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
         kind = SegmentCall if isinstance(request, kv_pb2.ScanRequest) and request.HasField("segment") else ReadCall
         return kind(self._context, None, timeout_s, request, parse, attempt_timeout_s=attempt_timeout_s)
+
+    def activity(self, request: Message, timeout: Duration | None) -> Call[ClusterActivity]:
+        timeout_s, attempt_timeout_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
+        parse = partial(wire.result_of, ClusterActivity)
+        return AnyReleaseCall(self._context, None, timeout_s, request, parse, attempt_timeout_s=attempt_timeout_s)
 
     def page(self, pages: Pages, timeout: Duration | None) -> Call[list[Any]] | None:
         """The call that fetches the next page of a query. None if there is none."""
