@@ -1,12 +1,11 @@
 """`top`: shows what the cluster is busy with."""
 
-import math
 import time
 from typing import TYPE_CHECKING, Annotated, NoReturn
 
 from ...errors import TRANSIENT_ERRORS
 from ..declarations import Commands, option
-from ..errors import UsageError, error_message
+from ..errors import error_message
 from ..options import ClientOptions
 from ..output import OutputFormat, console, stacked, styled
 from ..views.activity import activity_view
@@ -28,8 +27,6 @@ def show_top(
 
     On a terminal the tables are renewed until Ctrl-C. Otherwise they are printed once, after one interval.
     """
-    if math.isnan(interval):
-        raise UsageError("--interval must be a number")
     with options.connect() as client:
         if not once and options.output is OutputFormat.TABLE and console().is_terminal:
             show_live(client, limit, interval)
