@@ -64,6 +64,7 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
     "rate_limiter": {"name": "n", "limit": 1, "per": 1},
     "topology": {},
     "status": {},
+    "activity": {},
     "change": {},
     "plan": {"add": 1},
     "decommission": {"node": "a"},
