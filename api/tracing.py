@@ -29,8 +29,6 @@ def provider_from_environment(service: str, instance: str = "") -> TracerProvide
     from opentelemetry.sdk.resources import OTELResourceDetector, Resource
     from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter
 
-    from .. import __version__
-
     protocol = os.environ.get("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL") or os.environ.get("OTEL_EXPORTER_OTLP_PROTOCOL")
     exporter: SpanExporter
     if protocol == "grpc":
@@ -43,7 +41,7 @@ def provider_from_environment(service: str, instance: str = "") -> TracerProvide
         exporter = over_http.OTLPSpanExporter()
     else:
         raise ValueError(f"OTEL_EXPORTER_OTLP_PROTOCOL must be http/protobuf or grpc, not {protocol!r}")
-    defaults = {"service.name": service, "service.version": __version__}
+    defaults = {"service.name": service}
     if instance:
         defaults["service.instance.id"] = instance
     resource = Resource.create(defaults).merge(OTELResourceDetector().detect())
@@ -52,7 +50,12 @@ def provider_from_environment(service: str, instance: str = "") -> TracerProvide
 
     # Started now, because Python 3.12 starts no thread at its end.
     is_ending, pid = threading.Event(), os.getpid()
-    flushing = threading.Thread(target=lambda: is_ending.wait() and provider.shutdown(), daemon=True)
+
+    def shut_down() -> None:
+        is_ending.wait()
+        provider.shutdown()
+
+    flushing = threading.Thread(target=shut_down, daemon=True)
     flushing.start()
 
     @atexit.register

@@ -275,7 +275,7 @@ class Dispatcher:
             method.check_lists(request, limits)
         return request
 
-    def _check_room(self, method: Method, request: Message, caller: Caller) -> None:
+    def _check_room(self, method: Method, request: object, caller: Caller) -> None:
         """Raises RingholdError if there is no room for a large response."""
         try:
             self.counters.unread_answers.check(caller.name)
