@@ -131,7 +131,11 @@ def now_ms() -> int:
 def resumable(client: Client, destination: BackupDestination, note: Callable[[str], object]) -> SavedBackup | None:
     """The newest backup, if it is unfinished and the cluster still keeps its instant."""
     newest = next(reversed(destination.backups()), None)
-    saved = None if newest is None or newest.manifest() else newest.read_document(PROGRESS, SavedBackup)
+    try:
+        saved = None if newest is None or newest.manifest() else newest.read_document(PROGRESS, SavedBackup)
+    except BackupDamaged as error:  # a schedule may always ask to resume, and must still get its backups
+        note(f"warning: {error}")
+        saved = None
     if newest is None or saved is None:
         note("nothing to resume")
         return None

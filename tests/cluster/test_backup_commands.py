@@ -181,11 +181,11 @@ def test_records_that_fail_an_index_are_restored(client, run, tmp_path):
     assert (ended.code, "can't take 1 of the records" in ended.err, client.exists("odd/1")) == (0, True, True)
 
 
-@pytest.mark.parametrize("damaged", ["inventory", "00003-000000.chunk"])
+@pytest.mark.parametrize("damaged", ["manifest", "00003-000000.chunk"])
 def test_no_increment_builds_on_damage(client, run, tmp_path, damaged):
     """The command says so, and makes a full backup."""
     (tmp_path / as_json(run, "create", tmp_path)["id"] / damaged).write_bytes(b"")
-    ended = run("backup", "create", str(tmp_path), "--incremental", "--timeout", "60")
+    ended = run("backup", "create", str(tmp_path), "--incremental", "--resume", "--timeout", "60")
     assert (ended.code, f"{damaged} is cut" in ended.err) == (0, True)
     assert [each["state"] for each in as_json(run, "list", tmp_path)["backups"]] == ["damaged", "complete"]
     assert as_json(run, "verify", tmp_path)["parent"] is None

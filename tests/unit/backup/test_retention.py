@@ -75,6 +75,12 @@ def test_a_damaged_backup_does_not_displace_a_good_one(tmp_path, destination, na
     assert prunable(destination) == ids
 
 
+def test_a_cut_inventory_is_noticed_without_the_key(tmp_path, destination):
+    """So such a backup does not count as one of those to keep."""
+    (tmp_path / handmade_backup(BackupDestination(tmp_path, BackupKey(bytes(32)))) / "inventory").write_bytes(b"RH")
+    assert [each.state for each in list_backups(destination)] == ["damaged"]
+
+
 class FailingStore(FolderStore):
     """Fails after a number of removed files."""
 
