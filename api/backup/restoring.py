@@ -80,6 +80,8 @@ class BackupRestorer:
         client, plan, position = self._client, self._plan, self._position
         if plan.options.overwrite and not plan.is_resumed:
             self._events.progress("deleting", 0, plan.deleted)
+            if plan.deleted:
+                self._end_skipped_versions()  # of an unfinished restore
             client.delete(self._position_key)  # of an earlier restore, whose records are about to go
             client.delete_range(prefix=plan.prefix)
         client.admin.backups.prepare_restore([each.revision for each in plan.chain.inventory.segments])
@@ -93,6 +95,7 @@ class BackupRestorer:
         self._wait_for_indexes()
         for first in range(0, len(plan.access), OPERATIONS_MAX):
             client.admin.change_access(*plan.access[first : first + OPERATIONS_MAX])
+        self._end_skipped_versions()
         # Last, because after a deletion a partition gives new versions to the records that it restores.
         client.delete(self._position_key)
         for rejection in position.first_rejections:
@@ -100,6 +103,14 @@ class BackupRestorer:
         counts = position.records, position.renumbered, position.kept, position.rejected
         users = sum(isinstance(each, User) for each in plan.access)
         return RestoreCounts(plan.chain.inventory.manifest, *counts, len(plan.indexes), users)
+
+    def _end_skipped_versions(self) -> None:
+        """Let no later restore use the versions that an earlier one has skipped.
+
+        A partition knows a restore only by its revision, which two backups may share. The second would count as the
+        first, and could give a deleted key a lower version than it has had.
+        """
+        self._client.admin.backups.prepare_restore([0])
 
     def _write_records(self) -> None:
         position = self._position

@@ -2,16 +2,18 @@
 
 import json
 import shutil
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from support.backups import (
     TTL_S,
+    archived,
     assert_no_hole,
     assert_same_records,
     fill,
+    handmade_backup,
     index_contents,
     ordered_writer,
     records_in,
@@ -166,6 +168,29 @@ def test_nothing_is_overwritten_unless_confirmed(client, run, tmp_path):
     assert as_json(run, "restore", place, *prefix, "--overwrite", "--yes")["records"] == 10
     assert (client.get("user/000011").value, client.get("user/000011").version > version) == (before, True)
     assert (client.exists("user/00001x"), client.exists("other"), client.count()) == (False, True, RECORDS + 3)
+
+
+@pytest.mark.parametrize("is_finished", [True, False])
+def test_no_version_goes_back_from_one_restored_backup_to_another(shared_one, tmp_path, monkeypatch, is_finished):
+    """Both have the same highest revision, as when only a quiet partition has changed between them."""
+    destination = backup.BackupDestination(tmp_path)
+
+    def restore(version, *, overwrite):
+        handmade_backup(destination, [[archived(b"again", version)]], records=1, revision=revision)
+        options = backup.RestoreOptions(prefix="again", overwrite=overwrite)
+        backup.run_restore(client, backup.plan_restore(client, destination, options))
+
+    with Client(shared_one.grpc, timeout=60) as client:
+        revision = client.set("again", "") + 1_000_000
+        if not is_finished:
+            interrupt_after(monkeypatch, restoring.BackupRestorer, "_wait_for_indexes", 0)
+        with nullcontext() if is_finished else pytest.raises(backup.BackupInterrupted):
+            restore(revision - 1, overwrite=True)
+        assert client.get("again").version == revision - 1
+        if is_finished:
+            client.delete("again")
+        restore(revision - 2, overwrite=not is_finished)
+        assert client.get("again").version > revision - 1
 
 
 def test_records_that_fail_an_index_are_restored(client, run, tmp_path):

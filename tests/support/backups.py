@@ -40,6 +40,7 @@ def handmade_backup(
     *,
     parent: str | None = None,
     records: int = 2,
+    revision: int = 100,
     age_s: float = 0,
 ) -> str:
     """Write a backup with one segment, whose state has `records`. Returns its id."""
@@ -48,7 +49,7 @@ def handmade_backup(
     size = sum(files.write(chunk_name(0, number), content) for number, content in enumerate(contents))
     created_ms = now_ms() - int(1000 * age_s)
     manifest = BackupManifest(files.id, parent, created_ms, destination.key is not None, records, size)
-    segment = BackupSegment(chunks=len(chunks), records=records, revision=100)
+    segment = BackupSegment(chunks=len(chunks), records=records, revision=revision)
     files.write_document(INVENTORY, BackupInventory(manifest, (), AccessRules(), (segment,)))
     files.write_document(MANIFEST, manifest)
     return files.id
