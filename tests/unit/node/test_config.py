@@ -108,6 +108,7 @@ def test_every_setting_has_a_variable(tmp_path: Path, monkeypatch: pytest.Monkey
         "row_cache_bytes": "0",
         "scrub_bytes_per_s": "0",
         "seeds": "s:1",
+        "slow_request_ms": "50",
         "snapshot_bytes_per_s_max": "0",
         "sync_wait_ms_max": "0.5",
         "console": "true",
