@@ -40,10 +40,15 @@ _BYTES_RECEIVED = slice(128, 136)
 """The position of `tcpi_bytes_received` in Linux's `struct tcp_info`."""
 
 
+def without_reserve(hard: int) -> int:
+    """The soft limit of a node with this hard one."""
+    return hard - hard // RESERVED_SHARE
+
+
 def limit_descriptors() -> None:
     """Permit all descriptors of the hard limit, except for the reserve."""
     hard = descriptors_max()
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard - hard // RESERVED_SHARE, hard))
+    resource.setrlimit(resource.RLIMIT_NOFILE, (without_reserve(hard), hard))
 
 
 def ensure_descriptors() -> None:

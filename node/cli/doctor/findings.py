@@ -21,7 +21,7 @@ SYNC_S_FAILURE = 1.0
 """A node gives up its leaderships."""
 
 DESCRIPTORS_MIN = 3_500
-"""A hard limit of 4,096 passes, of which a node keeps an eighth in reserve."""
+"""What remains of a hard limit of 4,000, of which a node keeps an eighth in reserve."""
 DESCRIPTORS_USED_RATIO_MAX = 0.5
 
 DAY_S = 86_400
@@ -50,7 +50,7 @@ def judge_sync(sync_s: float) -> Finding:
 
 
 def judge_descriptors(used: int, limit: int) -> Finding:
-    message = f"{used:,} of {limit:,} are in use" if used else f"the limit is {limit:,}"
+    message = f"{used:,} of {limit:,} are in use" if used else f"a node may use {limit:,}"
     if limit >= DESCRIPTORS_MIN and used <= DESCRIPTORS_USED_RATIO_MAX * limit:
         return Finding("ok", "descriptors", message)
     advice = "A node that is short of them closes connections. Raise the hard limit: LimitNOFILE=65536, or `ulimit -n`."

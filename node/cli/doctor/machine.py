@@ -21,6 +21,7 @@ from ...datadir.cluster_secret import ClusterSecretError, read_cluster_secrets
 from ...datadir.disk_space import reserve_in_bytes
 from ...datadir.folder import read_identity
 from ...process.startup import StartupError, check_interpreter, open_tls, secret_file
+from ...runtime.descriptors import without_reserve
 from ...server.listeners import AddressUnavailable, bind
 from ...storage.folder_lock import FolderError, folder_error
 from ...tls.credentials import is_valid_for
@@ -41,7 +42,7 @@ def machine_findings(flags: Mapping[str, str], file: Path | None) -> Iterator[Fi
     yield Finding("ok", "settings", "they are valid")
     for check in (check_versions, check_ports, check_seeds, check_folder, check_certificate):
         yield from check(config)
-    yield judge_descriptors(0, system.descriptors_max())
+    yield judge_descriptors(0, without_reserve(system.descriptors_max()))
 
 
 def check_versions(config: NodeConfig) -> Iterator[Finding]:
