@@ -16,8 +16,8 @@ from ringhold.api.proto.ringhold.v1.cluster_pb2 import ActivityRequest, Activity
 from ringhold.node.admin.activity import LIMIT_MAX
 from ringhold.node.admin.heavy_hitters import ITEMS_MAX, HeavyHitters
 from ringhold.node.server.activity_totals import activity_totals
-from ringhold.node.server.methods import KV, METHODS
-from ringhold.node.server.observer import RequestObserver
+from ringhold.node.server.methods import BACKUPS, KV, METHODS
+from ringhold.node.server.observer import EndedRequest, RequestObserver
 from ringhold.ring.access import Permissions, Right
 
 SLOW_S = 0.1
@@ -144,6 +144,19 @@ def test_hot_keys_and_callers_are_summed_over_the_nodes() -> None:
         assert {(each.key, each.is_key_hidden) for each in limited.slow_requests} == {(b"", True)}
         await pass_time(25)
         assert not (await fronts[0].activity()).hot_keys
+
+    assert not run_script(script).violations
+
+
+def test_the_throttled_reads_of_a_backup_are_not_slow_requests() -> None:
+    """A Get that takes as long is one."""
+
+    async def script(cluster: ScriptedCluster) -> None:
+        front = Front(cluster.leader_first()[0])
+        observer, caller = RequestObserver(front.machine.node), plain_caller(address="ipv4:10.0.0.1:1")
+        for method in (GET, METHODS[f"{BACKUPS}/ReadInstant"]):
+            observer.end(EndedRequest(method, method.request_type(), caller, 9.0, "OK", 0.0, 0.0, 2 * SLOW_S))
+        assert [slow.method for slow in front.log.report(LIMIT_MAX).slow_requests] == ["Get"]
 
     assert not run_script(script).violations
 
