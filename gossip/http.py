@@ -111,10 +111,12 @@ def routes(
     receiver: RequestReceiver,
     report_refusal: ReportRefusal,
     observe_ip: Callable[[str], None] = lambda _: None,
+    observe_own_ip: Callable[[str], None] = lambda _: None,
 ) -> list[web.RouteDef]:
     """The routes for the node's web.Application. `names` are gossip's ROUTES, and others that `answer` handles.
 
-    `observe_ip` is called with the IP addresses at both ends of each authenticated request that is no repetition.
+    For each authenticated request that is no repetition, `observe_ip` gets the IP address of its source, and
+    `observe_own_ip` the local one if the caller has dialled just that, which it has not through a NAT.
     """
 
     def handler(route: str) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
@@ -125,8 +127,9 @@ def routes(
             try:
                 received, body = await _receive(request, route, receiver)
                 if received.is_current and (local := request.get_extra_info("sockname")):
+                    if request.headers.get("Host") in (f"{local[0]}:{local[1]}", f"[{local[0]}]:{local[1]}"):
+                        observe_own_ip(local[0])
                     observe_ip(request.remote or "")
-                    observe_ip(local[0])
                 answered = await answer(route, body) if received.is_current else b""
             except NotAuthenticated as error:
                 report_refusal(request.remote or "", str(error))

@@ -35,8 +35,8 @@ class LearnedAddresses:
     def __init__(
         self, *, own_address: str, identify: Callable[[str], Awaitable[str | None]], clock: Clock, log: EventLog
     ) -> None:
-        host, self._port = parse_address(own_address)
-        self._is_used = is_dns_name(host)
+        self._own_name, self._port = parse_address(own_address)
+        self._is_used = is_dns_name(self._own_name)
         self._identify = identify
         self._clock = clock
         self._log = log
@@ -49,8 +49,13 @@ class LearnedAddresses:
         """For each address whose last attempt has failed at a learned IP address: that one."""
 
     def observe(self, ip: str) -> None:
-        """An authenticated call had this IP address at one of its ends."""
+        """An authenticated call came from this IP address."""
         self._check_if_older(ip, TRUSTED_S if ip in self._ips.values() else CHECK_INTERVAL_S)
+
+    def observe_own(self, ip: str) -> None:
+        """An authenticated call has dialled this IP address of this node. Its own call back proves nothing."""
+        if self._is_used and is_ip(ip) and ip not in self._due:
+            self._ips[self._own_name] = ip
 
     def ip_of(self, address: str) -> str:
         """The IP address of the name in an address; empty if it is unknown."""
@@ -107,7 +112,8 @@ class LearnedAddresses:
             return
         self._ips = {other: known for other, known in self._ips.items() if known != ip}
         self._failed_ips = {address: failed for address, failed in self._failed_ips.items() if failed != ip}
-        if is_found and len(self._ips) < IPS_MAX:
+        # A sidecar or a published port leads back to this node, at an address that means nothing to others.
+        if is_found and name != self._own_name and len(self._ips) < IPS_MAX:
             self._ips[name] = ip
             self._log("address_learned", name=name, ip=ip)
 

@@ -71,6 +71,7 @@ def application(
         receiver=RequestReceiver(checks.secrets),
         report_refusal=checks.refused_callers.record,
         observe_ip=checks.addresses.observe,
+        observe_own_ip=checks.addresses.observe_own,
     )
     app.add_routes([*gossip_routes, raft_route(accept_raft)])
     app.router.add_get(f"{HEALTH_PREFIX}live", live)

@@ -13,13 +13,13 @@ from support.events import ignore
 from support.gossip import member
 
 from ringhold.gossip.agent import GossipAgent
-from ringhold.gossip.authentication import AUTHENTICATION_HEADER, RequestSender, Signature
+from ringhold.gossip.authentication import AUTHENTICATION_HEADER, RequestReceiver, RequestSender, Signature
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.gossip.config import BODY_BYTES_MAX, GossipConfig
 from ringhold.gossip.core.membership import Membership
 from ringhold.gossip.core.messages import Ping
 from ringhold.gossip.core.wire import ROUTES, decode_answer, encode
-from ringhold.gossip.http import ID_HEADER, NAME_HEADER, PATH_PREFIX, ClusterGuard, HttpGossipTransport
+from ringhold.gossip.http import ID_HEADER, NAME_HEADER, PATH_PREFIX, ClusterGuard, HttpGossipTransport, routes
 from ringhold.gossip.ports import FakeGossipTransport, GossipRequestFailed
 
 NAMED = {NAME_HEADER: "demo"}
@@ -233,3 +233,19 @@ async def test_a_request_on_a_closed_connection_is_repeated_once() -> None:
         with pytest.raises(GossipRequestFailed):
             await transport.request(address, "ping", PING, 2.0)
     assert len(calls) == 5
+
+
+async def test_the_local_ip_counts_only_if_the_caller_has_dialled_it() -> None:
+    """Otherwise a NAT may lie between them, and the local one means nothing to others."""
+    own: list[str] = []
+
+    async def answer(route: str, body: bytes) -> bytes:
+        return b"{}"
+
+    guard, receiver = ClusterGuard("demo"), RequestReceiver(ClusterSecrets([SECRET]))
+    served = routes(answer, ["ping"], guard=guard, receiver=receiver, report_refusal=print, observe_own_ip=own.append)
+    async with serving(*served) as address, transport_with(guard) as transport:
+        await transport.request(address.replace("127.0.0.1", "localhost"), "ping", PING, 30.0)
+        assert own == []
+        await transport.request(address, "ping", PING, 30.0)
+    assert own == ["127.0.0.1"]

@@ -68,6 +68,18 @@ async def test_a_proxy_teaches_nothing() -> None:
 
 
 @virtual_time
+async def test_a_sidecar_is_not_the_address_of_its_node() -> None:
+    """The call back to it reaches the node itself. Clients would send their tokens to their own machines."""
+    async with learning({"127.0.0.6:2": "a.test:2"}) as (addresses, _):
+        for known in ("", "10.0.0.1"):
+            addresses.observe_own(known)
+            addresses.observe("127.0.0.6")
+            addresses.observe_own("127.0.0.6")
+            await pass_time(CHECK_INTERVAL_S + 1)
+            assert addresses.ip_of("a.test:1") == known
+
+
+@virtual_time
 async def test_the_name_is_tried_after_a_failure() -> None:
     """The gRPC port may listen on another interface than the one that has called."""
     async with learning({"10.0.0.1:2": "b.test:2"}) as (addresses, _):
