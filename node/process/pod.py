@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Collection
+from functools import partial
 
 from ...ring.topology import NodeState, Topology
 from ..config import NodeConfig, check_name
@@ -78,7 +79,12 @@ def start_pod_upkeep(node: RunningNode, folder: DataFolder, config: NodeConfig, 
 
     node.supervisor.spawn("missing pods", look_for_missing_pods())
     if any(folder.path.glob(f"{LEFT_PREFIX}*")):
-        node.supervisor.spawn("old engine", delete_old_engine(folder, node.reason_not_caught_up, clock, warn))
+        node.supervisor.spawn("old engine", delete_old_engine(folder, partial(reason_to_keep, node), clock, warn))
+
+
+def reason_to_keep(node: RunningNode) -> str:
+    """Why the old engine may have the last copy of a group. A node catches up without groups that have no majority."""
+    return node.reason_not_caught_up() or ("replicas are moving" if node.topology_store.topology.moving else "")
 
 
 async def delete_old_engine(folder: DataFolder, waiting_for: Callable[[], str], clock: Clock, warn: EventLog) -> None:

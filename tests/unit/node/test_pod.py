@@ -15,6 +15,7 @@ from ringhold.node.process.pod import (
     MISSING_CHECKS_MIN,
     MissingPods,
     delete_old_engine,
+    reason_to_keep,
     replicas_needed,
     stateful_set_api,
     with_zone,
@@ -117,3 +118,10 @@ async def test_an_old_engine_is_deleted_once_the_new_node_has_caught_up(tmp_path
     finally:
         folder.close()
     assert (reasons, old.exists()) == ([], False)
+
+
+def test_an_old_engine_is_kept_until_its_replicas_are_rebuilt() -> None:
+    """If a group has lost its majority before that, the new node counts as caught up, and the group stays moving."""
+    for topology, is_kept in [(decommission(FIVE, "4"), True), (FIVE, False)]:
+        node = SimpleNamespace(reason_not_caught_up=str, topology_store=SimpleNamespace(topology=topology))
+        assert bool(reason_to_keep(node)) == is_kept
