@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable, Collection
 from functools import partial
 
-from ...ring.topology import NodeState, Topology
+from ...ring.topology import NodeRecord, NodeState, Topology
 from ..config import NodeConfig, check_name
 from ..datadir.folder import DataFolder
 from ..datadir.folder_reuse import LEFT_PREFIX, delete_matching
@@ -136,9 +136,12 @@ def replicas_needed(topology: Topology, down: Collection[str], pod: str, found: 
     own = parse_pod_name(pod)
     if own is None or not found.replicas or found.is_deleted:
         return found.replicas
+    # While a cluster migrates, a StatefulSet of the same name in another namespace has some of its ordinals.
+    domains = {domain_of(node) for node in topology.nodes if node.name == pod and node.state is not NodeState.REMOVED}
     sizes = {
         node.id: name[1] - found.start + 1
         for node in topology.nodes
+        if domain_of(node) in domains
         if node.id in down and (name := parse_pod_name(node.name)) and name[0] == own[0]
     }
     outside = {node_id for node_id, size in sizes.items() if size > found.replicas}
@@ -147,3 +150,9 @@ def replicas_needed(topology: Topology, down: Collection[str], pod: str, found: 
     if all(2 * len(outside.intersection(each)) < len(each) for each in voters if each):
         outside -= leaving
     return max((sizes[node_id] for node_id in outside), default=found.replicas)
+
+
+def domain_of(node: NodeRecord) -> str:
+    """What follows the name of a pod in its address; empty if it advertises something else."""
+    name, _, domain = node.grpc_address.partition(".")
+    return domain if name == node.name else ""

@@ -1,6 +1,7 @@
 """What a node does as a pod: it finds its zone, starts the pods of missing members, and deletes an old engine."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -84,6 +85,14 @@ def test_a_stateful_set_needs_pods_for_members_that_are_down() -> None:
     ]:
         assert replicas_needed(topology, down, "name-2", found) == needed
     assert replicas_needed(FIVE, {"3", "4"}, "other-0", StatefulSet(3)) == 3
+
+
+def test_a_stateful_set_needs_no_pods_for_members_in_another_namespace() -> None:
+    """Such a pod would replace the member of its name, which may only be restarting."""
+    nodes = [
+        replace(node, grpc_address=f"{node.name}.peers.{'new' if node.id == '4' else 'old'}:1") for node in FIVE.nodes
+    ]
+    assert replicas_needed(replace(FIVE, nodes=tuple(nodes)), {"3", "4"}, "name-2", StatefulSet(3)) == 4
 
 
 async def test_a_pod_scales_its_stateful_set_to_the_cluster(fake: FakeKubernetes) -> None:
