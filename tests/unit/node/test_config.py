@@ -116,6 +116,7 @@ def test_every_setting_has_a_variable(tmp_path: Path, monkeypatch: pytest.Monkey
         "insecure": "true",
         "require_users": "true",
         "tls_client_auth": "true",
+        "trace_keys": "true",
         "weight": "3",
     }
     tls_files = dict.fromkeys(("tls_cert_file", "tls_key_file", "tls_ca_file"), "file")
