@@ -19,6 +19,7 @@ from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.server.console.forms import SLICE_BYTES, decode_form
 from ringhold.node.server.console.front import ConsoleFront
+from ringhold.node.server.console.pages.activity import stage_spans
 from ringhold.node.server.console.pages.cluster import ADVICE, shown_cluster
 from ringhold.node.server.console.rendering import static_files
 from ringhold.node.server.console.ring_picture import SEGMENTS_MAX, Placements
@@ -128,3 +129,8 @@ async def test_without_users_it_checks_names_and_certificates_and_edits_at_level
             assert (saved.body, "Ringhold-TTL" in saved.headers) == (b"new", True)
             assert (await node.ask("POST /console/sign-in", None, ["Content-Length: 70000"])).status == 413
         assert node.is_idle
+
+
+def test_negative_stages_of_a_faulty_node_are_left_out():
+    """They could make the sum of all stages zero."""
+    assert stage_spans(cluster_pb2.RequestStages(queue_s=1.0, sync_s=-1.0)) == [("queue", 1.0, 0.0, 100.0)]

@@ -36,11 +36,11 @@ async def plotted_sample(visit: Visit) -> str:
 def stage_spans(stages: RequestStages) -> list[tuple[str, float, float, float]]:
     """The name and the seconds of each stage that took time, and its start and its width in percent of all."""
     seconds = {name: getattr(stages, f"{name}_s") for name in STAGES}
+    seconds = {name: stage_s for name, stage_s in seconds.items() if stage_s > 0}  # another node has reported them
     total_s, start, spans = sum(seconds.values()), 0.0, []
     for name, stage_s in seconds.items():
-        if stage_s > 0:
-            spans.append((name, stage_s, round(start, 1), round(100 * stage_s / total_s, 1)))
-            start += 100 * stage_s / total_s
+        spans.append((name, stage_s, round(start, 1), round(100 * stage_s / total_s, 1)))
+        start += 100 * stage_s / total_s
     return spans
 
 
