@@ -5,6 +5,7 @@ import time
 import pytest
 
 API_AWAY_S = 120
+LEAVING = ("ringhold-3", "ringhold-4")
 
 
 @pytest.fixture(scope="module")
@@ -44,26 +45,29 @@ def test_apply_again_at_five(store):
 def test_scale_down_while_the_api_server_is_away(store):
     """Pods that can't learn why they are stopped keep serving, and leave properly when the API server is back."""
 
-    def terminating():
-        return {name for name, pod in store.pods().items() if "deletionTimestamp" in pod["metadata"]}
+    def are_signalled():
+        return all("signal_received" in store.log(name) for name in LEAVING)
 
     with store.writing():
         store.scale(5)
         with store.cut_off_from_the_api():
             store.shell("kubectl scale statefulset ringhold --replicas=3")
-            store.plane.wait_until(lambda: terminating() == {"ringhold-3", "ringhold-4"}, "two pods are terminating")
+            store.plane.wait_until(are_signalled, "two nodes have got SIGTERM")
             with store.plane.api_server_frozen():
                 time.sleep(API_AWAY_S)
-            assert terminating() == {"ringhold-3", "ringhold-4"}
+                with store.client() as client:
+                    assert {each.node.name for each in client.admin.status().nodes if each.reachable} >= set(LEAVING)
         store.wait_for_nodes(3)
 
 
 def test_old_engines_do_not_pile_up(store):
-    """Pods that join for the third time on the same volumes keep at most one engine of a node that has left."""
+    """A pod that joins on the volume of a node that has left deletes that node's engine when it has caught up."""
     with store.writing():
         store.scale(5)
-    for name in ("ringhold-3", "ringhold-4"):
-        assert len(list(store.volume(name).glob("*.left-*"))) <= 1
+    for name in LEAVING:
+        assert "old_engine=/data/engine.left-" in store.log(name)
+    volumes = [store.volume(name) for name in LEAVING]
+    store.plane.wait_until(lambda: not any(any(each.glob("engine.left-*")) for each in volumes), "they are deleted", 60)
 
 
 def test_delete_and_apply_at_five(store):

@@ -85,6 +85,9 @@ class Namespace:
         label = "statefulset.kubernetes.io/pod-name"
         return {pod["metadata"]["name"]: pod for pod in items if label in pod["metadata"].get("labels", {})}
 
+    def log(self, pod: str) -> str:
+        return self.plane.request("GET", f"/api/v1/namespaces/{self.name}/pods/{pod}/log")[1].decode()
+
     def uids(self) -> dict[str, str]:
         return {name: pod["metadata"]["uid"] for name, pod in self.pods().items()}
 
@@ -163,8 +166,10 @@ class Namespace:
                 subprocess.run(command, check=True)
 
         route("add")
-        yield
-        route("delete")
+        try:
+            yield
+        finally:
+            route("delete")
 
     def client(self) -> Client:
         return Client(f"ringhold.{self.name}:50051", **self.client_options)
