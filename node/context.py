@@ -32,6 +32,8 @@ class NodeSettings:
     reads: str
     limits: Limits
     gossip: GossipConfig
+    possible_members: tuple[str, ...] = ()
+    """Addresses besides the seeds at which the cluster may have survived them."""
     scrub_bytes_per_s: int = 0
     timeout_factor: float = 1.0
     sync_wait_s_max: float = 0.0

@@ -130,6 +130,11 @@ class Bootstrap:
             decision: Decision = decide_after_engine_loss(self._store.rebuilt_engine.cluster_id, answers)
         else:
             decision = decide(own, self._seeds[0] if self._seeds else "", answers)
+        if isinstance(decision, CreateCluster) and self._settings.possible_members:
+            # Seeds that have all lost their disks look like those of a first start.
+            others = await self._request_states(self._settings.possible_members)
+            members = {address: state for address, state in others.items() if state.cluster_id}
+            decision = decide(own, self._seeds[0], answers | members)
         match decision:
             case CreateCluster(nodes):
                 await self._create_cluster(nodes)

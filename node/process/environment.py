@@ -34,6 +34,7 @@ from ..runtime.log_limit import LogRateLimit
 from ..runtime.supervisor import ErrorHandler, Supervisor
 from ..server.grpc.standard_services import HealthService
 from ..server.http import ClusterChecks
+from .pod_seeds import later_pods, only_joins
 from .startup import OpenedFolder
 
 IDENTIFY_S_MAX = 2.0
@@ -149,7 +150,8 @@ def node_settings(config: NodeConfig, identity: Identity) -> NodeSettings:
         generation=identity.generation,
         cluster=config.cluster,
         seeds=config.seeds,
-        bootstrap_expect=0 if identity.former else bootstrap_expect,
+        possible_members=later_pods(config),
+        bootstrap_expect=0 if identity.former or only_joins(config) else bootstrap_expect,
         partitions=config.partitions,
         replication_factor=config.replication_factor,
         reads=config.reads,

@@ -509,3 +509,20 @@ async def test_a_topology_that_cannot_follow_the_present_one_is_not_adopted() ->
     assert await a.bootstrap.adopt_newer_topology("b:2")
     assert a.store.topology.epoch == 3
     await network.stop(a, b)
+
+
+@pytest.mark.parametrize("has_survivor", [True, False])
+@virtual_time
+async def test_empty_seeds_create_a_cluster_only_if_no_possible_member_has_one(has_survivor: bool) -> None:
+    """The survivor is no seed, and gossip does not know it."""
+    network = BootstrapNetwork()
+    survivor = BootstrappingNode(network, "d", expect=1 if has_survivor else 0, seeds=())
+    survivor.start()
+    seeds = [BootstrappingNode(network, name) for name in "abc"]
+    for node in seeds:
+        node.settings = replace(node.settings, possible_members=("d:2", "e:2"))
+        node.start()
+    await pass_time(60)
+    assert [node.is_formed for node in seeds] == [not has_survivor] * 3
+    assert ("has not admitted this node yet" in seeds[0].bootstrap.waiting_for) == has_survivor
+    await network.stop(survivor, *seeds)

@@ -1,0 +1,50 @@
+"""Which pods of a StatefulSet found a cluster, and which others they ask first."""
+
+from pathlib import Path
+
+import pytest
+
+from ringhold.node.config import NodeConfig
+from ringhold.node.process.pod_seeds import later_pods, only_joins
+
+SEEDS = tuple(f"db-{ordinal}.peers.shop.svc:50052" for ordinal in range(3))
+
+
+def pod(ordinal, seeds=SEEDS, on_sigterm="kubernetes"):
+    return NodeConfig.model_construct(
+        data_dir=Path("data"),
+        name=f"db-{ordinal}",
+        advertise_http=f"db-{ordinal}.peers.shop.svc:50052",
+        seeds=seeds,
+        bootstrap_expect=3,
+        on_sigterm=on_sigterm,
+    )
+
+
+def test_only_the_seeds_are_founders():
+    """So a StatefulSet can start with five pods."""
+    assert [only_joins(pod(ordinal)) for ordinal in range(5)] == [False, False, False, True, True]
+
+
+def test_a_single_seed_needs_other_founders():
+    """Otherwise three would never answer."""
+    assert not only_joins(pod(1, SEEDS[:1]))
+
+
+def test_the_pods_after_the_seeds_are_asked():
+    """They have the domain and the port of this pod."""
+    assert later_pods(pod(0)) == tuple(f"db-{ordinal}.peers.shop.svc:50052" for ordinal in range(3, 13))
+
+
+@pytest.mark.parametrize(
+    "config",
+    [
+        pod(3, ("peers.shop.svc:50052",) * 3),
+        pod(3, (*SEEDS, "db-0.peers.other.svc:50052")),
+        pod(3, on_sigterm="restart"),
+        pod(3, ()),
+    ],
+)
+def test_nothing_follows_from_other_seeds(config):
+    """The node might be a founder under another name."""
+    assert (later_pods(config), only_joins(config)) == ((), False)
