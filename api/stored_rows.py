@@ -25,6 +25,23 @@ ESCAPED_ZERO = b"\x00\xff"
 _read_size = Struct(">I").unpack_from
 
 
+def decode_entry_pairs(entries: bytes) -> tuple[tuple[str, bytes], ...]:
+    r"""The name and the value of each entry, in their order. Raises ValueError and struct.error.
+
+    >>> decode_entry_pairs(b"\0\0\0\x0bcity\0\1\0\xffa\0\1")
+    (('city', b'\x00a'),)
+    """
+    found, start, end = [], 0, len(entries)
+    while start < end:
+        entry_start = start + SIZE_BYTES
+        start = entry_start + _read_size(entries, start)[0]
+        name, value, _ = entries[entry_start:start].split(VALUE_END)
+        found.append((name.replace(ESCAPED_ZERO, b"\x00").decode(), value.replace(ESCAPED_ZERO, b"\x00")))
+    if start != end:
+        raise ValueError("the index entries are incomplete")
+    return tuple(found)
+
+
 def decode_entries(entries: bytes) -> dict[str, list[bytes]]:
     r"""The values of each index, in their order. Raises ValueError.
 

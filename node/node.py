@@ -217,7 +217,7 @@ class RunningNode:
             context=context, replication=replication, is_alive=self.membership.gossip.is_reachable
         )
         self.indexes = IndexService(context=context, replication=replication, router=router)
-        self.backups = BackupService(context=context, replication=replication, router=router, pace=self.snapshots.pace)
+        self.backups = BackupService(context=context, replication=replication, router=router)
         access = self.administration.access_commands
         self.topology_contact = TopologyContact(committed_epoch=access.committed_epoch, clock=context.clock)
         placements, changes = rebalancing.placements, rebalancing.topology_changes

@@ -37,7 +37,7 @@ from .contents import (
 )
 from .destination import BackupDestination, BackupFiles
 from .errors import BackupDamaged, BackupError, BackupInterrupted, BackupNotFound, BackupStopped, DestinationFailed
-from .instants import LEASE_S, LeasedInstant, begin_instant
+from .instants import LEASE_S, LeasedInstant, begin_instant, records_in_page
 from .workers import BackupEvents, SegmentWorkers
 
 CHUNK_BYTES = 1 * MIB
@@ -282,9 +282,8 @@ class BackupWriter:
     def _records(self, segment: int, after: bytes) -> Iterator[ArchivedRecord]:
         for page in self._instant.pages(segment, after):
             self._workers.pace(page.ByteSize())
-            for each in page.records:
-                entries = tuple([(entry.name, entry.value) for entry in each.indexes])
-                yield ArchivedRecord(each.key, each.value, each.version, each.create_version, each.expiry_ms, entries)
+            for record in records_in_page(page):
+                yield record
                 self._read[segment] += 1
 
     def _write_chunk(self, segment: int, records: list[bytes]) -> SegmentPosition:

@@ -1,13 +1,16 @@
 """One instant of a cluster, from the side of a client that reads it. See docs/internals/backup.md."""
 
+import struct
 import time
 from collections.abc import Iterator
 from contextlib import suppress
 from threading import Lock
 
 from ..client import Client
-from ..errors import RingholdError
+from ..errors import Reason, RingholdError, error_for
 from ..proto.ringhold.v1.backups_pb2 import BeginInstantResponse, ReadInstantResponse
+from ..stored_rows import EXPIRING_KIND, HEAD, HEAD_BYTES, PLAIN_KIND, TTL_BYTES, decode_entry_pairs
+from .contents import ArchivedRecord
 
 LEASE_S = 300.0
 """For so long after its reader was killed, an instant takes space on the nodes, and the reader can be resumed."""
@@ -21,6 +24,26 @@ BEGIN_TIMEOUT_S = 60.0
 def begin_instant(client: Client) -> BeginInstantResponse:
     """Raises RingholdError."""
     return client.admin.backups.begin(LEASE_S, timeout=BEGIN_TIMEOUT_S)
+
+
+def records_in_page(page: ReadInstantResponse) -> list[ArchivedRecord]:
+    """Raises RingholdError."""
+    records = []
+    try:
+        for key, row in zip(page.keys[:], page.rows[:], strict=True):
+            kind, version, create_version, size = HEAD.unpack_from(row)
+            start = HEAD_BYTES + size
+            if kind == PLAIN_KIND and start <= len(row):
+                value, expires_ms = row[start:], 0
+            elif kind == EXPIRING_KIND and start <= len(row) - TTL_BYTES:
+                value, expires_ms = row[start:-TTL_BYTES], int.from_bytes(row[-TTL_BYTES:])
+            else:
+                raise ValueError("it is not a row")
+            entries = decode_entry_pairs(row[HEAD_BYTES:start]) if size else ()
+            records.append(ArchivedRecord(key, value, version, create_version, expires_ms, entries))
+    except (ValueError, struct.error) as error:
+        raise error_for(Reason.INCOMPLETE, f"a record of the instant can't be read: {error}") from error
+    return records
 
 
 class LeasedInstant:

@@ -9,6 +9,8 @@ from ...ring.access import ADMIN_ROLE, AccessOperation, AccessRules, Right
 from ..arguments import Text, to_bytes
 from ..client import Client
 from ..errors import KeyNotFound
+from ..index_definitions import DEFINITIONS_MAX
+from .admissibility import Admissibility
 from .chains import BackupChain
 from .contents import Amount, ArchivedIndex, BackupId
 from .destination import BackupDestination
@@ -93,7 +95,12 @@ def plan_restore(
     indexes = [each for each in chain.inventory.indexes if each.prefix.startswith(prefix)]
     new_indexes = missing_indexes(client, indexes)
     access = missing_access(client, chain.inventory.access, caller) if options.with_users and not prefix else []
-    records = chain.verify(prefix, events)
+    if saved is None:
+        admissibility = Admissibility(client)
+        records = chain.verify(prefix, events, admissibility.observe)
+        admissibility.check_limits()
+    else:  # it was admitted at its start, and the indexes that it has created since may still give way to its records
+        records = chain.verify(prefix, events)
     if prefix and not records:  # with --overwrite a misspelt prefix would only delete
         raise RestoreRefused(f"backup {chain.inventory.manifest.id} has no record under this prefix")
     return RestorePlan(
@@ -146,6 +153,11 @@ def missing_indexes(client: Client, indexes: list[ArchivedIndex]) -> list[str]:
             raise RestoreRefused(
                 f"the cluster has another index {index.name} than the backup: remove it with `ringhold index drop`"
             )
+    if (total := len(present.keys() | {each.name for each in indexes})) > DEFINITIONS_MAX:
+        raise RestoreRefused(
+            f"the cluster would have {total} declared indexes, and at most {DEFINITIONS_MAX} are allowed: remove some "
+            "with `ringhold index drop`"
+        )
     return [each.name for each in indexes if each.name not in present or present[each.name].state == "DROPPING"]
 
 

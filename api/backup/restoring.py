@@ -5,6 +5,7 @@ Every step can be repeated, so a resumed restore runs all of them, and skips onl
 
 import time
 from collections.abc import Iterator, Sequence
+from hashlib import sha256
 from threading import Lock
 from typing import NamedTuple
 
@@ -13,9 +14,11 @@ import msgspec
 from ...ring.access import User
 from ..changes import OPERATIONS_MAX
 from ..client import Client
+from ..commands import REQUEST_ID_BYTES
 from ..errors import Conflict, InvalidRequest, Reason, RingholdError, format_key
 from ..limits import MIB
-from ..proto.ringhold.v1.backups_pb2 import BackupRecord, RestoreRecordsResponse
+from ..proto.ringhold.v1.backups_pb2 import BackupRecord, RestoreRecordsRequest, RestoreRecordsResponse
+from .admissibility import add_record
 from .contents import BackupManifest
 from .errors import BackupError, BackupInterrupted, BackupStopped
 from .restore_plans import RestorePlan, position_key
@@ -84,7 +87,9 @@ class BackupRestorer:
                 self._end_skipped_versions()  # of an unfinished restore
             client.delete(self._position_key)  # of an earlier restore, whose records are about to go
             client.delete_range(prefix=plan.prefix)
-        client.admin.backups.prepare_restore([each.revision for each in plan.chain.inventory.segments])
+        # The id is the same in each attempt, also after one that ended before it could save its position.
+        restore_id = sha256(position.backup_id.encode()).digest()[:REQUEST_ID_BYTES]
+        client.admin.backups.prepare_restore([each.revision for each in plan.chain.inventory.segments], restore_id)
         self._save_position()
         try:
             self._write_records()
@@ -105,11 +110,7 @@ class BackupRestorer:
         return RestoreCounts(plan.chain.inventory.manifest, *counts, len(plan.indexes), users)
 
     def _end_skipped_versions(self) -> None:
-        """Let no later restore use the versions that an earlier one has skipped.
-
-        A partition knows a restore only by its revision, which two backups may share. The second would count as the
-        first, and could give a deleted key a lower version than it has had.
-        """
+        """A later restore of this backup has the same id, and must not give a deleted key its version again."""
         self._client.admin.backups.prepare_restore([0])
 
     def _write_records(self) -> None:
@@ -151,25 +152,18 @@ class BackupRestorer:
     def _write_segment(self, segment: int, workers: SegmentWorkers) -> None:
         prefix, after = self._plan.prefix, self._position.last_keys[segment]
         clock_ms = self._plan.chain.inventory.segments[segment].clock_ms
-        batch, size = [], 0
+        request, count, size = RestoreRecordsRequest(), 0, 0
         for each in self._plan.chain.records(segment):
             if each.key <= after or not each.key.startswith(prefix) or each.key == self._position_key:
                 continue
-            record = BackupRecord(key=each.key, value=each.value, version=each.version)
-            record.create_version = each.create_version
-            if each.expires_ms:
-                record.ttl_ms = max(1, each.expires_ms - clock_ms)
-            for name, value in each.entries:
-                record.indexes.add(name=name, value=value)
-            batch.append(record)
-            size += record.ByteSize()
-            if len(batch) == BATCH_RECORDS or size >= BATCH_BYTES:
+            count, size = count + 1, size + add_record(request, each, clock_ms)
+            if count == BATCH_RECORDS or size >= BATCH_BYTES:
                 workers.pace(size)
-                self._write_batch(segment, batch)
-                batch, size = [], 0
-        if batch:
+                self._write_batch(segment, request.records[:])
+                request, count, size = RestoreRecordsRequest(), 0, 0
+        if count:
             workers.pace(size)
-            self._write_batch(segment, batch)
+            self._write_batch(segment, request.records[:])
         with self._lock:
             del self._position.last_keys[segment]
 
@@ -183,8 +177,8 @@ class BackupRestorer:
             self._write_batch(segment, batch[: len(batch) // 2])  # the nodes have lower limits than the defaults
             self._write_batch(segment, batch[len(batch) // 2 :])
             return
-        if answer.failures and position.new_indexes and not position.indexes_last:
-            raise RecordsDoNotFit
+        if answer.failures:
+            self._retry_alone(batch, answer)
         with self._lock:
             position.last_keys[segment] = batch[-1].key
             position.records += answer.restored + answer.renumbered + answer.unchanged
@@ -193,6 +187,20 @@ class BackupRestorer:
             position.rejected += len(answer.failures)
             for failure in answer.failures[: REJECTIONS_NAMED - len(position.first_rejections)]:
                 position.first_rejections.append(f"{format_key(failure.key)} was not restored: {failure.reason}")
+
+    def _retry_alone(self, batch: Sequence[BackupRecord], answer: RestoreRecordsResponse) -> None:
+        """Update `answer`. A node also rejects a record if those before it have too many entries for one command."""
+        position, failed = self._position, {each.key for each in answer.failures}
+        del answer.failures[:]
+        for record in [each for each in batch if each.key in failed]:
+            alone = self._client.admin.backups.restore([record])
+            if alone.failures and position.new_indexes and not position.indexes_last:
+                raise RecordsDoNotFit
+            answer.restored += alone.restored
+            answer.renumbered += alone.renumbered
+            answer.unchanged += alone.unchanged
+            answer.conflicts += alone.conflicts
+            answer.failures.extend(alone.failures)
 
     def _wait_for_indexes(self) -> None:
         for index in self._plan.indexes:

@@ -9,7 +9,7 @@ from threading import Event, Lock
 
 from .errors import InvalidBackupOptions
 
-SEGMENTS_IN_FLIGHT = 4
+SEGMENTS_IN_FLIGHT = 6
 """Higher: more memory, and more load on the nodes at a time. Lower: the command and the nodes wait for each other."""
 
 TICK_S = 0.2

@@ -13,7 +13,7 @@ from ..errors import InvalidRequest, Reason, number_in
 from .checkpoints import ExportPosition
 
 if TYPE_CHECKING:
-    from ..proto.ringhold.v1.backups_pb2 import BackupRecord
+    from ..backup.contents import ArchivedRecord
 
 PAGE_RECORDS = 1_000
 PAGES_IN_FLIGHT_MAX = 6
@@ -47,7 +47,7 @@ def live_pages(client: Client, start: bytes, end: bytes | None, position: Export
 
 def instant_pages(client: Client, start: bytes, end: bytes | None, position: ExportPosition) -> RecordPages:
     """The `segment_pages` with start <= key < end at the instant of `position`, or at a new one."""
-    from ..backup.instants import LeasedInstant, begin_instant
+    from ..backup.instants import LeasedInstant, begin_instant, records_in_page
 
     position.instant = position.instant or begin_instant(client).instant
     instant = LeasedInstant(client, position.instant)
@@ -57,7 +57,8 @@ def instant_pages(client: Client, start: bytes, end: bytes | None, position: Exp
         below = first[:-1] + bytes([first[-1] - 1]) if first and first[-1] else first[:-1]
         for page in instant.pages(number, below):
             instant.keep()
-            yield [record_of(each) for each in page.records if first <= each.key and (end is None or each.key < end)]
+            wanted = [each for each in records_in_page(page) if first <= each.key and (end is None or each.key < end)]
+            yield [record_of(each, page.log_time_ms) for each in wanted]
             if end is not None and page.next_after >= end:
                 return
 
@@ -69,11 +70,11 @@ def instant_pages(client: Client, start: bytes, end: bytes | None, position: Exp
             instant.end()
 
 
-def record_of(stored: "BackupRecord") -> Record:
+def record_of(stored: "ArchivedRecord", log_time_ms: int) -> Record:
     indexes: dict[str, list[bytes]] = {}
-    for entry in stored.indexes:
-        indexes.setdefault(entry.name, []).append(entry.value)
-    ttl_s = stored.ttl_ms / 1000 or None
+    for name, value in stored.entries:
+        indexes.setdefault(name, []).append(value)
+    ttl_s = (stored.expires_ms - log_time_ms) / 1000 if stored.expires_ms else None
     return Record(stored.key, stored.value, stored.version, stored.create_version, indexes, ttl_s=ttl_s)
 
 

@@ -23,7 +23,6 @@ from ..replication.replication import Replication
 from ..statemachine.backup_commands import BACKUP_COMMAND, INSTANT_BYTES, encode_backup_command, parse_backup_command
 from ..statemachine.catalog import load_catalog
 from ..statemachine.contract import UnknownCommand
-from ..statemachine.encoding import Verdict
 from ..statemachine.levels import BACKUPS_LEVEL
 from ..statemachine.records import RecordStateMachine
 from ..statemachine.topology import TopologyStateMachine
@@ -105,8 +104,7 @@ class BackupLeader:
                 command = self._checked(BACKUP_COMMAND + request.command)
                 if parse_backup_command(command).HasField("marker"):
                     raise RingholdError("UNKNOWN_REQUEST", "only a hold ends with a marker")
-                while (await self._propose(request.group, command)).outcome[0] == Verdict.OTHER_BASE:
-                    pass  # it has deleted a part of the history
+                await self._propose(request.group, command)
             if not groups.has_read_lease(request.group):
                 await groups.confirm_leadership(request.group)
         if not groups.is_leader(request.group):

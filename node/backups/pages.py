@@ -8,12 +8,13 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import InstantPageReply, Reply, 
 from ...api.proto.ringhold.v1.backups_pb2 import ReadInstantRequest, ReadInstantResponse
 from ...ring.topology import group_of_partition
 from ..context import NodeContext
+from ..replication.command_latency import CommandLatency
 from ..replication.pending import only_copy_damaged
 from ..replication.replicas import ReplicaSet
-from ..snapshots.pace import SnapshotPacer
 from ..snapshots.throttle import SnapshotThrottle
 from ..statemachine.records import RecordStateMachine
 from ..storage.checksums import Damaged
+from .pace import InstantPacer
 
 PAGE_BYTES_MAX = 512 * KIB
 PAGE_S_MAX = 0.25
@@ -24,22 +25,26 @@ READERS_MAX = 16
 
 
 class InstantPages:
-    """It has the limits of snapshots, and slows down with them if commands are delayed."""
+    """It has the limit on bytes that snapshots have, and slows down if commands suffer."""
 
-    def __init__(self, *, context: NodeContext, replica_set: ReplicaSet, pace: SnapshotPacer) -> None:
+    def __init__(self, *, context: NodeContext, replica_set: ReplicaSet, latency: CommandLatency) -> None:
         self._engine = context.engine
         self._clock = context.clock
         self._replica_set = replica_set
         rate = context.settings.snapshot_bytes_per_s_max
-        self._throttle = SnapshotThrottle(clock=context.clock, bytes_per_s_max=rate, pacer=pace)
+        self._throttle = SnapshotThrottle(clock=context.clock, bytes_per_s_max=rate, pacer=InstantPacer(latency))
         self._readers = 0
 
     async def serve(self, sent: Request) -> Reply:
-        """Raises NotLeader if the replica does not have the instant: only a leader can tell that it is lost."""
+        """`read` for another node."""
         try:
             request = ReadInstantRequest.FromString(sent.instant_page.request)
         except DecodeError as error:
             raise RingholdError("UNKNOWN_REQUEST", "the request for a page can't be decoded") from error
+        return Reply(instant_page=InstantPageReply(page=(await self.read(request)).SerializeToString()))
+
+    async def read(self, request: ReadInstantRequest) -> ReadInstantResponse:
+        """Raises NotLeader if the replica does not have the instant: only a leader can tell that it is lost."""
         if self._readers >= READERS_MAX:
             raise Overloaded(Reason.OVERLOADED, "too many pages of instants are being read", {"retry_after_ms": "250"})
         page, size, ends_at = ReadInstantResponse(next_after=request.after), 0, self._clock.now() + PAGE_S_MAX
@@ -51,7 +56,7 @@ class InstantPages:
                 size += step_bytes
                 await self._throttle.spend(step_bytes, self._clock.now() - began)
                 if not page.next_after or size >= PAGE_BYTES_MAX or self._clock.now() >= ends_at:
-                    return Reply(instant_page=InstantPageReply(page=page.SerializeToString()))
+                    return page
         finally:
             self._readers -= 1
 
@@ -65,14 +70,9 @@ class InstantPages:
             step = machine.instants.read_step(self._engine, instant, request.prefix, page.next_after)
         except Damaged as error:
             raise after_damage(self._replica_set, group, error) from error
-        add_record = page.records.add
-        for key, (value, version, create_version, indexes, expiry_ms) in step.records:
-            added = add_record(key=key, value=value, version=version, create_version=create_version)
-            for name, entry in indexes:
-                added.indexes.add(name=name, value=entry)
-            if expiry_ms:
-                added.ttl_ms, added.expiry_ms = expiry_ms - instant.log_time_ms, expiry_ms
-        page.next_after = step.next_after
+        page.keys.extend(step.keys)
+        page.rows.extend(step.rows)
+        page.next_after, page.log_time_ms = step.next_after, instant.log_time_ms
         return step.size
 
 

@@ -52,6 +52,8 @@ class Restoring:
             by_partition.setdefault(partition_of(key, partitions), []).append((record, operation))
             if len(keys) % RECORDS_PER_SLICE == 0:
                 await next_slice()
+        if request.check_only:
+            return RestoreRecordsResponse()
         parts = [
             (group_of_partition(partition), restored[start : start + MUTATIONS_PER_COMMAND_MAX])
             for partition, restored in by_partition.items()
@@ -84,6 +86,7 @@ class Restoring:
 
 def count_results(part: Sequence[Restored], applied: Applied, response: RestoreRecordsResponse) -> None:
     """Raises RingholdError if the command was not applied, or the restore was not prepared."""
+    restored = 0
     for (record, _), result in zip(part, applied_outcome(applied, len(part)).results, strict=True):
         if result.refusal == CONDITION_NOT_MET:
             response.conflicts += 1
@@ -92,8 +95,9 @@ def count_results(part: Sequence[Restored], applied: Applied, response: RestoreR
         elif result.refusal:
             raise refusal_of(result, applied.log_time_ms)
         elif result.version == record.version:
-            response.restored += 1
+            restored += 1
         elif result.version:
             response.renumbered += 1
         else:
             response.unchanged += 1
+    response.restored += restored

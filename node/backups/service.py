@@ -13,13 +13,13 @@ from ..gateway.peer_service import PeerHandler, in_task
 from ..gateway.routing.failures import UNANSWERED
 from ..gateway.routing.router import Router
 from ..replication.replication import Replication
-from ..snapshots.pace import SnapshotPacer
 from ..statemachine.backup_commands import (
     INSTANT_BYTES,
     LEASE_MS_MAX,
     NAME_CHARACTERS_MAX,
     NUMBER_MAX,
     REQUEST_BYTES,
+    RESTORE_ID_BYTES,
     is_valid_backup,
 )
 from ..statemachine.levels import BACKUPS_LEVEL, not_enabled, owner_at
@@ -36,11 +36,12 @@ LEASE_MS_DEFAULT = 300_000
 class BackupService:
     """Builds the parts of this package, and has the handlers. They raise RingholdError."""
 
-    def __init__(self, *, context: NodeContext, replication: Replication, router: Router, pace: SnapshotPacer) -> None:
+    def __init__(self, *, context: NodeContext, replication: Replication, router: Router) -> None:
         self._context = context
         self._router = router
         leader = BackupLeader(context, replication)
-        pages = InstantPages(context=context, replica_set=replication.replica_set, pace=pace)
+        pages = InstantPages(context=context, replica_set=replication.replica_set, latency=replication.command_latency)
+        self._pages = pages
         self._peers = BackupPeers(
             router,
             {"hold": leader.hold, "release": leader.release, "backup": leader.answer, "instant_page": pages.serve},
@@ -71,6 +72,8 @@ class BackupService:
         router, group = self._router, group_of_partition(request.partition)
 
         async def read_from(node: str, _: float = 0.0) -> pb2.ReadInstantResponse:
+            if node == router.node_id:
+                return await self._pages.read(request)
             sent = Request(instant_page=InstantPageRequest(request=request.SerializeToString()))
             reply = await self._peers.call(node, group, sent, router.retry_policy.timeout_s(deadline, unanswered=1))
             return decode_reply(pb2.ReadInstantResponse, reply.instant_page.page)
@@ -83,11 +86,12 @@ class BackupService:
         return await router.call_leader(group, deadline, lambda: read_from(router.node_id), read_from)
 
     def _replicas_to_read(self, group: int) -> list[str]:
-        """Those that can be reached. The followers come first, in an order that spreads the groups among them."""
+        """Those that can be reached: this node's, then the followers, in an order that spreads groups among them."""
         leader, replicas = self._router.pick_target(group), self._router.leader_cache.replicas(group)
         followers = [node for node in replicas if node != leader]
         first = group % len(followers) if followers else 0
-        return list(filter(self._router.is_reachable, (*followers[first:], *followers[:first], leader)))
+        nodes = filter(self._router.is_reachable, (*followers[first:], *followers[:first], leader))
+        return sorted(nodes, key=lambda node: node != self._router.node_id)
 
     async def keep(self, request: pb2.KeepInstantRequest, deadline: float) -> pb2.KeepInstantResponse:
         instant = check_instant(request.instant)
@@ -131,11 +135,14 @@ class BackupService:
         revisions = request.revisions
         if not revisions or (highest := max(revisions)) > NUMBER_MAX:
             raise invalid(f"a backup has a revision of at most {NUMBER_MAX} for each of its partitions")
+        if len(request.restore_id) != RESTORE_ID_BYTES:
+            raise invalid(f"the id of a restore has {RESTORE_ID_BYTES} bytes, not {len(request.restore_id)}")
         has_same_partitions = len(revisions) == self._enabled_topology().partitions
 
         async def prepare(group: int) -> None:
             floor = revisions[partition_of_group(group)] if has_same_partitions else highest
-            await self._peers.ask_leader(group, b"", deadline, BackupCommand(revision_floor=floor))
+            command = BackupCommand(revision_floor=floor, restore_id=request.restore_id)
+            await self._peers.ask_leader(group, b"", deadline, command)
 
         await for_groups(self._coordinator.partitions, prepare)
         return pb2.PrepareRestoreResponse()

@@ -1,9 +1,9 @@
 """Limits snapshot transfers: bytes per second, and the share of the event loop's time. The pacer lowers both limits."""
 
 from math import inf
+from typing import Protocol
 
 from ..runtime.clock import Clock
-from .pace import SnapshotPacer
 
 BURST_S = 0.1
 """Unused capacity is kept for this time."""
@@ -20,10 +20,15 @@ BYTES_PER_S_MIN = 1024 * 1024
 """The pacer does not lower the limit below this, because a chunk must arrive before its stream times out."""
 
 
+class Pacer(Protocol):
+    def observe_chunk(self, now: float) -> float:
+        """Note that a chunk has passed. Returns the factor for both limits, above 0 and at most 1."""
+
+
 class SnapshotThrottle:
     """Token buckets that are shared by all snapshots of one direction, first come, first served."""
 
-    def __init__(self, *, clock: Clock, bytes_per_s_max: int, pacer: SnapshotPacer) -> None:
+    def __init__(self, *, clock: Clock, bytes_per_s_max: int, pacer: Pacer) -> None:
         """`bytes_per_s_max` 0 means unlimited."""
         self._clock = clock
         self._bytes_per_s_max = bytes_per_s_max

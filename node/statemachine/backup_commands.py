@@ -12,6 +12,8 @@ REQUEST_BYTES = 16
 INSTANT_BYTES = 32
 """The id of an instant is that of its request, and random bytes for each attempt."""
 
+RESTORE_ID_BYTES = 16
+
 LEASE_MS_MAX = 3_600_000
 
 NUMBER_MAX = 2**52
@@ -36,6 +38,7 @@ def parse_backup_command(encoded: bytes) -> BackupCommand:
     if (
         kind is None
         or len(command.instant) != (INSTANT_BYTES if names_instant else 0)
+        or len(command.restore_id) != (RESTORE_ID_BYTES if kind == "revision_floor" else 0)
         or max(command.marker.lease_ms, command.keep_ms) > LEASE_MS_MAX
         or max(command.marker.log_time_ms, command.revision_floor) > NUMBER_MAX
         or not is_valid_backup(command.last_backup)

@@ -351,6 +351,10 @@ def decode_outcome(encoded: bytes) -> Outcome:
             version += 1
         elif effect == UNCHANGED:
             results.append(OperationResult(0, existed=False))
+        elif effect == RESTORED and position + NUMBER_BYTES <= end:
+            position += NUMBER_BYTES
+            results.append(OperationResult(int.from_bytes(encoded[position - NUMBER_BYTES : position], "big"), True))
+            version += 1
         elif effect in THEN + OTHERWISE:
             succeeded = effect in THEN
         elif effect == FOUND or effect in REFUSED_WITH_MESSAGE:
@@ -366,7 +370,7 @@ def decode_outcome(encoded: bytes) -> Outcome:
         else:
             value = encoded[position : position + NUMBER_BYTES]
             results.append(_rare_result(effect, value, version))
-            version += effect & COUNTED != 0 or effect == RESTORED
+            version += effect & COUNTED != 0
             position += NUMBER_BYTES
     return Outcome(Verdict(verdict), log_time_ms, fingerprint, results, succeeded)
 
@@ -377,7 +381,7 @@ def _rare_result(effect: int, value: bytes, version: int) -> OperationResult:
         raise ValueError("an effect is incomplete")
     if effect in (CREATED | COUNTED, CHANGED | COUNTED):
         return OperationResult(version, effect == CHANGED | COUNTED, int.from_bytes(value, "big", signed=True))
-    if effect in (EXPIRY_SET, RESTORED):
+    if effect == EXPIRY_SET:
         return OperationResult(int.from_bytes(value, "big"), existed=True)
     if effect in REFUSED:
         present = int.from_bytes(value, "big")

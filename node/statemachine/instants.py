@@ -15,7 +15,7 @@ from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader, Row
 from ..storage.keyspace import preserved_key, row_key
 from .backup_commands import REQUEST_BYTES
-from .encoding import StoredRecord, decode_row
+from .encoding import EXPIRING_ROW, NUMBER_BYTES, ROW, StoredRecord, decode_row, without_derived
 from .staged import StagedBatch
 
 INSTANTS_MAX = 4
@@ -30,7 +30,7 @@ FULL_DISK_BYTES_MAX = MIB
 SWEPT_ROWS_MAX = 128
 SWEPT_BYTES_MAX = MIB
 
-STEP_ROWS_MAX = 96
+STEP_ROWS_MAX = 256
 STEP_BYTES_MAX = 64 * KIB
 """One step of reading takes about a millisecond. Raising them delays the requests that arrive meanwhile."""
 
@@ -39,9 +39,10 @@ ABSENT = add_checksum(b"")
 
 
 class ReadStep(NamedTuple):
-    """Records with their keys, the key after which the next step begins (empty at the end), and the bytes read."""
+    """Keys and their rows, the key after which the next step begins (empty at the end), and the bytes read."""
 
-    records: Sequence[tuple[bytes, StoredRecord]]
+    keys: Sequence[bytes]
+    rows: Sequence[bytes]
     next_after: bytes
     size: int
 
@@ -142,20 +143,24 @@ class Instants:
             end = place + last + b"\x00" if last else prefix_end(place + prefix)
             if place + start < end:
                 found = engine.scan(place + start, end, limit=STEP_ROWS_MAX, bytes_max=STEP_BYTES_MAX)
-                rows.update([(key[len(place) :], stored) for key, stored in found])
+                skipped = len(place)
+                rows.update({key[skipped:]: stored for key, stored in found})
                 if is_cut(found, STEP_ROWS_MAX, STEP_BYTES_MAX):
-                    last = found[-1][0][len(place) :]
-        records, revision, log_time_ms = [], instant.revision, instant.log_time_ms
+                    last = found[-1][0][skipped:]
+        # Numbers in rows are big-endian, so they are compared as they are.
+        revision, log_time = instant.revision.to_bytes(8, "big"), instant.log_time_ms.to_bytes(NUMBER_BYTES, "big")
+        keys, kept = [], []
         for key in sorted(rows):
             if last and key > last:  # its preserved row was not read
                 break
-            try:
-                record = decode_preserved(verify_checksum(rows[key]))
-            except ValueError as error:
-                raise Damaged(f"a row can't be read: {error}") from error
-            if record is not None and record.version <= revision and not 0 < record.expiry_ms <= log_time_ms:
-                records.append((key, record))
-        return ReadStep(records, last, sum(map(len, rows)) + sum(map(len, rows.values())))
+            row = verify_checksum(rows[key])
+            if (kind := row[:1]) == ROW or (kind == EXPIRING_ROW and row[-NUMBER_BYTES:] > log_time):
+                if row[1:9] <= revision:
+                    keys.append(key)
+                    kept.append(row)
+            elif row and kind != EXPIRING_ROW:
+                raise Damaged("a row can't be read: it is not a row")
+        return ReadStep(keys, without_derived(kept), last, sum(map(len, rows)) + sum(map(len, rows.values())))
 
 
 def decode_preserved(payload: bytes) -> StoredRecord | None:

@@ -105,8 +105,9 @@ _ADDITION_HEAD = Struct(">IBI")
 _CONDITION = Struct(">BQ")
 RESTORED_HEAD = Struct(">?QQ")
 """Whether a RESTORE replaces another record, and the version and the create version of its own."""
-RESTORED_PARTS = Struct(">Qx16s")
-"""All before the content of a RESTORE without a condition: the TTL, and both versions as a row has them."""
+_RESTORE_START = Struct(">Q?QQ")
+RESTORED_VERSION_AT, RESTORED_CONTENT_AT = NUMBER_BYTES + 1, _RESTORE_START.size
+"""In a RESTORE without a condition, which begins with its TTL. From the version on it equals the row."""
 BRANCH_SIZES = Struct(">HH")
 """The numbers of comparisons and of operations for THEN, which follow a TRANSACT. The rest is for OTHERWISE."""
 
@@ -376,6 +377,10 @@ def parse_operations(encoded: bytes, start: int = 0, may_patch: bool = True) -> 
         content = encoded[content_start:start]
         if kind == SET:
             is_valid = is_valid_content(content)
+        elif kind == RESTORE:  # as below, but faster
+            ttl_ms, _, version, created = _RESTORE_START.unpack_from(content)
+            is_valid = ttl_ms <= TTL_MS_MAX and 0 < created <= version
+            is_valid = is_valid and is_valid_content(content[RESTORED_CONTENT_AT:])
         else:
             is_valid = is_valid_operation(kind, content) and (may_patch or kind not in PATCH_KINDS)
         if start > end or not is_valid:
@@ -426,6 +431,8 @@ def split_operation(kind: int, rest: bytes) -> tuple[Condition | None, int, byte
 
 def record_content(kind: int, rest: bytes) -> bytes:
     """The content of a record that a valid operation carries; no bytes if it carries none."""
+    if kind == RESTORE:
+        return rest[RESTORED_CONTENT_AT:]  # as below, but faster
     operand = OPCODES[kind & ~CONDITIONAL].operand
     if operand is Operand.RESTORED:
         return split_operation(kind, rest)[2][RESTORED_HEAD.size :]
@@ -498,9 +505,9 @@ def encode_patch(key: bytes, requested: bytes, condition: Condition | None = Non
 
 def encode_restore(key: bytes, record: StoredRecord, *, overwrites: bool) -> bytes:
     """The operation that stores a record of a backup. Its `expiry_ms` is the TTL."""
-    head = RESTORED_HEAD.pack(overwrites, record.version, record.create_version)
-    ttl = record.expiry_ms.to_bytes(NUMBER_BYTES, "big")
-    return encode_operation(RESTORE, key, ttl + head + encode_content(record.value, record.indexes))
+    value, version, create_version, indexes, ttl_ms = record
+    rest = _RESTORE_START.pack(ttl_ms, overwrites, version, create_version) + encode_content(value, indexes)
+    return _OPERATION_HEAD.pack(RESTORE, len(key), len(rest)) + key + rest
 
 
 def encode_transaction(key: bytes, when: Sequence[bytes], then: Sequence[bytes], otherwise: Sequence[bytes]) -> bytes:

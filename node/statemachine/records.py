@@ -4,7 +4,7 @@ It applies each command at most once (P3). A row, its index entries, the dedupli
 are written atomically (P4). See docs/internals/storage.md.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from itertools import accumulate
 from operator import itemgetter
 
@@ -58,7 +58,8 @@ from .operations import (
     READ,
     REFUSE,
     RESTORE,
-    RESTORED_PARTS,
+    RESTORED_CONTENT_AT,
+    RESTORED_VERSION_AT,
     SET,
     TRANSACT,
     Operation,
@@ -71,6 +72,8 @@ from .skipped_versions import may_keep_version, note_deleted, raise_revision
 from .staged import StagedBatch
 
 NO_EFFECT = bytes([UNCHANGED])
+RESTORED_EFFECT = bytes([RESTORED])
+NO_TTL = bytes(8)
 KIND_OF = itemgetter(0)
 
 READ_BYTES_MAX = 2 * MIB
@@ -202,14 +205,13 @@ class RecordStateMachine:
             self.dedupe.record(key, kept, command.owner, staged)
         return outcome
 
-    def _run_for_backup(self, command: BackupCommand, staged: StagedBatch) -> bytes:
-        """These commands need no stored outcome, because they can be repeated."""
-        is_done = True
-        if command.HasField("revision_floor"):
-            is_done = raise_revision(self.state, command.revision_floor, self.history, staged)
-        else:
+    def _run_for_backup(self, command: BackupCommand, staged: StagedBatch) -> bytes | None:
+        """These commands need no stored outcome, because they can be repeated. None after a pause."""
+        if not command.HasField("revision_floor"):
             self.instants.apply(command, staged)
-        return encode_outcome(Verdict.APPLIED if is_done else Verdict.OTHER_BASE, self.state.log_time_ms)
+        elif not raise_revision(self.state, command, self.history, staged):
+            return None
+        return encode_outcome(Verdict.APPLIED, self.state.log_time_ms)
 
     def _may_follow(self, predecessor: ParsedCommand, staged: StagedBatch) -> bool:
         """Whether a request has an outcome. It is the same after a pause, because an entry evicts only before that."""
@@ -366,30 +368,39 @@ class RecordStateMachine:
         return bytes([effect[0] | COUNTED]) + plain.number if plain.number else effect
 
     def _restore_new(self, operations: Sequence[Operation], staged: StagedBatch) -> bytes:
-        """What `_evaluate` would do with the usual command of a restore, but faster: new records without a TTL.
+        """What `_evaluate` does with the usual command of a restore, but faster: new records without a TTL, unwatched.
 
         Returns the effects. For any other command it changes nothing, and returns none.
         """
-        state, sets = self.state, []
-        versions: dict[bytes, bytes] = {}
-        if state.instants:
+        state, row_prefix, index_prefix = self.state, self._row_prefix, self._index_prefix
+        if state.instants or state.history_until_ms:
             return b""
+        changes: dict[bytes, bytes] = {}
+        versions, size = [], 0
         for kind, key, rest in operations:
-            if kind != RESTORE or key in versions or staged.get(self._row_prefix + key) is not None:
+            row_key = row_prefix + key
+            if kind != RESTORE or not rest.startswith(NO_TTL) or row_key in changes or staged.get(row_key) is not None:
                 return b""
-            ttl_ms, versions[key] = RESTORED_PARTS.unpack_from(rest)
-            if ttl_ms or not may_keep_version(state, int.from_bytes(versions[key][:8], "big"), 0):
-                return b""
-            sets.append((SET, key, rest[RESTORED_PARTS.size :]))
-        self._change_records(sets, staged, NO_EXPIRIES, versions)
-        return b"".join([b"%c%b" % (RESTORED, kept[:8]) for kept in versions.values()])
+            changes[row_key] = add_checksum(ROW + rest[RESTORED_VERSION_AT:])
+            versions.append(rest[RESTORED_VERSION_AT : RESTORED_VERSION_AT + 8])
+            content = rest[RESTORED_CONTENT_AT:]
+            size += len(key) + len(content) - SIZE_BYTES
+            for entry in split_valid_indexes(content):
+                changes[index_prefix + entry + key] = b""
+        if not all(may_keep_version(state, int.from_bytes(each, "big"), 0) for each in (min(versions), max(versions))):
+            return b""
+        staged.changes.update(changes)
+        state.revision += len(versions)
+        state.keys += len(versions)
+        state.bytes += size
+        return RESTORED_EFFECT + RESTORED_EFFECT.join(versions)
 
     def _restore(self, key: bytes, plain: PlainOperation, row: bytes, expiries: Expiries, staged: StagedBatch) -> bytes:
         """Store a record of a backup over `row`, with its own versions if that is safe. Returns the effect."""
         version = int.from_bytes(plain.versions[:8], "big")
         if not may_keep_version(self.state, version, version_of(row) if row else 0):
             return self._change_records([(SET, key, plain.content)], staged, expiries)
-        self._change_records([(SET, key, plain.content)], staged, expiries, {key: plain.versions})
+        self._change_records([(SET, key, plain.content)], staged, expiries, plain.versions)
         return encode_effect(RESTORED, version)
 
     def _change_records(
@@ -397,13 +408,13 @@ class RecordStateMachine:
         operations: Sequence[Operation],
         staged: StagedBatch,
         expiries: Expiries = NO_EXPIRIES,
-        versions: Mapping[bytes, bytes] | None = None,
+        versions: bytes = b"",
     ) -> bytes:
         """Apply plain Sets and Deletes to rows without an expiry, in their order. Returns the effect of each.
 
         Ends early, after at least one, if `staged.must_pause`.
         `expiries` are for the history: those that the caller has detached, and will attach.
-        `versions` are those that restored records keep, by key.
+        `versions` are those that a single restored record keeps.
         """
         state = self.state
         revision, keys, size, has_history = state.revision, state.keys, state.bytes, state.history_until_ms
@@ -430,7 +441,7 @@ class RecordStateMachine:
             if kind == SET:
                 version = revision.to_bytes(8, "big")
                 create_version = version if stored is None else old[9:ROW_HEAD_BYTES]
-                new = ROW + (versions[key] if versions else version + create_version) + content
+                new = ROW + (versions or version + create_version) + content
                 staged.changes[row_key] = add_checksum(new)
                 size += len(content) - len(old_content)
             else:

@@ -4,30 +4,30 @@ A restore first raises the revision of the partition. No record here has had one
 restored records may take them. Any other one gets the next revision. See docs/internals/backup.md.
 """
 
-from ...api.limits import MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ...api.limits import KIB
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState
 from .history import History
 from .staged import StagedBatch
 
-DELETED_CHANGES_MAX = 192
-DELETED_BYTES_MAX = 4 * MIB
-"""Of the history, by one command (P8)."""
+DELETION_BYTES = 8 * KIB
+"""Deleting a change counts as reading this much more, so that an entry also pauses among small changes (P8)."""
 
 
-def raise_revision(state: GroupState, floor: int, history: History, staged: StagedBatch) -> bool:
-    """Begin a restore, or continue the one with this floor. Returns False if it must be called again. Raises Damaged.
+def raise_revision(state: GroupState, command: BackupCommand, history: History, staged: StagedBatch) -> bool:
+    """Begin a restore, or continue the last one. Returns False after a pause. Raises Damaged.
 
-    A history has no gaps, so it is deleted before revisions are skipped.
+    A history has no gaps, so it is deleted before revisions are skipped. One entry deletes all of it, so that no write
+    can add to it meanwhile.
     """
-    if floor > state.revision:
-        bytes_min = state.history_bytes - DELETED_BYTES_MAX
-        for _ in range(min(state.history_changes, DELETED_CHANGES_MAX)):
-            if state.history_bytes > bytes_min:
-                history.delete_oldest(staged)
-        if state.history_changes:
+    floor = command.revision_floor
+    while floor > state.revision and state.history_changes:
+        if staged.must_pause:
             return False
-    if floor != state.skipped_until:
-        state.skipped_after, state.skipped_until = state.revision, floor
+        history.delete_oldest(staged)
+        staged.bytes_read += DELETION_BYTES
+    # Two backups may have the same floor, and different versions of a key that was deleted between their restores.
+    if (floor, command.restore_id) != (state.skipped_until, state.restore_id):
+        state.skipped_after, state.skipped_until, state.restore_id = state.revision, floor, command.restore_id
         state.revision = max(state.revision, floor)
     return True
 

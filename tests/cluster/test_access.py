@@ -13,6 +13,7 @@ from support.fronts import NodeFront, channel_over, client_over
 from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
 
 from ringhold import AccessDenied, ChangeRefused, Client, DeleteUser, Get, Grant, RevokeToken, Right, Role, Set, User
+from ringhold.api.backup.instants import records_in_page
 from ringhold.api.proto.api import distributed_storage_engine_pb2
 from ringhold.api.proto.ringhold.v1 import auth_pb2, backups_pb2, cluster_pb2, indexes_pb2, kv_pb2
 from ringhold.api.status import from_rpc_error
@@ -193,7 +194,7 @@ def test_backups_have_their_own_right(nodes: Sequence[NodeProcess], root: str) -
     with Client([nodes[0].grpc], token=saver, timeout=60) as client, Client([nodes[0].grpc], token=reader) as other:
         backups = client.admin.backups
         instant = backups.begin().instant
-        assert [each.value for each in backups.read(instant, partition, prefix=b"saved").records] == [b"x"]
+        assert [each.value for each in records_in_page(backups.read(instant, partition, prefix=b"saved"))] == [b"x"]
         for call in (
             lambda: other.admin.backups.read(instant, partition),
             other.admin.backups.begin,

@@ -6,6 +6,7 @@ from contextlib import ExitStack, nullcontext
 from dataclasses import replace
 from pathlib import Path
 
+import msgspec
 import pytest
 from support.backups import (
     TTL_S,
@@ -193,14 +194,58 @@ def test_no_version_goes_back_from_one_restored_backup_to_another(shared_one, tm
         assert client.get("again").version > revision - 1
 
 
+@pytest.mark.parametrize(
+    ("fields", "message"),
+    [
+        ({"key": b"unfit/" + bytes(4_096)}, "the key has"),
+        ({"value": bytes(2**20 + 1)}, "the value has"),
+        ({"entries": tuple(("i", b"%d" % number) for number in range(33))}, "at most 32 index entries"),
+        ({"entries": (("é" * 65, b""),)}, "an index name has"),
+        ({"entries": (("i", bytes(1_025)),)}, "an index value has"),
+        ({"entries": (("by_age", b""),)}, "takes no explicit entries"),
+    ],
+    ids=["key", "value", "entries", "name", "entry", "declared"],
+)
+def test_nothing_is_deleted_for_a_backup_that_does_not_fit(shared_one, run, tmp_path, fields, message):
+    """As one of a cluster with higher limits. Its largest record fits."""
+    unfit = msgspec.structs.replace(archived(b"unfit/"), **fields)
+    large = msgspec.structs.replace(archived(b"unfit/z"), value=bytes(2**20), entries=(("i", bytes(100)),))
+    handmade_backup(backup.BackupDestination(tmp_path), [[unfit, large]])
+    with Client(shared_one.grpc, timeout=60) as client:
+        client.create_index("by_age", prefix="user/", fields=["age"])
+        version = client.set("unfit/stays", "")
+        ended = run("backup", "restore", str(tmp_path), "--prefix", "unfit/", "--overwrite", "--yes")
+        assert (ended.code, "would reject" in ended.err, message in ended.err) == (1, True, True), ended.err
+        assert [(each.key, each.version) for each in client.scan(prefix="unfit/")] == [(b"unfit/stays", version)]
+
+
+def test_records_with_many_derived_entries_are_all_restored(client, tmp_path):
+    """Together they have more than one command takes."""
+    client.create_index("wide", prefix="{wide}", fields=["tags"])
+    value = json.dumps({"tags": [f"{number:0900}" for number in range(17)]}).encode()
+    records = [msgspec.structs.replace(archived(b"{wide}%02d" % number), value=value) for number in range(40)]
+    handmade_backup(destination := backup.BackupDestination(tmp_path), [records], records=40)
+    counts = backup.run_restore(
+        client, backup.plan_restore(client, destination, backup.RestoreOptions(prefix="{wide}"))
+    )
+    assert (counts.records, counts.rejected, client.count(prefix="{wide}")) == (40, 0, 40)
+
+
 def test_records_that_fail_an_index_are_restored(client, run, tmp_path):
-    """The index then fails as it had. If it is the cluster's own, the command names the records and fails."""
+    """The index then fails as it had. If it is the cluster's own, the restore is refused and deletes nothing."""
     client.set("odd/1", '{"day": "soon"}')
     run("index", "create", "day", "--prefix", "odd/", "--field", "day:date", "--wait")
     as_json(run, "create", tmp_path)
     restore = ("backup", "restore", str(tmp_path), "--prefix", "odd/", "--overwrite", "--yes")
     ended = run(*restore)
-    assert (ended.code, "'odd/1' was not restored" in ended.err) == (1, True), ended.err
+    assert (ended.code, "would reject 'odd/1'" in ended.err, client.exists("odd/1")) == (1, True, True), ended.err
+    client.drop_index("day")
+    destination, options = backup.BackupDestination(tmp_path), backup.RestoreOptions(prefix="odd/", overwrite=True)
+    plan, notes = replace(backup.plan_restore(client, destination, options), indexes=[]), []
+    plan.position.new_indexes.clear()
+    client.create_index("day", prefix="odd/", fields=["day:date"], wait=False)  # too late for the plan
+    assert backup.run_restore(client, plan, backup.BackupEvents(note=notes.append)).rejected == 1
+    assert "'odd/1' was not restored" in notes[0]
     client.drop_index("day")
     ended = run(*restore)
     assert (ended.code, "can't take 1 of the records" in ended.err, client.exists("odd/1")) == (0, True, True)

@@ -6,7 +6,8 @@ from contextlib import contextmanager
 from math import inf
 from typing import Any
 
-from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord, BeginInstantResponse
+from ringhold.api.backup.instants import records_in_page
+from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord, BeginInstantResponse, ReadInstantResponse
 from ringhold.node.statemachine.encoding import DERIVED, ROW_HEAD_BYTES, StoredRecord, decode_indexes, decode_row
 from ringhold.node.storage.checksums import verify_checksum
 from ringhold.node.storage.keyspace import row_key
@@ -109,6 +110,15 @@ class BackupLedger:
                 self.report(f"{[record]} was restored with the versions of {stored}")
 
 
+def backed_up_in(page: ReadInstantResponse) -> list[BackupRecord]:
+    """The records of a page as the client decodes them."""
+    records = []
+    for each in records_in_page(page):
+        stored = StoredRecord(each.value, each.version, each.create_version, each.entries, each.expires_ms)
+        records.append(as_backed_up(each.key, stored, page.log_time_ms))
+    return records
+
+
 def as_backed_up(key: bytes, record: StoredRecord, log_time_ms: int) -> BackupRecord:
     return BackupRecord(
         key=key,
@@ -117,5 +127,4 @@ def as_backed_up(key: bytes, record: StoredRecord, log_time_ms: int) -> BackupRe
         create_version=record.create_version,
         indexes=[{"name": name, "value": value} for name, value in record.indexes],
         ttl_ms=record.expiry_ms and record.expiry_ms - log_time_ms,
-        expiry_ms=record.expiry_ms,
     )

@@ -16,7 +16,7 @@ from ringhold.api.errors import ConditionNotMet, InDoubt, Reason, RingholdError
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import CreateIndexRequest
 
-from .backup_ledger import INDEXED, BackupLedger
+from .backup_ledger import INDEXED, BackupLedger, backed_up_in
 from .machines import PARTITIONS
 from .rpc import ClientNetwork
 from .simulator import Simulator
@@ -142,8 +142,8 @@ class Archivist(BackupClient):
             request, keys = pb2.ReadInstantRequest(instant=begun.instant, partition=partition), []
             while True:
                 page = await self._insist(request)
-                keys += [each.key for each in page.records]
-                found |= {each.key: each for each in page.records}
+                keys += page.keys
+                found |= {each.key: each for each in backed_up_in(page)}
                 if not page.next_after:
                     break
                 request.after = page.next_after
@@ -174,7 +174,7 @@ class Archivist(BackupClient):
 class Restorer(BackupClient):
     """Restores the backups of a cluster with one partition, over its own records and those of the churner."""
 
-    _backups = 0
+    _backups = _restores = 0
 
     async def step(self) -> None:
         records = await self.prepare()
@@ -207,7 +207,8 @@ class Restorer(BackupClient):
         ]
 
     async def raise_revisions(self, revisions: Sequence[int]) -> None:
-        await self._ask(pb2.PrepareRestoreRequest(revisions=revisions))
+        self._restores += 1
+        await self._ask(pb2.PrepareRestoreRequest(revisions=revisions, restore_id=b"%016d" % self._restores))
 
     async def write(self, records: Sequence[pb2.BackupRecord]) -> None:
         counts = await self._ask(pb2.RestoreRecordsRequest(records=records, overwrite=True))

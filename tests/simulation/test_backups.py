@@ -4,6 +4,7 @@ import asyncio
 from contextlib import suppress
 
 import pytest
+from simulation.backup_ledger import backed_up_in
 from simulation.backup_scenario import run_backups
 from simulation.machines import PARTITIONS
 from simulation.stored_state import rows_of_kind
@@ -42,7 +43,7 @@ async def read(node, begun, prefix=b""):
         request = pb2.ReadInstantRequest(instant=begun.instant, partition=partition, prefix=prefix)
         while True:
             page = await node.backups.read(request, soon(node))
-            records |= {each.key: each for each in page.records}
+            records |= {each.key: each for each in backed_up_in(page)}
             if not page.next_after:
                 break
             request.after = page.next_after
@@ -51,7 +52,8 @@ async def read(node, begun, prefix=b""):
 
 async def restore(node, records, revisions=(), overwrite=False):
     if revisions:
-        await node.backups.prepare_restore(pb2.PrepareRestoreRequest(revisions=revisions), soon(node))
+        request = pb2.PrepareRestoreRequest(revisions=revisions, restore_id=bytes(16))
+        await node.backups.prepare_restore(request, soon(node))
     return await node.backups.restore(pb2.RestoreRecordsRequest(records=records, overwrite=overwrite), soon(node))
 
 
@@ -68,7 +70,7 @@ def test_a_backup_is_one_instant_under_faults(seed, faults_s):
 @pytest.mark.parametrize("victim", [0, pytest.param(1, marks=pytest.mark.long)])
 @pytest.mark.parametrize(
     "step",
-    [(BackupLeader, "answer"), (BackupLeader, "hold"), (BackupLeader, "release"), (InstantPages, "serve")],
+    [(BackupLeader, "answer"), (BackupLeader, "hold"), (BackupLeader, "release"), (InstantPages, "read")],
     ids=lambda step: step[1],
 )
 @virtual_time
@@ -93,6 +95,10 @@ async def test_a_node_may_die_at_each_step(step, victim, silently, monkeypatch):
     monkeypatch.setattr(*step, die_afterwards)
     async with cluster() as made:
         begun, survivor = None, made.node(2)
+        if victim:  # as at a gateway without a replica, which asks other nodes for pages
+            service, own_id = made.node(0).backups, made.node(0).backups._router.node_id
+            replicas = service._replicas_to_read
+            service._replicas_to_read = lambda group: [each for each in replicas(group) if each != own_id]
         await load(survivor)
         first = made.machines[0].process.run(asyncio.ensure_future, back_up(made.node(0)))
         await eventually(lambda: not is_armed)
@@ -196,7 +202,7 @@ async def test_a_new_cluster_gets_everything_back(has_other_partitions):
         restored = await read(node, await begin(node))
         assert 59_000 < restored[b"j"].ttl_ms <= records[b"j"].ttl_ms
         for each in (restored[b"j"], records[b"j"]):
-            each.ttl_ms = each.expiry_ms = 0
+            each.ttl_ms = 0
         assert restored == records
         for key, record in records.items():
             assert await put(node, key) > record.version
@@ -205,9 +211,8 @@ async def test_a_new_cluster_gets_everything_back(has_other_partitions):
 
 
 @virtual_time
-async def test_watchers_learn_of_a_restore(monkeypatch):
+async def test_watchers_learn_of_a_restore():
     """They get the records of the cluster's own backup, and COMPACTED if revisions are skipped."""
-    monkeypatch.setattr("ringhold.node.statemachine.skipped_versions.DELETED_CHANGES_MAX", 1)
     async with cluster(1) as made:
         node = made.node(0)
         await put(node, b"k", b"old")
@@ -243,13 +248,15 @@ async def test_invalid_requests_change_nothing():
             (backups.read, pb2.ReadInstantRequest(instant=bytes(32), partition=PARTITIONS)),
             (backups.record, pb2.RecordBackupRequest(name="\x1b", completed_at_ms=1)),
             (backups.prepare_restore, pb2.PrepareRestoreRequest()),
-            (backups.prepare_restore, pb2.PrepareRestoreRequest(revisions=[2**63])),
+            (backups.prepare_restore, pb2.PrepareRestoreRequest(revisions=[2**63], restore_id=bytes(16))),
+            (backups.prepare_restore, pb2.PrepareRestoreRequest(revisions=[9])),
             (backups.restore, pb2.RestoreRecordsRequest(records=[good, good])),
             (backups.restore, pb2.RestoreRecordsRequest(records=[good, {"key": b"l", "version": 1}])),
         ):
             with pytest.raises(RingholdError) as raised:
                 await handler(request, soon(node))
             assert raised.value.reason == Reason.ARGUMENT_INVALID
+        await backups.restore(pb2.RestoreRecordsRequest(records=[good], check_only=True), soon(node))
         assert await read(node, await begin(node)) == {}
 
 

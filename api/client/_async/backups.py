@@ -36,7 +36,7 @@ class AsyncBackupCalls:
     ) -> pb2.ReadInstantResponse:
         """Returns the page of a partition after a key. Raises Conflict (INSTANT_LOST)."""
         request = pb2.ReadInstantRequest(instant=instant, partition=partition, after=after, prefix=prefix)
-        response: pb2.ReadInstantResponse = await self._run(self._core.bulk_read(request, timeout))
+        response: pb2.ReadInstantResponse = await self._run(self._core.backup_records(request, timeout))
         return response
 
     async def keep(self, instant: bytes, lease_s: float = LEASE_S, *, timeout: Duration | None = None) -> None:
@@ -52,16 +52,26 @@ class AsyncBackupCalls:
         """Reports a completed backup, which the status of the cluster then shows."""
         await self._run(self._core.repeatable_change(backup, timeout))
 
-    async def prepare_restore(self, revisions: Iterable[int], *, timeout: Duration | None = None) -> None:
-        """Raises the revisions of the cluster to those of the partitions of a backup."""
-        await self._run(self._core.repeatable_change(pb2.PrepareRestoreRequest(revisions=revisions), timeout))
+    async def prepare_restore(
+        self, revisions: Iterable[int], restore_id: bytes | None = None, *, timeout: Duration | None = None
+    ) -> None:
+        """Raises the revisions of the cluster to those of a backup. Without an id, it begins a new restore."""
+        request = pb2.PrepareRestoreRequest(revisions=revisions, restore_id=restore_id or os.urandom(REQUEST_ID_BYTES))
+        await self._run(self._core.repeatable_change(request, timeout))
+
+    async def check(self, records: Iterable[pb2.BackupRecord], *, timeout: Duration | None = None) -> None:
+        """Raises InvalidRequest if a batch of records exceeds a limit of the nodes. Writes nothing."""
+        request = pb2.RestoreRecordsRequest(records=records, check_only=True)
+        await self._run(self._core.bulk_read(request, timeout))
 
     async def restore(
         self, records: Iterable[pb2.BackupRecord], overwrite: bool = False, *, timeout: Duration | None = None
     ) -> pb2.RestoreRecordsResponse:
         """Writes a batch of records. What an attempt without an answer has written counts as unchanged."""
         request = pb2.RestoreRecordsRequest(records=records, overwrite=overwrite)
-        response: pb2.RestoreRecordsResponse = await self._run(self._core.repeatable_change(request, timeout))
+        response: pb2.RestoreRecordsResponse = await self._run(
+            self._core.backup_records(request, timeout, is_change=True)
+        )
         return response
 
 

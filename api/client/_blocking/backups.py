@@ -37,7 +37,7 @@ class BackupCalls:
     ) -> pb2.ReadInstantResponse:
         """Returns the page of a partition after a key. Raises Conflict (INSTANT_LOST)."""
         request = pb2.ReadInstantRequest(instant=instant, partition=partition, after=after, prefix=prefix)
-        response: pb2.ReadInstantResponse = self._run(self._core.bulk_read(request, timeout))
+        response: pb2.ReadInstantResponse = self._run(self._core.backup_records(request, timeout))
         return response
 
     def keep(self, instant: bytes, lease_s: float = LEASE_S, *, timeout: Duration | None = None) -> None:
@@ -53,16 +53,24 @@ class BackupCalls:
         """Reports a completed backup, which the status of the cluster then shows."""
         self._run(self._core.repeatable_change(backup, timeout))
 
-    def prepare_restore(self, revisions: Iterable[int], *, timeout: Duration | None = None) -> None:
-        """Raises the revisions of the cluster to those of the partitions of a backup."""
-        self._run(self._core.repeatable_change(pb2.PrepareRestoreRequest(revisions=revisions), timeout))
+    def prepare_restore(
+        self, revisions: Iterable[int], restore_id: bytes | None = None, *, timeout: Duration | None = None
+    ) -> None:
+        """Raises the revisions of the cluster to those of a backup. Without an id, it begins a new restore."""
+        request = pb2.PrepareRestoreRequest(revisions=revisions, restore_id=restore_id or os.urandom(REQUEST_ID_BYTES))
+        self._run(self._core.repeatable_change(request, timeout))
+
+    def check(self, records: Iterable[pb2.BackupRecord], *, timeout: Duration | None = None) -> None:
+        """Raises InvalidRequest if a batch of records exceeds a limit of the nodes. Writes nothing."""
+        request = pb2.RestoreRecordsRequest(records=records, check_only=True)
+        self._run(self._core.bulk_read(request, timeout))
 
     def restore(
         self, records: Iterable[pb2.BackupRecord], overwrite: bool = False, *, timeout: Duration | None = None
     ) -> pb2.RestoreRecordsResponse:
         """Writes a batch of records. What an attempt without an answer has written counts as unchanged."""
         request = pb2.RestoreRecordsRequest(records=records, overwrite=overwrite)
-        response: pb2.RestoreRecordsResponse = self._run(self._core.repeatable_change(request, timeout))
+        response: pb2.RestoreRecordsResponse = self._run(self._core.backup_records(request, timeout, is_change=True))
         return response
 
 

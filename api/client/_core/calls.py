@@ -18,6 +18,7 @@ from msgspec import Struct
 
 from ...backoff import longest_pause_s
 from ...errors import ClusterMismatch, KeyNotFound, Reason, RingholdError, error_for, number_in
+from ...proto.ringhold.v1.backups_pb2 import ReadInstantRequest, RestoreRecordsRequest
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest, TopologyResponse
 from ...proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, ScanRequest, TransactRequest
 from ..operations import MutationRequest
@@ -497,6 +498,19 @@ class SegmentCall(ReadCall[Result]):
         assert isinstance(self._request, ScanRequest)
         segment, partitions = self._request.segment, self._context.routing.partition_count
         return segment.number * partitions // segment.total if partitions else None
+
+
+class BackupCall(ReadCall[Result]):
+    """A page of an instant, or a restored batch. It prefers the leader of the partition, or of the first record."""
+
+    _shares_calls = False
+
+    def _partition(self) -> int | None:
+        request = self._request
+        if isinstance(request, RestoreRecordsRequest):
+            return self._context.routing.partition_of(request.records[0].key) if request.records else None
+        assert isinstance(request, ReadInstantRequest)
+        return request.partition
 
 
 class MutationCall(Call[Result]):

@@ -34,6 +34,7 @@ from . import wire
 from .access import AccessChange, check_token, credentials
 from .calls import (
     AnyReleaseCall,
+    BackupCall,
     Call,
     CallContext,
     MutationCall,
@@ -222,6 +223,14 @@ class ClientCore:
         timeout_s, attempt_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
         retries = ChangeRetryState()
         return ReadCall(
+            self._context, None, timeout_s, request, lambda answer: answer, attempt_timeout_s=attempt_s, retries=retries
+        )
+
+    def backup_records(self, request: Message, timeout: Duration | None, *, is_change: bool = False) -> Call[Any]:
+        """A ReadInstantRequest, or as a change a RestoreRecordsRequest."""
+        timeout_s, attempt_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
+        retries = ChangeRetryState() if is_change else None
+        return BackupCall(
             self._context, None, timeout_s, request, lambda answer: answer, attempt_timeout_s=attempt_s, retries=retries
         )
 

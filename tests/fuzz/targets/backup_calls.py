@@ -39,6 +39,7 @@ async def check(data: bytes) -> None:
             request = choices.message(REQUESTS.get(name) or type(getattr(sent, name)))
             if choices.byte() % 2:  # get past the first checks
                 usual = {"instant": begun.instant, "number": number, "group": choices.byte() % 3}
+                usual["restore_id"] = bytes(16)
                 usual["command"] = backup_command(choices).SerializeToString()
                 for field in usual.keys() & request.DESCRIPTOR.fields_by_name.keys():
                     setattr(request, field, usual[field])

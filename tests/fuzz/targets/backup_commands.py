@@ -22,7 +22,7 @@ def backup_command(choices: Choices) -> BackupCommand:
         BackupCommand(instant=instant, keep_ms=number),
         BackupCommand(instant=instant, end=True),
         BackupCommand(sweep={}),
-        BackupCommand(revision_floor=number),
+        BackupCommand(revision_floor=number, restore_id=instant[:16]),
         None,
     )
     return choices.pick(made) or choices.message(BackupCommand)
@@ -57,4 +57,4 @@ def check(data: bytes) -> None:
         for instant in machine.state.instants:
             if not instant.has_ended:
                 step = machine.instants.read_step(group.rows, instant, b"", b"")
-                assert step.next_after or step.records == seen.setdefault(instant.marker, step.records)
+                assert step.next_after or step[:2] == seen.setdefault(instant.marker, step[:2])

@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class BackupRecord(_message.Message):
-    __slots__ = ("key", "value", "version", "create_version", "indexes", "ttl_ms", "expiry_ms")
+    __slots__ = ("key", "value", "version", "create_version", "indexes", "ttl_ms")
     class Entry(_message.Message):
         __slots__ = ("name", "value")
         NAME_FIELD_NUMBER: _ClassVar[int]
@@ -21,15 +21,13 @@ class BackupRecord(_message.Message):
     CREATE_VERSION_FIELD_NUMBER: _ClassVar[int]
     INDEXES_FIELD_NUMBER: _ClassVar[int]
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
-    EXPIRY_MS_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     value: bytes
     version: int
     create_version: int
     indexes: _containers.RepeatedCompositeFieldContainer[BackupRecord.Entry]
     ttl_ms: int
-    expiry_ms: int
-    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., version: _Optional[int] = ..., create_version: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[BackupRecord.Entry, _Mapping]]] = ..., ttl_ms: _Optional[int] = ..., expiry_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., version: _Optional[int] = ..., create_version: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[BackupRecord.Entry, _Mapping]]] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
 
 class PartitionAtInstant(_message.Message):
     __slots__ = ("marker", "revision", "log_time_ms", "keys", "bytes")
@@ -96,12 +94,16 @@ class ReadInstantRequest(_message.Message):
     def __init__(self, instant: _Optional[bytes] = ..., partition: _Optional[int] = ..., after: _Optional[bytes] = ..., prefix: _Optional[bytes] = ...) -> None: ...
 
 class ReadInstantResponse(_message.Message):
-    __slots__ = ("records", "next_after")
-    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("keys", "next_after", "rows", "log_time_ms")
+    KEYS_FIELD_NUMBER: _ClassVar[int]
     NEXT_AFTER_FIELD_NUMBER: _ClassVar[int]
-    records: _containers.RepeatedCompositeFieldContainer[BackupRecord]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    LOG_TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    keys: _containers.RepeatedScalarFieldContainer[bytes]
     next_after: bytes
-    def __init__(self, records: _Optional[_Iterable[_Union[BackupRecord, _Mapping]]] = ..., next_after: _Optional[bytes] = ...) -> None: ...
+    rows: _containers.RepeatedScalarFieldContainer[bytes]
+    log_time_ms: int
+    def __init__(self, keys: _Optional[_Iterable[bytes]] = ..., next_after: _Optional[bytes] = ..., rows: _Optional[_Iterable[bytes]] = ..., log_time_ms: _Optional[int] = ...) -> None: ...
 
 class KeepInstantRequest(_message.Message):
     __slots__ = ("instant", "lease_ms")
@@ -142,22 +144,26 @@ class RecordBackupResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class PrepareRestoreRequest(_message.Message):
-    __slots__ = ("revisions",)
+    __slots__ = ("revisions", "restore_id")
     REVISIONS_FIELD_NUMBER: _ClassVar[int]
+    RESTORE_ID_FIELD_NUMBER: _ClassVar[int]
     revisions: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, revisions: _Optional[_Iterable[int]] = ...) -> None: ...
+    restore_id: bytes
+    def __init__(self, revisions: _Optional[_Iterable[int]] = ..., restore_id: _Optional[bytes] = ...) -> None: ...
 
 class PrepareRestoreResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
 class RestoreRecordsRequest(_message.Message):
-    __slots__ = ("records", "overwrite")
+    __slots__ = ("records", "overwrite", "check_only")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     OVERWRITE_FIELD_NUMBER: _ClassVar[int]
+    CHECK_ONLY_FIELD_NUMBER: _ClassVar[int]
     records: _containers.RepeatedCompositeFieldContainer[BackupRecord]
     overwrite: bool
-    def __init__(self, records: _Optional[_Iterable[_Union[BackupRecord, _Mapping]]] = ..., overwrite: bool = ...) -> None: ...
+    check_only: bool
+    def __init__(self, records: _Optional[_Iterable[_Union[BackupRecord, _Mapping]]] = ..., overwrite: bool = ..., check_only: bool = ...) -> None: ...
 
 class RestoreRecordsResponse(_message.Message):
     __slots__ = ("restored", "renumbered", "unchanged", "conflicts", "failures")

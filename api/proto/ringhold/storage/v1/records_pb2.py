@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n4ringhold/api/proto/ringhold/storage/v1/records.proto\x12\x13ringhold.storage.v1\"z\n\x08LogEntry\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x13\n\x0blog_time_ms\x18\x02 \x01(\x04\x12\x10\n\x08\x63ommands\x18\x03 \x03(\x0c\x12\x39\n\rconfiguration\x18\x04 \x01(\x0b\x32\".ringhold.storage.v1.Configuration\"F\n\x06Member\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x12\n\nreplica_id\x18\x02 \x01(\x04\x12\x17\n\x0floss_generation\x18\x03 \x01(\x04\"k\n\rConfiguration\x12+\n\x06voters\x18\x01 \x03(\x0b\x32\x1b.ringhold.storage.v1.Member\x12-\n\x08learners\x18\x02 \x03(\x0b\x32\x1b.ringhold.storage.v1.Member\"\xa6\x05\n\nGroupState\x12\x15\n\rapplied_index\x18\x01 \x01(\x04\x12\x14\n\x0c\x61pplied_term\x18\x02 \x01(\x04\x12\x10\n\x08revision\x18\x03 \x01(\x04\x12\x13\n\x0blog_time_ms\x18\x04 \x01(\x04\x12\x0c\n\x04keys\x18\x05 \x01(\x04\x12\r\n\x05\x62ytes\x18\x06 \x01(\x04\x12\x16\n\x0e\x64\x65\x64upe_records\x18\x07 \x01(\x04\x12\x39\n\rconfiguration\x18\x08 \x01(\x0b\x32\".ringhold.storage.v1.Configuration\x12\x1b\n\x13\x63onfiguration_index\x18\t \x01(\x04\x12\x15\n\rexpiring_keys\x18\n \x01(\x04\x12\x18\n\x10history_until_ms\x18\x0b \x01(\x04\x12\x17\n\x0fhistory_changes\x18\x0c \x01(\x04\x12\x15\n\rhistory_bytes\x18\r \x01(\x04\x12\x1f\n\x17history_excess_until_ms\x18\x0e \x01(\x04\x12\x38\n\nunfinished\x18\x14 \x01(\x0b\x32$.ringhold.storage.v1.UnfinishedEntry\x12\x14\n\x0c\x64\x65\x64upe_bytes\x18\x1e \x01(\x04\x12\x18\n\x10\x63\x61talogs_adopted\x18( \x01(\x04\x12\x15\n\rcatalog_stamp\x18) \x01(\x04\x12\x1c\n\x14has_unfinished_index\x18* \x01(\x08\x12\x32\n\x08instants\x18\x32 \x03(\x0b\x32 .ringhold.storage.v1.KeptInstant\x12\x15\n\rskipped_after\x18\x33 \x01(\x04\x12\x15\n\rskipped_until\x18\x34 \x01(\x04\x12\x34\n\x0blast_backup\x18\x35 \x01(\x0b\x32\x1f.ringhold.storage.v1.LastBackup\"\xc0\x01\n\x0bKeptInstant\x12\n\n\x02id\x18\x01 \x01(\x0c\x12\x0e\n\x06marker\x18\x02 \x01(\x04\x12\x10\n\x08revision\x18\x03 \x01(\x04\x12\x13\n\x0blog_time_ms\x18\x04 \x01(\x04\x12\x0c\n\x04keys\x18\x05 \x01(\x04\x12\r\n\x05\x62ytes\x18\x06 \x01(\x04\x12\x10\n\x08until_ms\x18\x07 \x01(\x04\x12\x17\n\x0fpreserved_bytes\x18\x08 \x01(\x04\x12\x11\n\thas_ended\x18\t \x01(\x08\x12\x13\n\x0bswept_until\x18\n \x01(\x0c\"b\n\nLastBackup\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x17\n\x0f\x63ompleted_at_ms\x18\x02 \x01(\x04\x12\x0f\n\x07records\x18\x03 \x01(\x04\x12\r\n\x05\x62ytes\x18\x04 \x01(\x04\x12\r\n\x05index\x18\x05 \x01(\x04\"\xf7\x02\n\rBackupCommand\x12\x0f\n\x07instant\x18\x01 \x01(\x0c\x12\x11\n\x07\x62\x61rrier\x18\x02 \x01(\x08H\x00\x12;\n\x06marker\x18\x03 \x01(\x0b\x32).ringhold.storage.v1.BackupCommand.MarkerH\x00\x12\x11\n\x07keep_ms\x18\x04 \x01(\x04H\x00\x12\r\n\x03\x65nd\x18\x05 \x01(\x08H\x00\x12\x39\n\x05sweep\x18\x06 \x01(\x0b\x32(.ringhold.storage.v1.BackupCommand.SweepH\x00\x12\x18\n\x0erevision_floor\x18\x07 \x01(\x04H\x00\x12\x36\n\x0blast_backup\x18\x08 \x01(\x0b\x32\x1f.ringhold.storage.v1.LastBackupH\x00\x1a/\n\x06Marker\x12\x13\n\x0blog_time_ms\x18\x01 \x01(\x04\x12\x10\n\x08lease_ms\x18\x02 \x01(\x04\x1a\x1d\n\x05Sweep\x12\x14\n\x0cis_disk_full\x18\x01 \x01(\x08\x42\x06\n\x04kind\"N\n\x07\x43\x61talog\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12\x32\n\x07\x65ntries\x18\x02 \x03(\x0b\x32!.ringhold.storage.v1.CatalogEntry\"m\n\x0c\x43\x61talogEntry\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0e\n\x06prefix\x18\x03 \x01(\x0c\x12\x0e\n\x06\x66ields\x18\x04 \x03(\t\x12\x0f\n\x07\x61ttempt\x18\x05 \x01(\x04\x12\x12\n\nis_dropped\x18\x06 \x01(\x08\"o\n\x0cGroupCatalog\x12-\n\x07\x63\x61talog\x18\x01 \x01(\x0b\x32\x1c.ringhold.storage.v1.Catalog\x12\x30\n\x07indexes\x18\x02 \x03(\x0b\x32\x1f.ringhold.storage.v1.LocalIndex\"\xc3\x03\n\nLocalIndex\x12\x30\n\x05\x65ntry\x18\x01 \x01(\x0b\x32!.ringhold.storage.v1.CatalogEntry\x12\x34\n\x05state\x18\x02 \x01(\x0e\x32%.ringhold.storage.v1.LocalIndex.State\x12\x10\n\x08position\x18\x03 \x01(\x0c\x12\x14\n\x0crecords_done\x18\x04 \x01(\x04\x12\x15\n\rrecords_total\x18\x05 \x01(\x04\x12\x16\n\x0erecords_failed\x18\x06 \x01(\x04\x12\x39\n\x08\x66\x61ilures\x18\x07 \x03(\x0b\x32\'.ringhold.storage.v1.LocalIndex.Failure\x1a&\n\x07\x46\x61ilure\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x0e\n\x06reason\x18\x02 \x01(\t\"\x92\x01\n\x05State\x12\x15\n\x11STATE_UNSPECIFIED\x10\x00\x12\x12\n\x0eSTATE_BUILDING\x10\x01\x12\x0f\n\x0bSTATE_READY\x10\x02\x12\x10\n\x0cSTATE_FAILED\x10\x03\x12\x14\n\x10STATE_NAME_TAKEN\x10\x04\x12\x12\n\x0eSTATE_DROPPING\x10\x05\x12\x11\n\rSTATE_DROPPED\x10\x06\"\x91\x01\n\x0cIndexCommand\x12/\n\x07\x63\x61talog\x18\x01 \x01(\x0b\x32\x1c.ringhold.storage.v1.CatalogH\x00\x12.\n\x04step\x18\x02 \x01(\x0b\x32\x1e.ringhold.storage.v1.IndexStepH\x00\x12\x18\n\x10\x65xpected_version\x18\x03 \x01(\x04\x42\x06\n\x04kind\"\x87\x01\n\tIndexStep\x12\r\n\x05stamp\x18\x01 \x01(\x04\x12\n\n\x02id\x18\x02 \x01(\x04\x12\r\n\x05start\x18\x03 \x01(\x0c\x12\x0c\n\x04next\x18\x04 \x01(\x0c\x12\x10\n\x08\x65xamined\x18\x05 \x01(\r\x12\x30\n\x07records\x18\x06 \x03(\x0b\x32\x1f.ringhold.storage.v1.StepRecord\"L\n\nStepRecord\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x0f\n\x07version\x18\x02 \x01(\x04\x12\x0f\n\x07\x65ntries\x18\x03 \x01(\x0c\x12\x0f\n\x07problem\x18\x04 \x01(\t\"\x80\x01\n\x0fUnfinishedEntry\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x17\n\x0fhistory_changes\x18\x02 \x01(\x04\x12\x10\n\x08\x63ommands\x18\x03 \x01(\r\x12\x0f\n\x07version\x18\x04 \x01(\x04\x12\x12\n\noperations\x18\x05 \x01(\r\x12\x0f\n\x07\x65\x66\x66\x65\x63ts\x18\x06 \x01(\x0c\",\n\tHardState\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x11\n\tvoted_for\x18\x02 \x01(\t\"\xbb\x01\n\rReplicaRecord\x12\x32\n\x06status\x18\x01 \x01(\x0e\x32\".ringhold.storage.v1.ReplicaStatus\x12\x12\n\nreplica_id\x18\x02 \x01(\x04\x12\x0e\n\x06reason\x18\x03 \x01(\t\x12\x39\n\x10last_valid_state\x18\x04 \x01(\x0b\x32\x1f.ringhold.storage.v1.GroupState\x12\x17\n\x0floss_generation\x18\x05 \x01(\x04*\x9f\x01\n\rReplicaStatus\x12\x1e\n\x1aREPLICA_STATUS_UNSPECIFIED\x10\x00\x12\x1a\n\x16REPLICA_STATUS_HEALTHY\x10\x01\x12\x1a\n\x16REPLICA_STATUS_DAMAGED\x10\x02\x12\x1d\n\x19REPLICA_STATUS_INSTALLING\x10\x03\x12\x17\n\x13REPLICA_STATUS_GONE\x10\x04\x42\x44\n\x13ringhold.storage.v1B\x0cRecordsProtoP\x01Z\x1dringhold/storage/v1;storagev1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n4ringhold/api/proto/ringhold/storage/v1/records.proto\x12\x13ringhold.storage.v1\"z\n\x08LogEntry\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x13\n\x0blog_time_ms\x18\x02 \x01(\x04\x12\x10\n\x08\x63ommands\x18\x03 \x03(\x0c\x12\x39\n\rconfiguration\x18\x04 \x01(\x0b\x32\".ringhold.storage.v1.Configuration\"F\n\x06Member\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x12\n\nreplica_id\x18\x02 \x01(\x04\x12\x17\n\x0floss_generation\x18\x03 \x01(\x04\"k\n\rConfiguration\x12+\n\x06voters\x18\x01 \x03(\x0b\x32\x1b.ringhold.storage.v1.Member\x12-\n\x08learners\x18\x02 \x03(\x0b\x32\x1b.ringhold.storage.v1.Member\"\xba\x05\n\nGroupState\x12\x15\n\rapplied_index\x18\x01 \x01(\x04\x12\x14\n\x0c\x61pplied_term\x18\x02 \x01(\x04\x12\x10\n\x08revision\x18\x03 \x01(\x04\x12\x13\n\x0blog_time_ms\x18\x04 \x01(\x04\x12\x0c\n\x04keys\x18\x05 \x01(\x04\x12\r\n\x05\x62ytes\x18\x06 \x01(\x04\x12\x16\n\x0e\x64\x65\x64upe_records\x18\x07 \x01(\x04\x12\x39\n\rconfiguration\x18\x08 \x01(\x0b\x32\".ringhold.storage.v1.Configuration\x12\x1b\n\x13\x63onfiguration_index\x18\t \x01(\x04\x12\x15\n\rexpiring_keys\x18\n \x01(\x04\x12\x18\n\x10history_until_ms\x18\x0b \x01(\x04\x12\x17\n\x0fhistory_changes\x18\x0c \x01(\x04\x12\x15\n\rhistory_bytes\x18\r \x01(\x04\x12\x1f\n\x17history_excess_until_ms\x18\x0e \x01(\x04\x12\x38\n\nunfinished\x18\x14 \x01(\x0b\x32$.ringhold.storage.v1.UnfinishedEntry\x12\x14\n\x0c\x64\x65\x64upe_bytes\x18\x1e \x01(\x04\x12\x18\n\x10\x63\x61talogs_adopted\x18( \x01(\x04\x12\x15\n\rcatalog_stamp\x18) \x01(\x04\x12\x1c\n\x14has_unfinished_index\x18* \x01(\x08\x12\x32\n\x08instants\x18\x32 \x03(\x0b\x32 .ringhold.storage.v1.KeptInstant\x12\x15\n\rskipped_after\x18\x33 \x01(\x04\x12\x15\n\rskipped_until\x18\x34 \x01(\x04\x12\x34\n\x0blast_backup\x18\x35 \x01(\x0b\x32\x1f.ringhold.storage.v1.LastBackup\x12\x12\n\nrestore_id\x18\x36 \x01(\x0c\"\xc0\x01\n\x0bKeptInstant\x12\n\n\x02id\x18\x01 \x01(\x0c\x12\x0e\n\x06marker\x18\x02 \x01(\x04\x12\x10\n\x08revision\x18\x03 \x01(\x04\x12\x13\n\x0blog_time_ms\x18\x04 \x01(\x04\x12\x0c\n\x04keys\x18\x05 \x01(\x04\x12\r\n\x05\x62ytes\x18\x06 \x01(\x04\x12\x10\n\x08until_ms\x18\x07 \x01(\x04\x12\x17\n\x0fpreserved_bytes\x18\x08 \x01(\x04\x12\x11\n\thas_ended\x18\t \x01(\x08\x12\x13\n\x0bswept_until\x18\n \x01(\x0c\"b\n\nLastBackup\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x17\n\x0f\x63ompleted_at_ms\x18\x02 \x01(\x04\x12\x0f\n\x07records\x18\x03 \x01(\x04\x12\r\n\x05\x62ytes\x18\x04 \x01(\x04\x12\r\n\x05index\x18\x05 \x01(\x04\"\x8b\x03\n\rBackupCommand\x12\x0f\n\x07instant\x18\x01 \x01(\x0c\x12\x11\n\x07\x62\x61rrier\x18\x02 \x01(\x08H\x00\x12;\n\x06marker\x18\x03 \x01(\x0b\x32).ringhold.storage.v1.BackupCommand.MarkerH\x00\x12\x11\n\x07keep_ms\x18\x04 \x01(\x04H\x00\x12\r\n\x03\x65nd\x18\x05 \x01(\x08H\x00\x12\x39\n\x05sweep\x18\x06 \x01(\x0b\x32(.ringhold.storage.v1.BackupCommand.SweepH\x00\x12\x18\n\x0erevision_floor\x18\x07 \x01(\x04H\x00\x12\x36\n\x0blast_backup\x18\x08 \x01(\x0b\x32\x1f.ringhold.storage.v1.LastBackupH\x00\x12\x12\n\nrestore_id\x18\t \x01(\x0c\x1a/\n\x06Marker\x12\x13\n\x0blog_time_ms\x18\x01 \x01(\x04\x12\x10\n\x08lease_ms\x18\x02 \x01(\x04\x1a\x1d\n\x05Sweep\x12\x14\n\x0cis_disk_full\x18\x01 \x01(\x08\x42\x06\n\x04kind\"N\n\x07\x43\x61talog\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12\x32\n\x07\x65ntries\x18\x02 \x03(\x0b\x32!.ringhold.storage.v1.CatalogEntry\"m\n\x0c\x43\x61talogEntry\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0e\n\x06prefix\x18\x03 \x01(\x0c\x12\x0e\n\x06\x66ields\x18\x04 \x03(\t\x12\x0f\n\x07\x61ttempt\x18\x05 \x01(\x04\x12\x12\n\nis_dropped\x18\x06 \x01(\x08\"o\n\x0cGroupCatalog\x12-\n\x07\x63\x61talog\x18\x01 \x01(\x0b\x32\x1c.ringhold.storage.v1.Catalog\x12\x30\n\x07indexes\x18\x02 \x03(\x0b\x32\x1f.ringhold.storage.v1.LocalIndex\"\xc3\x03\n\nLocalIndex\x12\x30\n\x05\x65ntry\x18\x01 \x01(\x0b\x32!.ringhold.storage.v1.CatalogEntry\x12\x34\n\x05state\x18\x02 \x01(\x0e\x32%.ringhold.storage.v1.LocalIndex.State\x12\x10\n\x08position\x18\x03 \x01(\x0c\x12\x14\n\x0crecords_done\x18\x04 \x01(\x04\x12\x15\n\rrecords_total\x18\x05 \x01(\x04\x12\x16\n\x0erecords_failed\x18\x06 \x01(\x04\x12\x39\n\x08\x66\x61ilures\x18\x07 \x03(\x0b\x32\'.ringhold.storage.v1.LocalIndex.Failure\x1a&\n\x07\x46\x61ilure\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x0e\n\x06reason\x18\x02 \x01(\t\"\x92\x01\n\x05State\x12\x15\n\x11STATE_UNSPECIFIED\x10\x00\x12\x12\n\x0eSTATE_BUILDING\x10\x01\x12\x0f\n\x0bSTATE_READY\x10\x02\x12\x10\n\x0cSTATE_FAILED\x10\x03\x12\x14\n\x10STATE_NAME_TAKEN\x10\x04\x12\x12\n\x0eSTATE_DROPPING\x10\x05\x12\x11\n\rSTATE_DROPPED\x10\x06\"\x91\x01\n\x0cIndexCommand\x12/\n\x07\x63\x61talog\x18\x01 \x01(\x0b\x32\x1c.ringhold.storage.v1.CatalogH\x00\x12.\n\x04step\x18\x02 \x01(\x0b\x32\x1e.ringhold.storage.v1.IndexStepH\x00\x12\x18\n\x10\x65xpected_version\x18\x03 \x01(\x04\x42\x06\n\x04kind\"\x87\x01\n\tIndexStep\x12\r\n\x05stamp\x18\x01 \x01(\x04\x12\n\n\x02id\x18\x02 \x01(\x04\x12\r\n\x05start\x18\x03 \x01(\x0c\x12\x0c\n\x04next\x18\x04 \x01(\x0c\x12\x10\n\x08\x65xamined\x18\x05 \x01(\r\x12\x30\n\x07records\x18\x06 \x03(\x0b\x32\x1f.ringhold.storage.v1.StepRecord\"L\n\nStepRecord\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x0f\n\x07version\x18\x02 \x01(\x04\x12\x0f\n\x07\x65ntries\x18\x03 \x01(\x0c\x12\x0f\n\x07problem\x18\x04 \x01(\t\"\x80\x01\n\x0fUnfinishedEntry\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x17\n\x0fhistory_changes\x18\x02 \x01(\x04\x12\x10\n\x08\x63ommands\x18\x03 \x01(\r\x12\x0f\n\x07version\x18\x04 \x01(\x04\x12\x12\n\noperations\x18\x05 \x01(\r\x12\x0f\n\x07\x65\x66\x66\x65\x63ts\x18\x06 \x01(\x0c\",\n\tHardState\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x11\n\tvoted_for\x18\x02 \x01(\t\"\xbb\x01\n\rReplicaRecord\x12\x32\n\x06status\x18\x01 \x01(\x0e\x32\".ringhold.storage.v1.ReplicaStatus\x12\x12\n\nreplica_id\x18\x02 \x01(\x04\x12\x0e\n\x06reason\x18\x03 \x01(\t\x12\x39\n\x10last_valid_state\x18\x04 \x01(\x0b\x32\x1f.ringhold.storage.v1.GroupState\x12\x17\n\x0floss_generation\x18\x05 \x01(\x04*\x9f\x01\n\rReplicaStatus\x12\x1e\n\x1aREPLICA_STATUS_UNSPECIFIED\x10\x00\x12\x1a\n\x16REPLICA_STATUS_HEALTHY\x10\x01\x12\x1a\n\x16REPLICA_STATUS_DAMAGED\x10\x02\x12\x1d\n\x19REPLICA_STATUS_INSTALLING\x10\x03\x12\x17\n\x13REPLICA_STATUS_GONE\x10\x04\x42\x44\n\x13ringhold.storage.v1B\x0cRecordsProtoP\x01Z\x1dringhold/storage/v1;storagev1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,8 +32,8 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'ringhold.api.proto.ringhold
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\023ringhold.storage.v1B\014RecordsProtoP\001Z\035ringhold/storage/v1;storagev1'
-  _globals['_REPLICASTATUS']._serialized_start=3226
-  _globals['_REPLICASTATUS']._serialized_end=3385
+  _globals['_REPLICASTATUS']._serialized_start=3266
+  _globals['_REPLICASTATUS']._serialized_end=3425
   _globals['_LOGENTRY']._serialized_start=77
   _globals['_LOGENTRY']._serialized_end=199
   _globals['_MEMBER']._serialized_start=201
@@ -41,39 +41,39 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_CONFIGURATION']._serialized_start=273
   _globals['_CONFIGURATION']._serialized_end=380
   _globals['_GROUPSTATE']._serialized_start=383
-  _globals['_GROUPSTATE']._serialized_end=1061
-  _globals['_KEPTINSTANT']._serialized_start=1064
-  _globals['_KEPTINSTANT']._serialized_end=1256
-  _globals['_LASTBACKUP']._serialized_start=1258
-  _globals['_LASTBACKUP']._serialized_end=1356
-  _globals['_BACKUPCOMMAND']._serialized_start=1359
-  _globals['_BACKUPCOMMAND']._serialized_end=1734
-  _globals['_BACKUPCOMMAND_MARKER']._serialized_start=1648
-  _globals['_BACKUPCOMMAND_MARKER']._serialized_end=1695
-  _globals['_BACKUPCOMMAND_SWEEP']._serialized_start=1697
-  _globals['_BACKUPCOMMAND_SWEEP']._serialized_end=1726
-  _globals['_CATALOG']._serialized_start=1736
-  _globals['_CATALOG']._serialized_end=1814
-  _globals['_CATALOGENTRY']._serialized_start=1816
-  _globals['_CATALOGENTRY']._serialized_end=1925
-  _globals['_GROUPCATALOG']._serialized_start=1927
-  _globals['_GROUPCATALOG']._serialized_end=2038
-  _globals['_LOCALINDEX']._serialized_start=2041
-  _globals['_LOCALINDEX']._serialized_end=2492
-  _globals['_LOCALINDEX_FAILURE']._serialized_start=2305
-  _globals['_LOCALINDEX_FAILURE']._serialized_end=2343
-  _globals['_LOCALINDEX_STATE']._serialized_start=2346
-  _globals['_LOCALINDEX_STATE']._serialized_end=2492
-  _globals['_INDEXCOMMAND']._serialized_start=2495
-  _globals['_INDEXCOMMAND']._serialized_end=2640
-  _globals['_INDEXSTEP']._serialized_start=2643
-  _globals['_INDEXSTEP']._serialized_end=2778
-  _globals['_STEPRECORD']._serialized_start=2780
-  _globals['_STEPRECORD']._serialized_end=2856
-  _globals['_UNFINISHEDENTRY']._serialized_start=2859
-  _globals['_UNFINISHEDENTRY']._serialized_end=2987
-  _globals['_HARDSTATE']._serialized_start=2989
-  _globals['_HARDSTATE']._serialized_end=3033
-  _globals['_REPLICARECORD']._serialized_start=3036
-  _globals['_REPLICARECORD']._serialized_end=3223
+  _globals['_GROUPSTATE']._serialized_end=1081
+  _globals['_KEPTINSTANT']._serialized_start=1084
+  _globals['_KEPTINSTANT']._serialized_end=1276
+  _globals['_LASTBACKUP']._serialized_start=1278
+  _globals['_LASTBACKUP']._serialized_end=1376
+  _globals['_BACKUPCOMMAND']._serialized_start=1379
+  _globals['_BACKUPCOMMAND']._serialized_end=1774
+  _globals['_BACKUPCOMMAND_MARKER']._serialized_start=1688
+  _globals['_BACKUPCOMMAND_MARKER']._serialized_end=1735
+  _globals['_BACKUPCOMMAND_SWEEP']._serialized_start=1737
+  _globals['_BACKUPCOMMAND_SWEEP']._serialized_end=1766
+  _globals['_CATALOG']._serialized_start=1776
+  _globals['_CATALOG']._serialized_end=1854
+  _globals['_CATALOGENTRY']._serialized_start=1856
+  _globals['_CATALOGENTRY']._serialized_end=1965
+  _globals['_GROUPCATALOG']._serialized_start=1967
+  _globals['_GROUPCATALOG']._serialized_end=2078
+  _globals['_LOCALINDEX']._serialized_start=2081
+  _globals['_LOCALINDEX']._serialized_end=2532
+  _globals['_LOCALINDEX_FAILURE']._serialized_start=2345
+  _globals['_LOCALINDEX_FAILURE']._serialized_end=2383
+  _globals['_LOCALINDEX_STATE']._serialized_start=2386
+  _globals['_LOCALINDEX_STATE']._serialized_end=2532
+  _globals['_INDEXCOMMAND']._serialized_start=2535
+  _globals['_INDEXCOMMAND']._serialized_end=2680
+  _globals['_INDEXSTEP']._serialized_start=2683
+  _globals['_INDEXSTEP']._serialized_end=2818
+  _globals['_STEPRECORD']._serialized_start=2820
+  _globals['_STEPRECORD']._serialized_end=2896
+  _globals['_UNFINISHEDENTRY']._serialized_start=2899
+  _globals['_UNFINISHEDENTRY']._serialized_end=3027
+  _globals['_HARDSTATE']._serialized_start=3029
+  _globals['_HARDSTATE']._serialized_end=3073
+  _globals['_REPLICARECORD']._serialized_start=3076
+  _globals['_REPLICARECORD']._serialized_end=3263
 # @@protoc_insertion_point(module_scope)

@@ -51,7 +51,7 @@ class Configuration(_message.Message):
     def __init__(self, voters: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., learners: _Optional[_Iterable[_Union[Member, _Mapping]]] = ...) -> None: ...
 
 class GroupState(_message.Message):
-    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup")
+    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup", "restore_id")
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     APPLIED_TERM_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -75,6 +75,7 @@ class GroupState(_message.Message):
     SKIPPED_AFTER_FIELD_NUMBER: _ClassVar[int]
     SKIPPED_UNTIL_FIELD_NUMBER: _ClassVar[int]
     LAST_BACKUP_FIELD_NUMBER: _ClassVar[int]
+    RESTORE_ID_FIELD_NUMBER: _ClassVar[int]
     applied_index: int
     applied_term: int
     revision: int
@@ -98,7 +99,8 @@ class GroupState(_message.Message):
     skipped_after: int
     skipped_until: int
     last_backup: LastBackup
-    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ...) -> None: ...
+    restore_id: bytes
+    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ...) -> None: ...
 
 class KeptInstant(_message.Message):
     __slots__ = ("id", "marker", "revision", "log_time_ms", "keys", "bytes", "until_ms", "preserved_bytes", "has_ended", "swept_until")
@@ -139,7 +141,7 @@ class LastBackup(_message.Message):
     def __init__(self, name: _Optional[str] = ..., completed_at_ms: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ..., index: _Optional[int] = ...) -> None: ...
 
 class BackupCommand(_message.Message):
-    __slots__ = ("instant", "barrier", "marker", "keep_ms", "end", "sweep", "revision_floor", "last_backup")
+    __slots__ = ("instant", "barrier", "marker", "keep_ms", "end", "sweep", "revision_floor", "last_backup", "restore_id")
     class Marker(_message.Message):
         __slots__ = ("log_time_ms", "lease_ms")
         LOG_TIME_MS_FIELD_NUMBER: _ClassVar[int]
@@ -160,6 +162,7 @@ class BackupCommand(_message.Message):
     SWEEP_FIELD_NUMBER: _ClassVar[int]
     REVISION_FLOOR_FIELD_NUMBER: _ClassVar[int]
     LAST_BACKUP_FIELD_NUMBER: _ClassVar[int]
+    RESTORE_ID_FIELD_NUMBER: _ClassVar[int]
     instant: bytes
     barrier: bool
     marker: BackupCommand.Marker
@@ -168,7 +171,8 @@ class BackupCommand(_message.Message):
     sweep: BackupCommand.Sweep
     revision_floor: int
     last_backup: LastBackup
-    def __init__(self, instant: _Optional[bytes] = ..., barrier: bool = ..., marker: _Optional[_Union[BackupCommand.Marker, _Mapping]] = ..., keep_ms: _Optional[int] = ..., end: bool = ..., sweep: _Optional[_Union[BackupCommand.Sweep, _Mapping]] = ..., revision_floor: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ...) -> None: ...
+    restore_id: bytes
+    def __init__(self, instant: _Optional[bytes] = ..., barrier: bool = ..., marker: _Optional[_Union[BackupCommand.Marker, _Mapping]] = ..., keep_ms: _Optional[int] = ..., end: bool = ..., sweep: _Optional[_Union[BackupCommand.Sweep, _Mapping]] = ..., revision_floor: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ...) -> None: ...
 
 class Catalog(_message.Message):
     __slots__ = ("version", "entries")
