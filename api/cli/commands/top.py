@@ -23,7 +23,7 @@ def show_top(
     interval: Annotated[float, option("--interval SECONDS", "Measure rates over this time.", min=0.1, max=3_600)] = 1.0,
     once: Annotated[bool, option("--once", "Print one table, also on a terminal.")] = False,
 ) -> None:
-    """Show the load of each node, hot keys, heavy callers and slow requests.
+    """Show load, hot keys, heavy callers and slow requests.
 
     On a terminal the tables are renewed until Ctrl-C. Otherwise they are printed once, after one interval.
     """

@@ -11,7 +11,7 @@ from ..setting_flags import CommandWithSettings, ConfigFile, given_flags
 app = Commands("Nodes")
 doctor = app.group(
     "doctor",
-    "Check ports, descriptors, disks, versions and certificates.",
+    "Check ports, disks, versions and certificates.",
     "ringhold doctor cluster",
     "ringhold doctor node --config /etc/ringhold.toml",
 )
