@@ -72,7 +72,7 @@ def counted_functions() -> list[Callable[[bytes], Any]]:
     )
     node = part(
         settings=part(slow_request_s=0.1),
-        administration=part(activity_log=ActivityLog(node_name="a", clock=clock, warn=nothing)),
+        administration=part(activity_log=ActivityLog(node_name="a", clock=clock, log=nothing)),
         gateway=part(router=part(journeys=Journeys(), clock=clock)),
         topology_store=part(node_name=str),
         peer_service=None,

@@ -11,7 +11,7 @@ from heapq import nlargest
 
 from google.protobuf.message import DecodeError
 
-from ...api.errors import RingholdError, format_key
+from ...api.errors import RingholdError
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from ...api.proto.ringhold.v1.cluster_pb2 import (
     ActivityRequest,
@@ -41,13 +41,13 @@ ANSWER_S_MAX = 1.0
 class ActivityLog:
     """The slow requests, keys and callers of this node. The server fills it, and `start` tells it the rest."""
 
-    def __init__(self, *, node_name: str, clock: Clock, warn: EventLog) -> None:
+    def __init__(self, *, node_name: str, clock: Clock, log: EventLog) -> None:
         self.keys = HeavyHitters[tuple[bytes, bool]](clock.now())
         """Each with whether it was written."""
         self.callers = HeavyHitters[str](clock.now())
         self._node_name = node_name
         self._clock = clock
-        self._warn = warn
+        self._log = log
         self._log_limit = LogRateLimit()
         self._slow: deque[tuple[float, SlowRequest]] = deque(maxlen=LIMIT_MAX)
         self._slow_count = 0
@@ -63,10 +63,10 @@ class ActivityLog:
         self._slow_count += 1
         if (skipped := self._log_limit.admit(slow.method, now)) is not None:
             stages = slow.stages
-            self._warn(
+            # Without the key, which may be a secret: a session id, for example.
+            self._log(
                 "slow_request",
                 method=slow.method,
-                key=format_key(slow.key) if slow.key else "",
                 caller=slow.caller,
                 reason=slow.reason,
                 leader=slow.leader,

@@ -40,7 +40,7 @@ class Administration:
             placement_collector=rebalancing.placement_collector,
             clock=clock,
         )
-        self.activity_log = ActivityLog(node_name=settings.node.name, clock=clock, warn=context.warn)
+        self.activity_log = ActivityLog(node_name=settings.node.name, clock=clock, log=context.log)
         self.activity = ActivityCollector(
             own=self.activity_log,
             router=router,

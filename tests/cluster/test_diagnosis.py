@@ -161,7 +161,7 @@ def test_top_shows_keys_as_text(nodes, ringhold: RunCommand) -> None:
         shown = ringhold("top", "--interval", "0.1", "-o", form)
         assert (shown.code, b"[red]\\x1b[2J\\n" in shown.out, b"\x1b" in shown.out) == (0, True, False)
     assert "slow_request" in nodes[1].output
-    assert "\x1b" not in nodes[1].output
+    assert "[red]" not in nodes[1].output
     with on_terminal(["top", "--endpoints", nodes[1].grpc, "--limit", "1"], {}) as terminal:
         terminal.wait_for(lambda lines: any(line.split()[:2] == ["node-3", "0"] for line in lines))
         terminal.type("\x03")

@@ -154,7 +154,7 @@ def dispatcher_for(cluster: SmallCluster, rules: AccessRules, errors: list[BaseE
         gateway=node.gateway,
         status=cast("Any", None),
         activity=ActivityCollector(
-            own=ActivityLog(node_name="a", clock=clock, warn=lambda _event, /, **_figures: None),
+            own=ActivityLog(node_name="a", clock=clock, log=lambda _event, /, **_figures: None),
             router=node.router,
             topology=lambda: cluster.topology,
             wait_s=1.0,

@@ -29,7 +29,7 @@ async def check(data: bytes) -> None:
             respond(Reply(activity=report.SerializeToString() if choices.byte() % 8 else choices.octets()))
 
         cluster.nodes["b"].service = SimpleNamespace(serve=serve)
-        own = ActivityLog(node_name=names[0], clock=cluster.clock, warn=lambda _event, /, **_figures: None)
+        own = ActivityLog(node_name=names[0], clock=cluster.clock, log=lambda _event, /, **_figures: None)
         router = cluster.nodes["a"].router
         collector = ActivityCollector(own=own, router=router, topology=lambda: cluster.topology, wait_s=1.0)
         while choices.has_more:
