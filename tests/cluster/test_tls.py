@@ -221,9 +221,7 @@ def test_a_certificate_is_replaced_under_load(three_with_tls: Sequence[NodeProce
             stopped.set()
         for each in writing:
             each.result()
-    [left_s] = re.findall(
-        r"^ringhold_certificate_expires_in_seconds (.+)", metrics_of(three_with_tls[0]), re.MULTILINE
-    )
+    [left_s] = re.findall(r"^ringhold_certificate_expires_in_seconds (.+)", metrics_of(three_with_tls[0]), re.MULTILINE)
     assert round(float(left_s) / 86_400) == 365
     with Client(endpoints, tls=tls) as client:
         assert [round((each.certificate_expires_in_s or 0) / 86_400) for each in client.admin.status().nodes] == [
