@@ -203,7 +203,4 @@ def memory_rows(records: int) -> list[list[str]]:
     def early_and_all(samples: list[int]) -> str:
         return mib([max(samples[: len(samples) // 4 + 1]), max(samples)])
 
-    return [
-        [title, f"{run.seconds:.0f}", early_and_all(run.command_bytes), early_and_all(run.node_bytes)]
-        for title, run in runs.items()
-    ]
+    return [[title, early_and_all(run.command_bytes), early_and_all(run.node_bytes)] for title, run in runs.items()]

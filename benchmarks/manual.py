@@ -258,7 +258,7 @@ def backup_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 
 def backup_memory_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     records = plan.stored or backups.LARGE_RECORDS
-    header = [f"{records:,} records", "seconds", "command, MiB", "node, MiB"]
+    header = [f"{records:,} records", "command, MiB", "node, MiB"]
     write(PAGE, {"backup-memory": table(header, backups.memory_rows(records))}, origin(machine))
 
 
