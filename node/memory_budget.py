@@ -23,7 +23,7 @@ MACHINE_RATIO = 0.25
 
 @dataclass(frozen=True, slots=True)
 class MemoryBudget:
-    """What each part may hold. Most caches only shrink with the budget, because larger ones gain little."""
+    """What each part may hold. Caches only shrink with the budget, because larger ones gain little."""
 
     total_bytes: int = 2_048 * MIB
 
@@ -34,8 +34,8 @@ class MemoryBudget:
 
     @property
     def block_cache_bytes(self) -> int:
-        """RocksDB's filters, indexes and rows. The first two grow with the store, and every lookup needs them."""
-        return self.total_bytes // 16
+        """RocksDB's filters, indexes and rows. Every lookup needs the first two; the system caches the files."""
+        return min(32 * MIB, self.total_bytes // 32)
 
     @property
     def log_cache_bytes(self) -> int:

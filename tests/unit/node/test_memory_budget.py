@@ -56,9 +56,9 @@ def test_a_large_budget_keeps_them():
     assert (config.row_cache_bytes, config.limits) == (8 * MIB, Limits())
 
 
-def test_the_block_cache_grows_with_the_budget():
-    """The filters and indexes of a large store would not fit into a fixed one."""
-    assert [MemoryBudget(total).block_cache_bytes for total in (256 * MIB, 16 * GIB)] == [16 * MIB, GIB]
+def test_the_block_cache_has_a_limit():
+    """Otherwise the memory of a node on a large machine would grow with its records for a long time."""
+    assert [MemoryBudget(total).block_cache_bytes for total in (256 * MIB, 16 * GIB)] == [8 * MIB, 32 * MIB]
 
 
 def test_given_settings_win_also_with_their_default_values():
