@@ -253,6 +253,7 @@ def nothing(*_: object) -> bool:
 @pytest.mark.parametrize(
     "seeds", [range(16), pytest.param(range(16, 224), marks=pytest.mark.long)], ids=["few", "many"]
 )
+@pytest.mark.timeout(900)
 def test_a_faulty_member_loses_no_write(seeds: range) -> None:
     """Unless it makes false promises. In the end all replicas have all acknowledged writes, with their versions."""
     for seed in seeds:
@@ -262,6 +263,7 @@ def test_a_faulty_member_loses_no_write(seeds: range) -> None:
 @pytest.mark.parametrize(
     "seeds", [range(12), pytest.param(range(12, 224), marks=pytest.mark.long)], ids=["few", "many"]
 )
+@pytest.mark.timeout(900)
 def test_a_faulty_member_stops_no_node(seeds: range) -> None:
     """Not even with false promises. All nodes can restart."""
     for seed in seeds:
