@@ -155,6 +155,7 @@ def test_an_unknown_outcome_is_never_reported_as_known(
     may_be_applied = any(isinstance(error, InDoubt) for _, error in run.mutations())
     if isinstance(run.end, Fail):
         refusals = {"CONDITION_NOT_MET", "NOT_A_NUMBER", "NUMBER_OUT_OF_RANGE"}
+        refusals |= {"RECORD_NOT_INDEXABLE", "RECORD_NOT_PATCHABLE", "PATCHES_TOO_LARGE"}  # decided by the leader
         logged = {"KEY_NOT_FOUND", "REQUEST_ID_REUSED", "REQUEST_ABORTED", *refusals}
         assert isinstance(run.end.error, InDoubt) == (may_be_applied and run.end.error.reason not in logged)
     if isinstance(run.end, Fail) and isinstance(run.end.error, Unavailable):
@@ -240,3 +241,11 @@ def commands_in(request: Any) -> dict[int, tuple[bytes, ...]]:
             partition = partition_of(asked.key, PARTITIONS)
             found[partition] = (*found.get(partition, ()), type(asked).__name__.encode() + asked.key)
     return found
+
+
+def test_each_reason_after_an_unknown_outcome() -> None:
+    """Drawn scripts rarely have a given reason at this place."""
+    check = test_an_unknown_outcome_is_never_reported_as_known.hypothesis.inner_test
+    for reason in sorted(CLASS_BY_REASON):
+        errors = None, error_for("NO_ANSWER", "drawn"), error_for(reason, "drawn")
+        check(key=b"k2", timeout_s=1.0, script=[(error, 0.0) for error in errors], seed=0)
