@@ -17,6 +17,8 @@ COPY api api
 COPY ring ring
 COPY gossip gossip
 COPY node node
+COPY integrations integrations
+COPY testing testing
 # If pip needs your own configuration or certificates, pass them as secrets. Secrets are not stored in the image:
 # docker build --secret id=pip.conf,src=/etc/pip.conf --secret id=ca.crt,src=/etc/ssl/certs/ca-certificates.crt .
 # Pygments (5 MB) is needed only for coloured help texts. TYPER_USE_RICH=0 below selects plain ones.

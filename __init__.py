@@ -1,6 +1,8 @@
 """Ringhold: a sharded, replicated key-value store with secondary indexes.
 
 The client's names are loaded on first use, so that `python -m ringhold` pays only for what it runs.
+
+The package has a plugin for pytest. PYTEST_DONT_REWRITE keeps pytest from warning if a program has imported it before.
 """
 
 from functools import cache as _cache

@@ -29,8 +29,8 @@ from ringhold.api.cli.terminal_encoding import escape_in_streams
 from ringhold.api.client import Set
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
-from ringhold.node.cli.commands.dev import line_reporter, local_nodes, raise_if_failed
-from ringhold.node.cli.processes import LocalCluster, LocalNode, finishes_before, stop_on_signals
+from ringhold.node.cli.commands.dev import line_reporter, raise_if_failed
+from ringhold.node.cli.processes import LocalNode, NodeProcesses, finishes_before, local_nodes, stop_on_signals
 
 NODES = 3
 WIDTH = 100
@@ -184,7 +184,7 @@ async def run(folder: Path, console: Console) -> None:
     """Run the demo, then keep the nodes running until a signal or the end of stdin."""
     nodes = local_nodes(folder, free_ports(2 * NODES))
     demo = Demo(nodes, console)
-    cluster = LocalCluster(nodes=nodes, report=line_reporter(), arguments=["--log-level", "warning"])
+    cluster = NodeProcesses(nodes=nodes, report=line_reporter(), arguments=["--log-level", "warning"])
     stop = stop_on_signals(cluster)
     began = time.perf_counter()
     async with cluster:
@@ -197,7 +197,7 @@ async def run(folder: Path, console: Console) -> None:
     console.print("   stopped")
 
 
-async def run_until_stopped(cluster: LocalCluster, stop: asyncio.Event, console: Console) -> None:
+async def run_until_stopped(cluster: NodeProcesses, stop: asyncio.Event, console: Console) -> None:
     if os.environ.get("CI") == "true" or sys.stdin is None:
         return
     console.print("\n   The cluster runs until Ctrl-C.", style="bold")

@@ -29,8 +29,8 @@ from benchmarks.servers import free_ports
 from benchmarks.timeline import ClusterSample, Mark, Phase, Sample, Timeline
 from ringhold import AsyncClient, RingholdError, Set
 from ringhold.api.cli.errors import CommandFailed
-from ringhold.node.cli.commands.dev import local_nodes, raise_if_failed
-from ringhold.node.cli.processes import LocalCluster, LocalNode, finishes_before
+from ringhold.node.cli.commands.dev import raise_if_failed
+from ringhold.node.cli.processes import LocalNode, NodeProcesses, finishes_before, local_nodes
 from ringhold.node.runtime.signals import stop_signals
 
 from .demo import WIDTH, PipeSafeConsole
@@ -140,7 +140,7 @@ class Nodes:
         self._console = console
         self._stack = stack
         self._left: set[str] = set()
-        self._running: dict[str, LocalCluster] = {}
+        self._running: dict[str, NodeProcesses] = {}
 
     @property
     def present(self) -> list[LocalNode]:
@@ -151,7 +151,7 @@ class Nodes:
         arguments = ["--log-level", "warning", "--engine", self._plan.engine]
         if seeds := ",".join(node.http for node in self.present):
             arguments += ["--seeds", seeds]
-        clusters = [LocalCluster(nodes=[node], report=self._tell, arguments=arguments) for node in nodes]
+        clusters = [NodeProcesses(nodes=[node], report=self._tell, arguments=arguments) for node in nodes]
         for node, cluster in zip(nodes, clusters, strict=True):
             self._running[node.name] = await self._stack.enter_async_context(cluster)
         await asyncio.gather(*(cluster.wait_until_ready() for cluster in clusters))

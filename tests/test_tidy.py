@@ -23,7 +23,7 @@ from support.skips import allowed_patterns, unlisted
 from ringhold import Reason
 
 ROOT = Path(__file__).resolve().parent.parent
-PRODUCT_FOLDERS = ("api", "ring", "gossip", "node")
+PRODUCT_FOLDERS = ("api", "ring", "gossip", "node", "integrations", "testing")
 CODE_FOLDERS = (*PRODUCT_FOLDERS, "tests", "benchmarks", "scripts", "examples")
 GENERATED = ROOT / "api" / "proto"
 FUNCTION_LINES_MAX = 70
@@ -188,6 +188,7 @@ IN_PRODUCT = [
             "api/backup/",
             "api/bulk/",
             "api/client/",
+            "testing/",
             "node/server/grpc/completion_queue.py",
         ),
     ),

@@ -1,4 +1,4 @@
-"""Starts, watches and stops several node processes on this machine. Used by `ringhold dev` and the demos."""
+"""Starts, watches and stops several node processes on this machine. For `ringhold dev`, the demos and `testing`."""
 
 import asyncio
 import os
@@ -17,6 +17,7 @@ from ...api.durability import make_folder
 from ..datadir.cluster_secret import SECRET_FILE, ClusterSecretError, create_cluster_secret
 from ..runtime.signals import stop_signals
 
+HOST = "127.0.0.1"
 READY_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 10.0
 POLL_INTERVAL_S = 0.05
@@ -44,7 +45,29 @@ class LocalNode:
     data_dir: Path
 
 
-class LocalCluster:
+def local_nodes(folder: Path, ports: Sequence[int]) -> list[LocalNode]:
+    """Nodes named node-1, node-2, …. Each gets the next two ports and its own folder.
+
+    >>> local_nodes(Path("d"), [5001, 5002])
+    [LocalNode(name='node-1', grpc='127.0.0.1:5001', http='127.0.0.1:5002', data_dir=PosixPath('d/node-1'))]
+    """
+    pairs = enumerate(zip(ports[::2], ports[1::2], strict=True), 1)
+    return [
+        LocalNode(f"node-{n}", f"{HOST}:{grpc}", f"{HOST}:{http}", folder / f"node-{n}") for n, (grpc, http) in pairs
+    ]
+
+
+def serve_command(node: LocalNode, nodes: Sequence[LocalNode], secret_file: Path) -> list[str]:
+    """The command of one of `nodes`, which form a cluster. The node stops when its stdin closes."""
+    command = [sys.executable, "-P", "-m", "ringhold", "serve", "--stop-with-stdin", "--name", node.name]
+    command += ["--data-dir", str(node.data_dir), "--grpc", node.grpc, "--http", node.http]
+    command += ["--cluster-secret-file", str(secret_file)]
+    if len(nodes) > 1:
+        command += ["--seeds", ",".join(each.http for each in nodes), "--bootstrap-expect", str(len(nodes))]
+    return command
+
+
+class NodeProcesses:
     """An async context manager that runs nodes as child processes and stops them at the end.
 
     `__aenter__` returns when the processes are started, `wait_until_ready` when they serve. If a child exits, this is
@@ -57,7 +80,7 @@ class LocalCluster:
         self._report = report
         self._arguments = arguments
         self._secret_file = nodes[0].data_dir.parent / SECRET_FILE
-        """Shared by all nodes next to the same folder, also by those of other `LocalCluster`s."""
+        """Shared by all nodes next to the same folder, also by those of other instances."""
         self._processes: dict[str, asyncio.subprocess.Process] = {}
         self._watchers: list[asyncio.Task[None]] = []
         self._is_stopping = False
@@ -137,7 +160,8 @@ class LocalCluster:
     async def _start(self, node: LocalNode) -> None:
         make_folder(node.data_dir)
         process = await asyncio.create_subprocess_exec(
-            *self._command(node),
+            *serve_command(node, self._nodes, self._secret_file),
+            *self._arguments,
             stdin=asyncio.subprocess.PIPE,  # closed when this process ends for any reason, which stops the node
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
@@ -146,15 +170,6 @@ class LocalCluster:
         )
         self._processes[node.name] = process
         self._watchers.append(asyncio.create_task(self._watch(node.name, process), name=f"attend {node.name}"))
-
-    def _command(self, node: LocalNode) -> list[str]:
-        command = [sys.executable, "-P", "-m", "ringhold", "serve", "--stop-with-stdin", "--name", node.name]
-        command += ["--data-dir", str(node.data_dir), "--grpc", node.grpc, "--http", node.http]
-        command += ["--cluster-secret-file", str(self._secret_file), *self._arguments]
-        if len(self._nodes) > 1:
-            seeds = ",".join(each.http for each in self._nodes)
-            command += ["--seeds", seeds, "--bootstrap-expect", str(len(self._nodes))]
-        return command
 
     async def _watch(self, name: str, process: asyncio.subprocess.Process) -> None:
         assert process.stdout is not None
@@ -216,7 +231,7 @@ def check_ports_are_free(nodes: Sequence[LocalNode]) -> None:
                 raise CommandFailed(f"can't listen on {address}: {os.strerror(error.errno or 0)}") from error
 
 
-def stop_on_signals(cluster: LocalCluster) -> asyncio.Event:
+def stop_on_signals(cluster: NodeProcesses) -> asyncio.Event:
     """An event that is set by the first stop signal. A signal at least KILL_DELAY_S later kills the nodes."""
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()

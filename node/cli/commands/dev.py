@@ -18,7 +18,6 @@ from ....api.cli.output import count_text
 if TYPE_CHECKING:
     from ..processes import LocalNode, ReportLine
 
-HOST = "127.0.0.1"
 COLOURS = (36, 33, 35, 32, 34, 31)  # ANSI colour codes, one per node
 
 
@@ -50,6 +49,8 @@ def dev(
         raise UsageError(f"from port {base_port} on, the nodes need ports above 65535")
     import asyncio
 
+    from ..processes import local_nodes
+
     with data_folder(data_dir, nodes) as folder:
         raise typer.Exit(asyncio.run(run_dev(local_nodes(folder, range(base_port, base_port + 2 * nodes)))))
 
@@ -57,12 +58,12 @@ def dev(
 async def run_dev(nodes: "Sequence[LocalNode]") -> int:
     """Run the nodes until a signal arrives or all of them have exited. Returns the exit code."""
     from ...config import REPLICATION_FACTOR_DEFAULT
-    from ..processes import LocalCluster, finishes_before, stop_on_signals
+    from ..processes import NodeProcesses, finishes_before, stop_on_signals
 
     # With fewer nodes than replicas, a cluster is never healthy.
     is_small = len(nodes) < REPLICATION_FACTOR_DEFAULT and "RINGHOLD_REPLICATION_FACTOR" not in os.environ
     arguments = ["--replication-factor", str(len(nodes))] if is_small else []
-    cluster = LocalCluster(nodes=nodes, report=(report := line_reporter()), arguments=arguments)
+    cluster = NodeProcesses(nodes=nodes, report=(report := line_reporter()), arguments=arguments)
     stop = stop_on_signals(cluster)
     async with cluster:
         if await finishes_before(cluster.wait_until_ready(), stop):
@@ -85,20 +86,6 @@ def has_console() -> bool:
 def raise_if_failed(failures: Sequence[str]) -> None:
     if failures:
         raise CommandFailed(f"some nodes did not stop cleanly: {'; '.join(failures)}")
-
-
-def local_nodes(folder: Path, ports: Sequence[int]) -> "list[LocalNode]":
-    """Nodes named node-1, node-2, …. Each gets the next two ports and its own folder.
-
-    >>> local_nodes(Path("d"), [5001, 5002])
-    [LocalNode(name='node-1', grpc='127.0.0.1:5001', http='127.0.0.1:5002', data_dir=PosixPath('d/node-1'))]
-    """
-    from ..processes import LocalNode
-
-    pairs = enumerate(zip(ports[::2], ports[1::2], strict=True), 1)
-    return [
-        LocalNode(f"node-{n}", f"{HOST}:{grpc}", f"{HOST}:{http}", folder / f"node-{n}") for n, (grpc, http) in pairs
-    ]
 
 
 @contextmanager

@@ -10,8 +10,16 @@ from support.ports import free_ports
 
 from ringhold.api.cli.errors import CommandFailed
 from ringhold.node.cli import processes
-from ringhold.node.cli.commands.dev import data_folder, local_nodes
-from ringhold.node.cli.processes import LocalCluster, LocalNode, exit_text, finishes_before, is_ready, read_lines
+from ringhold.node.cli.commands.dev import data_folder
+from ringhold.node.cli.processes import (
+    LocalNode,
+    NodeProcesses,
+    exit_text,
+    finishes_before,
+    is_ready,
+    local_nodes,
+    read_lines,
+)
 
 
 def node(folder: Path, grpc: int, http: int) -> LocalNode:
@@ -23,7 +31,7 @@ async def test_occupied_port(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as occupied:
         port = occupied.getsockname()[1]
         with pytest.raises(CommandFailed, match=f"can't listen on 127.0.0.1:{port}: Address already in use"):
-            await LocalCluster(nodes=[node(tmp_path, 1024, port)], report=print).__aenter__()
+            await NodeProcesses(nodes=[node(tmp_path, 1024, port)], report=print).__aenter__()
     assert not (tmp_path / "node-1").exists()
 
 
@@ -33,7 +41,7 @@ async def test_exit_before_ready(tmp_path: Path) -> None:
     lines: list[str] = []
     with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as two:
         ports = [each.getsockname()[1] for each in (one, two)]
-    cluster = LocalCluster(
+    cluster = NodeProcesses(
         nodes=[node(tmp_path, *ports)], report=lambda _, line: lines.append(line), arguments=["--engine", "none"]
     )
     async with cluster:
@@ -50,7 +58,7 @@ async def test_local_nodes_do_not_use_the_tls_of_another_cluster(
     """Variables with which commands reach a cluster with TLS don't stop `ringhold dev`."""
     monkeypatch.setenv("RINGHOLD_TLS_CA_FILE", "ca.crt")
     (tmp_path / "node-1").mkdir()
-    async with LocalCluster(nodes=[node(tmp_path, *free_ports(2))], report=lambda *_: None) as cluster:
+    async with NodeProcesses(nodes=[node(tmp_path, *free_ports(2))], report=lambda *_: None) as cluster:
         await cluster.wait_until_ready()
         assert await cluster.stop() == []
 

@@ -1,0 +1,247 @@
+"""A cluster of real nodes on this machine, which a test starts, disturbs and empties."""
+
+import os
+import shutil
+import socket
+import subprocess
+import tempfile
+import time
+import weakref
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection, HTTPException
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Self
+
+from ..api.errors import AccessDenied
+from ..api.system import IS_POSIX
+from ..node.cli.processes import PROBE_TIMEOUT_S, READY_TIMEOUT_S, LocalNode, exit_text, local_nodes, serve_command
+from ..node.datadir.cluster_secret import SECRET_FILE, create_cluster_secret
+
+if TYPE_CHECKING:
+    from ..api.client import AsyncClient, Client
+
+NODES_MAX = 9
+PARTITIONS = 4
+"""More than one, so that keys are spread as in production. Few, because a start and a reset visit each."""
+POLL_INTERVAL_S = 0.01
+LOG_LINES_SHOWN = 20
+OWN_SETTINGS = ("name", "data_dir", "grpc", "http", "seeds", "bootstrap_expect", "cluster_secret_file")
+
+
+class NodeNotReady(RuntimeError):
+    """A node of a `LocalCluster` has exited, or does not serve in time. The message ends with its log."""
+
+
+class LocalCluster:
+    """Runs `nodes` nodes as child processes, on free ports and with temporary data, during a `with` block.
+
+    `settings` are those of docs/reference/configuration.md, such as `{"limits.value_bytes_max": 100}`. The nodes ignore
+    the RINGHOLD_ variables of this process, and stop when it ends, also by `kill -9`. Their data and logs are in a new
+    folder below `parent_dir`, by default the system's folder for temporary files.
+    """
+
+    def __init__(
+        self,
+        nodes: int = 1,
+        *,
+        settings: Mapping[str, str | float | bool] | None = None,
+        parent_dir: str | os.PathLike[str] | None = None,
+    ) -> None:
+        if not isinstance(nodes, int) or not 1 <= nodes <= NODES_MAX:
+            raise ValueError(f"a local cluster has 1 to {NODES_MAX} nodes, not {nodes!r}")
+        if taken := [name for name in settings or {} if name in OWN_SETTINGS or name.startswith("tls_")]:
+            raise ValueError(f"a local cluster has no TLS, and chooses its own names, addresses and files: {taken}")
+        self._size = nodes
+        self._settings = {"partitions": PARTITIONS, "replication_factor": min(nodes, 3), **(settings or {})}
+        self._parent_dir = parent_dir
+        self._nodes: list[LocalNode] = []
+        self._processes: dict[str, subprocess.Popen[bytes]] = {}
+        self._reservations: list[socket.socket] = []
+        self._folder: Path | None = None
+        if IS_POSIX:
+            disown = weakref.WeakMethod(self._disown)
+            os.register_at_fork(after_in_child=lambda: (method := disown()) and method())
+
+    def __repr__(self) -> str:
+        return f"<LocalCluster of {', '.join(node.grpc for node in self._nodes) or 'no running nodes'}>"
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    @property
+    def names(self) -> list[str]:
+        """The names of the nodes: node-1, node-2 and so on."""
+        return [node.name for node in self._started_nodes()]
+
+    @property
+    def endpoints(self) -> list[str]:
+        """The gRPC addresses of the nodes, for clients. A node keeps its addresses when it restarts."""
+        return [node.grpc for node in self._started_nodes()]
+
+    @property
+    def http_endpoints(self) -> list[str]:
+        """The addresses of the REST API, the console and the metrics of the nodes."""
+        return [node.http for node in self._started_nodes()]
+
+    def client(self, **options: Any) -> "Client":
+        """Returns a new client of the cluster, which the caller closes. `options` are those of `Client`."""
+        from ..api.client import Client
+
+        return Client(self.endpoints, **options)
+
+    def async_client(self, **options: Any) -> "AsyncClient":
+        """Like `client`, for asyncio."""
+        from ..api.client import AsyncClient
+
+        return AsyncClient(self.endpoints, **options)
+
+    def start(self) -> None:
+        """Starts an empty cluster, and returns when all nodes serve. Raises NodeNotReady, and then leaves nothing."""
+        if not IS_POSIX:
+            raise NodeNotReady("nodes need Linux or macOS. On Windows, use WSL")
+        if self._nodes:
+            raise ValueError("the cluster has been started already")
+        with ExitStack() as on_failure:
+            on_failure.callback(self.stop)
+            self._folder = Path(tempfile.mkdtemp(prefix="ringhold-", dir=self._parent_dir)).absolute()
+            create_cluster_secret(self._folder / SECRET_FILE)
+            self._reservations.extend(reserved_port() for _ in range(2 * self._size))
+            self._nodes = local_nodes(self._folder, [each.getsockname()[1] for each in self._reservations])
+            self._run(self._nodes)
+            on_failure.pop_all()
+
+    def stop(self) -> None:
+        """Ends all nodes, and deletes their data and logs."""
+        for name in list(self._processes):
+            self.kill(name)
+        while self._reservations:
+            self._reservations.pop().close()
+        folder, self._folder, self._nodes = self._folder, None, []
+        if folder is not None:
+            shutil.rmtree(folder)
+
+    def kill(self, name: str) -> None:
+        """Ends a node as `kill -9` does, unless it has ended. It keeps its data."""
+        if (process := self._processes.pop(self._node(name).name, None)) is not None:
+            with process:  # closes its stdin, and waits
+                process.kill()
+
+    def restart(self, *names: str) -> None:
+        """Starts nodes again, by default all, and returns when they serve. Those that are running are killed first.
+
+        A node serves only together with a majority, so name all that are needed for it. Raises NodeNotReady.
+        """
+        nodes = [self._node(name) for name in dict.fromkeys(names or self.names)]
+        for node in nodes:
+            self.kill(node.name)
+        self._run(nodes)
+
+    def reset(self) -> None:
+        """Starts the nodes that have ended, and removes all records and declared indexes.
+
+        If the cluster has got users or roles, or its nodes or replication factor were changed, a new cluster takes its
+        place at the same addresses, which needs new clients.
+        """
+        ended = [name for name in self.names if name not in self._processes or self._processes[name].poll() is not None]
+        try:
+            if ended:
+                self.restart(*ended)
+            with self.client() as client:
+                if self._is_as_started(client):
+                    for index in client.index_definitions():
+                        client.drop_index(index.name)
+                    client.delete_range(prefix=b"")
+                    return
+        except (AccessDenied, NodeNotReady):  # a node that was removed from its cluster does not start
+            pass
+        for node in self._nodes:
+            self.kill(node.name)
+            shutil.rmtree(node.data_dir)
+        self._run(self._nodes)
+
+    def log(self, name: str) -> str:
+        """Returns what a node has logged, in all its starts."""
+        return log_file(self._node(name)).read_text(errors="replace")
+
+    def _started_nodes(self) -> list[LocalNode]:
+        if not self._nodes:
+            raise ValueError("the cluster is not running: use it in a `with` block, or call `start`")
+        return self._nodes
+
+    def _node(self, name: str) -> LocalNode:
+        if name not in self.names:
+            raise ValueError(f"the cluster has no node {name!r}, only {', '.join(self.names)}")
+        return self._nodes[self.names.index(name)]
+
+    def _is_as_started(self, client: "Client") -> bool:
+        access, topology = client.admin.list_access(), client.admin.topology()
+        serving = sorted(node.name for node in topology.nodes if node.state == "NORMAL" and not node.cordoned)
+        has_its_factor = topology.replication_factor == int(self._settings["replication_factor"])
+        return serving == self.names and has_its_factor and not access.users and not access.roles
+
+    def _run(self, nodes: Sequence[LocalNode]) -> None:
+        environment = {name: value for name, value in os.environ.items() if not name.startswith("RINGHOLD_")}
+        for name, value in self._settings.items():
+            environment[f"RINGHOLD_{name.upper().replace('.', '__')}"] = str(value)
+        for node in nodes:
+            node.data_dir.mkdir(exist_ok=True)
+            with log_file(node).open("ab") as log:
+                self._processes[node.name] = subprocess.Popen(  # noqa: S603 (our own interpreter)
+                    serve_command(node, self._nodes, node.data_dir.with_name(SECRET_FILE)),
+                    stdin=subprocess.PIPE,  # closed when this process ends for any reason, which stops the node
+                    stdout=log,
+                    stderr=log,
+                    process_group=0,  # Ctrl-C in a debugger must not reach it
+                    env=environment,
+                )
+        deadline, waiting = time.monotonic() + READY_TIMEOUT_S, list(nodes)
+        while waiting := [node for node in waiting if not is_ready(node)]:
+            for node in nodes:
+                if (code := self._processes[node.name].poll()) is not None:
+                    raise self._not_ready(node, exit_text(code))
+            if time.monotonic() > deadline:
+                raise self._not_ready(waiting[0], f"does not serve after {READY_TIMEOUT_S:.0f} s")
+            time.sleep(POLL_INTERVAL_S)
+
+    def _not_ready(self, node: LocalNode, what: str) -> NodeNotReady:
+        return NodeNotReady("\n".join([f"{node.name} {what}:", *self.log(node.name).splitlines()[-LOG_LINES_SHOWN:]]))
+
+    def _disown(self) -> None:
+        """In a forked child, which must neither keep the nodes alive by their pipes, nor end them when it ends."""
+        for process in self._processes.values():
+            assert process.stdin is not None
+            process.stdin.close()
+            process.poll()  # finds that it is no child of this process, and then does not warn that it is running
+        self._processes.clear()
+        self._folder = None
+
+
+def reserved_port() -> socket.socket:
+    """A socket that is bound and never listens. A node can listen on its port, but the system gives it to nobody else.
+
+    A port that is only free now could be taken before the node starts, or while it is down.
+    """
+    reservation = socket.socket()
+    reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reservation.bind(("", 0))  # BSD lets another socket share the port only with a more specific address
+    return reservation
+
+
+def log_file(node: LocalNode) -> Path:
+    return node.data_dir.with_suffix(".log")
+
+
+def is_ready(node: LocalNode) -> bool:
+    """Whether the node serves. It blocks, because a fixture may run inside an event loop."""
+    try:
+        with closing(HTTPConnection(node.http, timeout=PROBE_TIMEOUT_S)) as connection:
+            connection.request("GET", "/health/ready")
+            with connection.getresponse() as response:
+                return response.status == 200
+    except (OSError, HTTPException):
+        return False
