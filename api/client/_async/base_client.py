@@ -46,7 +46,7 @@ from .._core.conflicts import conflict_pauses
 from .._core.pages import Pages
 from .._core.retry_groups import OperationResult
 from .._transport.channels import now_s
-from .._transport.contexts import environment_settings
+from .._transport.contexts import URL_SCHEME, environment_settings, url_settings
 from .._transport.tls import ClientTls, Tls
 from .._transport.tokens import TokenSupply
 from ..operations import (
@@ -112,8 +112,8 @@ class AsyncBaseClient:
         timeout: Duration = 10.0,
         config: ClientConfig | None = None,
     ) -> None:
-        if endpoints is None:
-            settings = environment_settings()
+        if endpoints is None or (isinstance(endpoints, str) and endpoints.startswith(URL_SCHEME)):
+            settings = environment_settings() if endpoints is None else url_settings(endpoints)
             endpoints, tls, token = settings.endpoints, tls or settings.tls or False, token or settings.token_source()
         token, tokens = (None, TokenSupply(token)) if callable(token) else (token, None)
         self._core = ClientCore(

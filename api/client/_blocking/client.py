@@ -20,6 +20,7 @@ class Client(IndexMethods, OldAdminMethods):
     """A client for programs with threads. Threads can share one client, and should keep it while they run.
 
     `endpoints` are the gRPC addresses (host:port) of two or more nodes. The client learns the others from the cluster.
+    A URL like "ringhold://:TOKEN@a:50051,b:50051?tls_ca_file=ca.crt" can take their place.
     Without them, environment variables and the user's configuration file say how to connect; see
     docs/reference/python.md. It connects at the first call. Each call returns a result or raises an error of
     `ringhold.api.errors` within `timeout`, in seconds or as a timedelta.

@@ -1,4 +1,4 @@
-"""Where a client finds its cluster if the program does not say: environment variables, then the file with contexts.
+"""Where a client finds its cluster: in a URL, in environment variables, or in the file with contexts.
 
 The command line uses the same file. See docs/reference/python.md.
 """
@@ -14,6 +14,7 @@ from ...files import read_plain_utf8
 from .._core.access import check_token
 from .tls import Tls
 
+URL_SCHEME = "ringhold://"
 DEFAULT_ENDPOINT = "127.0.0.1:50051"
 SYSTEM_AUTHORITIES = "system"
 """A value of `tls_ca_file`, as of PostgreSQL's `sslrootcert`."""
@@ -76,6 +77,38 @@ def environment_settings(environment: Mapping[str, str] = os.environ) -> Connect
     """The settings in the variables RINGHOLD_ENDPOINTS, RINGHOLD_TOKEN and so on, and in the file with contexts."""
     given = {each.name: environment.get(f"RINGHOLD_{each.name.upper()}") for each in fields(ConnectionSettings)}
     return connection_settings(given, environment.get("RINGHOLD_CONTEXT"))
+
+
+def url_settings(url: str) -> ConnectionSettings:
+    """The settings in a URL, or those of the environment if it has none. No error repeats it: it may have a token.
+
+    >>> found = url_settings("ringhold://:s3cret@a:50051,[::1]:50051/?tls_ca_file=system")
+    >>> found.endpoints, found.token, found.tls_ca_file
+    ('a:50051,[::1]:50051', 's3cret', 'system')
+    """
+    from urllib.parse import unquote  # `urlsplit` takes only one host
+
+    location, _, query = url.removeprefix(URL_SCHEME).partition("?")
+    credentials, _, endpoints = location.removesuffix("/").rpartition("@")
+    if credentials and not credentials.startswith(":"):
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, f"a URL has no user, only a token: {URL_SCHEME}:TOKEN@host:port")
+    if "/" in endpoints or "#" in url:
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, "a URL has neither a path nor a fragment after its endpoints")
+    given = {"endpoints": endpoints, "token": unquote(credentials[1:])}
+    for parameter in filter(None, query.split("&")):
+        name, _, value = parameter.partition("=")
+        if name not in (*FILES, "context") or name in given or not value:  # a typing error must not turn TLS off
+            known = ", ".join([*FILES, "context"])
+            raise InvalidRequest(Reason.ARGUMENT_INVALID, f"a URL may have each of these once, with a value: {known}")
+        given[name] = unquote(value)
+    if any("\0" in value for value in given.values()):
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, "a URL has no NUL character")
+    if not any(given.values()):
+        return environment_settings()
+    context = given.pop("context", None)
+    if not endpoints and context is None:
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, "a URL with a token or files needs endpoints, or a context")
+    return connection_settings(given, context)
 
 
 def contexts_file(environment: Mapping[str, str] = os.environ) -> Path:

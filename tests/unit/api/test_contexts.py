@@ -5,7 +5,12 @@ from pathlib import Path
 import pytest
 
 from ringhold import Client, InvalidRequest
-from ringhold.api.client._transport.contexts import ConnectionSettings, connection_settings, environment_settings
+from ringhold.api.client._transport.contexts import (
+    ConnectionSettings,
+    connection_settings,
+    environment_settings,
+    url_settings,
+)
 
 FILE = """
 context = "staging"
@@ -82,3 +87,39 @@ def test_a_client_without_arguments(monkeypatch: pytest.MonkeyPatch, tmp_path: P
     monkeypatch.setenv("RINGHOLD_TOKEN_FILE", str(tmp_path / "absent"))
     with pytest.raises(InvalidRequest, match="absent can't be used: No such file"):
         Client()
+
+
+def test_a_url_has_endpoints_token_and_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With endpoints, it takes no token from the environment or the default context."""
+    monkeypatch.setenv("RINGHOLD_TOKEN", "of-another-cluster")
+    assert url_settings("ringhold://a:1,[::1]:2/") == ConnectionSettings("a:1,[::1]:2")
+    assert url_settings("ringhold://:t%2F1@a:1?tls_ca_file=/my%20ca+1.crt&tls_key_file=a@b") == ConnectionSettings(
+        "a:1", token="t/1", tls_ca_file="/my ca+1.crt", tls_key_file="a@b"
+    )
+    assert url_settings("ringhold://?context=production").endpoints == "p:1,p:2"
+    assert url_settings("ringhold://") == ConnectionSettings("s:1", token="of-another-cluster")
+    with Client("ringhold://:s3cret@a:1,b:2") as client:
+        assert repr(client).startswith("<Client of a:1, b:2:")
+
+
+@pytest.mark.parametrize(
+    ("rest", "problem"),
+    [
+        ("s3cret@a:1", "no user"),
+        (":s3cret@a:1/0", "path"),
+        (":s3cret@a:1?tls_ca_file=a#b", "fragment"),
+        (":s3cret@a:1?tls_ca=ca.crt", "tls_ca_file"),
+        (":s3cret@a:1?tls_ca_file=", "with a value"),
+        ("a:1?token=s3cret", "token_file"),
+        ("a:1?context=a&context=b", "once"),
+        (":s3cret@", "needs endpoints"),
+        (":s3cret@a", "port"),
+        (":s3cret%20@a:1", "characters"),
+        ("a:1?token_file=%00", "NUL"),
+    ],
+)
+def test_a_wrong_url_is_refused(rest: str, problem: str) -> None:
+    """The message does not have the token."""
+    with pytest.raises(InvalidRequest, match=problem) as caught:
+        Client(f"ringhold://{rest}")
+    assert "s3cret" not in str(caught.value)
