@@ -115,7 +115,9 @@ class Reason(StrEnum):
     TRANSACTION_INVALID = "TRANSACTION_INVALID"
     """The transaction is empty or too large, or an operation is empty, stale or has a request id; correct it."""
     CROSS_PARTITION = "CROSS_PARTITION"
-    """The keys of a transaction are in several partitions; give them the same hash tag."""
+    """The keys of a transaction are in several partitions, at feature level 1; run `ringhold cluster upgrade`."""
+    DUPLICATE_VALUE = "DUPLICATE_VALUE"
+    """Another record has the value in the unique `index`, and nothing was changed; choose another value."""
     CONDITION_NOT_MET = "CONDITION_NOT_MET"
     """The record does not meet the condition, and nothing was changed; read it and decide again."""
     NOT_A_NUMBER = "NOT_A_NUMBER"
@@ -174,6 +176,8 @@ class Reason(StrEnum):
     """The partitions in `missing` did not respond, or a range is deleted only in part; repeat the request."""
     OVERLOADED = "OVERLOADED"
     """The node has reached a limit of load, and nothing was applied; retry after `retry_after_ms`."""
+    LOCKED = "LOCKED"
+    """Transactions have kept a key locked until the deadline, and nothing was applied; retry, and check the nodes."""
     DEDUPE_FULL = "DEDUPE_FULL"
     """The partition has no room for another outcome, and nothing was applied; retry after `retry_after_ms`."""
     DISK_FULL = "DISK_FULL"
@@ -263,6 +267,20 @@ class ConditionNotMet(RingholdError):
     def current_version(self) -> int:
         """The version of the record when the condition was checked. 0 if there was none."""
         return number_in(self.details, "current_version") or 0
+
+
+class DuplicateValue(Conflict):
+    """Another record has the same value in a unique index. Nothing was changed."""
+
+    @property
+    def index(self) -> str:
+        """The name of the index."""
+        return self.details.get("index", "")
+
+    @property
+    def other_key(self) -> bytes:
+        """The key of the record that has the value. Empty if the user may not read it."""
+        return bytes_in(self.details, "other_key")
 
 
 class Compacted(RingholdError):
@@ -462,6 +480,7 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.TTL_INVALID: InvalidRequest,
     Reason.TRANSACTION_INVALID: InvalidRequest,
     Reason.CROSS_PARTITION: InvalidRequest,
+    Reason.DUPLICATE_VALUE: DuplicateValue,
     Reason.CONDITION_NOT_MET: ConditionNotMet,
     Reason.NOT_A_NUMBER: Conflict,
     Reason.PATCH_INVALID: InvalidRequest,
@@ -491,6 +510,7 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.UNKNOWN: InDoubt,
     Reason.INCOMPLETE: Incomplete,
     Reason.OVERLOADED: Overloaded,
+    Reason.LOCKED: Overloaded,
     Reason.DEDUPE_FULL: Overloaded,
     Reason.DISK_FULL: Overloaded,
     Reason.RATE_LIMITED: RateLimited,

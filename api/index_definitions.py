@@ -102,11 +102,15 @@ class IndexField:
 
 @dataclass(frozen=True, slots=True)
 class IndexDefinition:
-    """An index on fields of the JSON records whose keys start with `prefix`. Raises InvalidRequest."""
+    """An index on fields of the JSON records whose keys start with `prefix`. Raises InvalidRequest.
+
+    If it is `unique`, no two records have the same entry.
+    """
 
     name: str
     prefix: bytes
     fields: tuple[IndexField, ...]
+    unique: bool = False
 
     def __post_init__(self) -> None:
         if not 0 < len(self.name.encode(errors="replace")) <= NAME_BYTES_MAX or re.search("[\ud800-\udfff]", self.name):
@@ -119,10 +123,10 @@ class IndexDefinition:
             raise _invalid(f"index {format_key(self.name.encode())} has a field twice")
 
     @classmethod
-    def parse(cls, name: str, prefix: bytes, fields: Iterable[str]) -> Self:
+    def parse(cls, name: str, prefix: bytes, fields: Iterable[str], unique: bool = False) -> Self:
         """Creates a definition from fields such as "customer" and "created:datetime"."""
         texts = [text for _, text in zip(range(FIELDS_MAX + 1), fields, strict=False)]
-        return cls(name, prefix, tuple(map(IndexField.parse, texts)))
+        return cls(name, prefix, tuple(map(IndexField.parse, texts)), unique)
 
 
 def _invalid(message: str) -> InvalidRequest:

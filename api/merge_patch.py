@@ -21,6 +21,7 @@ DIGITS_MAX = 100
 EXPONENT_MAX = 400
 NUMBER_CHARACTERS_MAX = 128
 NUMBER_LIMITS = f"{DIGITS_MAX} digits and an exponent within ±{EXPONENT_MAX}"
+PATH_LIMITS = f"at most {DEPTH_MAX} names and {PATH_BYTES_MAX} bytes"
 
 WORK_BYTES_MAX = 8 * MIB
 MEMBER_WORK_BYTES = 16
@@ -58,11 +59,14 @@ def check_patch(merge: bytes, add: Mapping[str, str]) -> None:
     if len(add) > SUMS_MAX:
         raise _invalid(f"a patch adds to at most {SUMS_MAX} numbers, this one to {len(add)}")
     for path, number in sorted(add.items()):
-        if len(path.encode()) > PATH_BYTES_MAX or path.count(".") >= DEPTH_MAX or not all(path.split(".")):
-            limits = f"at most {DEPTH_MAX} names and {PATH_BYTES_MAX} bytes"
-            raise _invalid(f"{_shown(path)} is not a path like total or items.count, of {limits}")
-        if _exact(number) is None:
+        if not is_valid_path(path):
+            raise _invalid(f"{_shown(path)} is not a path like total or items.count, of {PATH_LIMITS}")
+        if exact_number(number) is None:
             raise _invalid(f"what is added to {_shown(path)} must be a JSON number of at most {NUMBER_LIMITS}")
+
+
+def is_valid_path(path: str) -> bool:
+    return len(path.encode()) <= PATH_BYTES_MAX and path.count(".") < DEPTH_MAX and all(path.split("."))
 
 
 class Patcher:
@@ -86,6 +90,21 @@ class Patcher:
         for path, number in sorted(add.items()):
             self._add(members, path, number)
         return msgspec.json.encode(members)
+
+    def field(self, value: bytes, path: str) -> bytes | None:
+        """The JSON text at a dotted path; None unless the value is a JSON object that has it. Raises TooMuchWork.
+
+        >>> Patcher().field(b'{"a": {"b": 1.10}}', "a.b")
+        b'1.10'
+        """
+        self._spend(len(value))
+        if _why_no_object(value):
+            return None
+        first, *inner = path.split(".")
+        member = self._members(value).get(first)
+        for name in inner:
+            member = (self._object(member) or {}).get(name)
+        return bytes(member) if isinstance(member, Raw) else None
 
     def _merge(self, target: Members, patch: bytes | Raw) -> None:
         changes = self._members(patch)
@@ -112,7 +131,7 @@ class Patcher:
         stored = target.get(last, _ZERO)
         if isinstance(stored, dict) or memoryview(stored)[0] not in b"-0123456789":
             raise NotPatchable(f"nothing can be added to {_shown(path)}: it is not a number")
-        present, added = _exact(bytes(stored).decode()), _exact(number)
+        present, added = exact_number(bytes(stored).decode()), exact_number(number)
         assert added is not None, "the patch was not checked"
         if present is None:
             raise NotPatchable(f"the number in {_shown(path)} must have at most {NUMBER_LIMITS}")
@@ -156,7 +175,7 @@ def _is_object(text: Raw) -> bool:
     return memoryview(text)[0] == ord("{")
 
 
-def _exact(number: str) -> decimal.Decimal | None:
+def exact_number(number: str) -> decimal.Decimal | None:
     """None unless it is a JSON number within the limits."""
     if len(number) > NUMBER_CHARACTERS_MAX or not _NUMBER.fullmatch(number):
         return None

@@ -40,7 +40,7 @@ from .peers.sessions import peer_sessions
 from .peers.transport import Transport
 from .rebalance.rebalancing import Rebalancing
 from .rebalance.topology_changes import RunInThread, run_inline
-from .replication.events import GroupsEvent, LeaderChanged, ReplicaStatusChanged, SnapshotOffered
+from .replication.events import GroupsEvent, LeaderChanged, ReplicaStatusChanged, SnapshotOffered, TransactionsPending
 from .replication.leadership_log import LeadershipLog
 from .replication.replication import GroupsConfig, NodeProcess, Replication
 from .runtime.clock import Clock
@@ -227,6 +227,7 @@ class RunningNode:
             "query": in_task(leader.query),
             "history": in_task(leader.history),
             "catalog": in_task(self.indexes.catalogs.serve),
+            "attempts": at_once(self.gateway.coordinator.serve_attempts),
             "relay": in_task(router.relay),
             "describe": at_once(lambda _: Reply(describe=self.describe())),
             "activity_limit": at_once(self.administration.activity_log.serve),
@@ -394,6 +395,8 @@ class RunningNode:
                 if hold_down_s and self.is_ready:  # not the links of nodes that are starting or stopping
                     peer = self.topology_store.node_name(peer_id)
                     self._log("link_changed", peer=peer, state=state.name, hold_down_s=hold_down_s)
+            case TransactionsPending(group):
+                self.gateway.settler.wake(group)
             case SnapshotOffered(group, leader):
                 self.snapshots.installer.handle_offer(group, leader)
             case ReplicaStatusChanged(name, figures):

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from ...api.errors import Reason, RingholdError, error_for
-from ...api.proto.ringhold.internal.v1.peer_pb2 import HoldRequest, ReleaseRequest, Request
+from ...api.proto.ringhold.internal.v1.peer_pb2 import HoldReply, HoldRequest, ReleaseRequest, Request
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
 from ...api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse, PartitionAtInstant
 from ...ring.topology import SYSTEM_GROUP
@@ -19,6 +19,7 @@ from ..peers.exchange import RequestLost
 from ..statemachine.backup_commands import INSTANT_BYTES, REQUEST_BYTES
 from ..statemachine.instants import INSTANTS_MAX
 from .calls import BackupPeers, decode_reply, for_groups
+from .leader import committed_by_group
 
 PAUSE_HOLDS_MAX = 4
 """After a failed attempt, writes run for at least as long as a hold, and at most this many times as long."""
@@ -43,9 +44,9 @@ class InstantCoordinator:
                 instant = request_id + context.rng.randbytes(INSTANT_BYTES - REQUEST_BYTES)
                 led = await self._find_leaders(instant, deadline)
                 try:
-                    numbers = await self._hold(led)
+                    holds = await self._hold(led)
                     attempted.append(instant)
-                    return await self._mark(instant, led, numbers, lease_ms, deadline)
+                    return await self._mark(instant, led, holds, lease_ms, deadline)
                 except PEER_ERRORS as error:
                     failures += 1
                     pause_s = self._hold_s_max * context.rng.uniform(1, min(1 + failures, PAUSE_HOLDS_MAX))
@@ -85,39 +86,41 @@ class InstantCoordinator:
             led.setdefault(leader, []).append(group)
         return led
 
-    async def _hold(self, led: Mapping[str, Sequence[int]]) -> dict[str, int]:
-        """Returns the number of the holds on each node. If one fails, the others are released. Raises PEER_ERRORS."""
-        numbers: dict[str, int] = {}
+    async def _hold(self, led: Mapping[str, Sequence[int]]) -> dict[str, HoldReply]:
+        """Returns the answer of each node. If one fails, the others are released. Raises PEER_ERRORS."""
+        holds: dict[str, HoldReply] = {}
 
         async def hold(node: str) -> None:
             request = Request(hold=HoldRequest(groups=led[node]))
-            numbers[node] = (await self._peers.call(node, led[node][0], request, self._hold_s_max)).hold.number
+            holds[node] = (await self._peers.call(node, led[node][0], request, self._hold_s_max)).hold
 
         async def release(node: str) -> None:
-            request = Request(release=ReleaseRequest(groups=led[node], number=numbers[node]))
+            request = Request(release=ReleaseRequest(groups=led[node], number=holds[node].number))
             with suppress(*PEER_ERRORS):  # the hold ends by itself
                 await self._peers.call(node, led[node][0], request, self._hold_s_max)
 
         for failure in filter(None, await asyncio.gather(*map(hold, led), return_exceptions=True)):
-            await asyncio.gather(*map(release, numbers))
+            await asyncio.gather(*map(release, holds))
             raise failure
-        return numbers
+        return holds
 
     async def _mark(
         self,
         instant: bytes,
         led: Mapping[str, Sequence[int]],
-        numbers: Mapping[str, int],
+        holds: Mapping[str, HoldReply],
         lease_ms: int,
         deadline: float,
     ) -> BeginInstantResponse:
         """End the holds with markers. Raises PEER_ERRORS unless all of them are committed."""
         response, timeout_s = BeginInstantResponse(instant=instant), self._peers.router.retry_policy.timeout_s(deadline)
         partitions: dict[int, PartitionAtInstant] = {}
+        committed = committed_by_group([each for hold in holds.values() for each in hold.committed])
 
         async def mark(node: str) -> None:
             groups = led[node]
-            request = ReleaseRequest(instant=instant, groups=groups, number=numbers[node], lease_ms=lease_ms)
+            request = ReleaseRequest(instant=instant, groups=groups, number=holds[node].number, lease_ms=lease_ms)
+            request.committed.extend(each.SerializeToString() for group in groups for each in committed.get(group, ()))
             reply = await self._peers.call(node, groups[0], Request(release=request), timeout_s)
             part = decode_reply(BeginInstantResponse, reply.release.part)
             marked = [group for group in groups if group != SYSTEM_GROUP]

@@ -7,10 +7,12 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 
+from google.protobuf.message import DecodeError
+
 from ...api.access import message_of
 from ...api.errors import Overloaded, Reason, RingholdError, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, HoldReply, ReleaseReply, Reply, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, CommittedPart
 from ...api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ...api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse
 from ...ring.access import ADMIN_ROLE, AccessOperation, AccessRules
@@ -31,6 +33,9 @@ from .pages import after_damage
 
 HOLD_S_MAX = 0.2
 """It leaves room for a late timer within the 250 ms that a write may be held. It grows with the timeouts."""
+
+COMMITTED_PARTS_MAX = 32_768
+"""In the reply of one node, so that it fits into a frame."""
 
 
 class BackupLeader:
@@ -60,18 +65,20 @@ class BackupLeader:
             async with answered_within(self.hold_s_max):
                 for hold, applied in zip(holds, await asyncio.gather(*barriers), strict=True):
                     hold.log_time_ms = applied.log_time_ms
+            committed = self._committed_parts(groups)
         except PEER_ERRORS:
             self._release_all(groups, number)
             raise
         finally:
             abandon(barriers)
-        return Reply(hold=HoldReply(number=number))
+        return Reply(hold=HoldReply(number=number, committed=committed))
 
     async def release(self, sent: Request) -> Reply:
         """End holds. With a lease, each group first logs a marker, and this returns when all of them are applied."""
         request, part, markers = sent.release, BeginInstantResponse(), []
         rules = AccessRules()
         try:
+            committed = committed_by_group(request.committed)
             for group in request.groups if request.lease_ms else ():
                 hold = self._holds.find_unbroken(group, request.number)
                 if hold is None or not hold.log_time_ms:
@@ -79,6 +86,11 @@ class BackupLeader:
                 if group == SYSTEM_GROUP:
                     rules = self._read_system_group(part)
                 marker = BackupCommand.Marker(log_time_ms=hold.log_time_ms, lease_ms=request.lease_ms)
+                machine = self._groups.state_machine(group)
+                if isinstance(machine, RecordStateMachine):
+                    marker.committed.extend(
+                        each for each in committed.get(group, ()) if each.id in machine.parts.prepared
+                    )
                 command = self._checked(encode_backup_command(BackupCommand(instant=request.instant, marker=marker)))
                 held = len(hold.commands)
                 markers.append(self._propose(group, command))
@@ -130,6 +142,20 @@ class BackupLeader:
             raise self._replica_set.not_leader(group)
         return self._proposals.propose(group, command, self._groups.log_time_ms(group))
 
+    def _committed_parts(self, groups: Sequence[int]) -> list[bytes]:
+        """The parts with records that the decisions of held groups commit. They belong to the instant."""
+        committed = [
+            CommittedPart(group=part.group, id=part.id, fate=decision.fate).SerializeToString()
+            for group in groups
+            if isinstance(machine := self._replica_set.state_machines.get(group), RecordStateMachine)
+            for decision in machine.parts.decisions.values()
+            for part in decision.parts
+            if part.positions
+        ]
+        if len(committed) > COMMITTED_PARTS_MAX:
+            raise Overloaded(Reason.OVERLOADED, "too many transactions are not finished", {"retry_after_ms": "250"})
+        return committed
+
     def _release_all(self, groups: Sequence[int], number: int) -> None:
         for group in groups:
             self._holds.release(group, number)
@@ -144,7 +170,7 @@ class BackupLeader:
             raise after_damage(self._replica_set, SYSTEM_GROUP, error) from error
         for entry in entries:
             if not entry.is_dropped:
-                part.definitions.add(name=entry.name, prefix=entry.prefix, fields=entry.fields)
+                part.definitions.add(name=entry.name, prefix=entry.prefix, fields=entry.fields, unique=entry.is_unique)
         return machine.topology.access
 
     def _describe_partition(self, group: int, instant_id: bytes, part: BeginInstantResponse) -> None:
@@ -165,6 +191,17 @@ async def answered_within(seconds: float) -> AsyncIterator[None]:
             yield
     except (TimeoutError, LeadershipLost) as error:
         raise RequestLost("no majority has answered in time") from error
+
+
+def committed_by_group(encoded: Sequence[bytes]) -> dict[int, list[CommittedPart]]:
+    """Raises RingholdError if one can't be decoded."""
+    by_group: dict[int, list[CommittedPart]] = {}
+    try:
+        for part in map(CommittedPart.FromString, encoded):
+            by_group.setdefault(part.group, []).append(part)
+    except DecodeError as error:
+        raise RingholdError("UNKNOWN_REQUEST", "a committed part can't be decoded") from error
+    return by_group
 
 
 def abandon(outcomes: Sequence["asyncio.Future[Applied]"]) -> None:

@@ -93,7 +93,7 @@ def count_results(part: Sequence[Restored], applied: Applied, response: RestoreR
         elif result.refusal == NOT_INDEXABLE:
             response.failures.add(key=record.key, reason=result.message)
         elif result.refusal:
-            raise refusal_of(result, applied.log_time_ms)
+            raise refusal_of(result, applied.log_time_ms, None)
         elif result.version == record.version:
             restored += 1
         elif result.version:

@@ -12,11 +12,12 @@ from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_operation_error
+from ...ring.access import Permissions
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..replication.pending import Applied, RecordLost
 from ..runtime.event_loop import next_slice
-from ..statemachine.levels import check_enabled
+from ..statemachine.levels import check_enabled, owner_at
 from ..statemachine.operations import Command, key_of
 from .gathering import Gathering, GatheringRoom
 from .mutations import (
@@ -82,12 +83,19 @@ class BatchInProgress:
     """One batch: its operations, grouped by partition, and their results by position."""
 
     def __init__(
-        self, *, router: Router, topology: Callable[[], Topology], limits: Limits, owner: bytes | None, deadline: float
+        self,
+        *,
+        router: Router,
+        topology: Callable[[], Topology],
+        limits: Limits,
+        user: Permissions | None,
+        deadline: float,
     ) -> None:
         self._router = router
         self._topology = topology
         self._limits = limits
-        self._owner = owner
+        self._user = user
+        self._owner = owner_at(topology().feature_level, user)
         self._deadline = deadline
         self._results: list[kv_pb2.OperationResult] = []
         self._is_large = False
@@ -283,7 +291,7 @@ class BatchInProgress:
         else:
             header = header_of(command.partition, topology, applied.log_time_ms)
             for position, mutation, result in zip(command.positions, command.mutations, outcome.results, strict=True):
-                fill_result(self._results[position], mutation, result, header)
+                fill_result(self._results[position], mutation, result, header, self._user)
 
     def _fail(self, positions: Iterable[int], error: RingholdError) -> None:
         encoded = to_operation_error(error)

@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+import msgspec
+
 from ...api.commands import REQUEST_ID_BYTES
 from ...api.limits import Limits
 from ...api.proto.ringhold.v1 import kv_pb2
@@ -28,7 +30,7 @@ from ..replication.replicas import ReplicaSet
 from ..runtime.clock import Clock
 from ..runtime.supervisor import Supervisor
 from ..statemachine.encoding import Outcome, Verdict, decode_row
-from ..statemachine.levels import check_enabled, owner_at
+from ..statemachine.levels import TRANSACTIONS_LEVEL, check_enabled, owner_at
 from ..statemachine.operations import PATCH_KINDS, READ, Command, encode_operation, encode_transaction, parse_operations
 from ..storage.engine import Engine
 from .batches import BatchInProgress, check_batch
@@ -47,9 +49,12 @@ from .queries.plans import Planner
 from .queries.scan import scan_page
 from .queries.shares import offers_shares
 from .records import fill_record, get_response, header_of, is_stale, stale_header_of, unreadable
-from .routing.retries import RetryConfig
+from .routing.retries import RetryConfig, RetryPolicy
 from .routing.router import Router
-from .transactions import only_partition, operations_of, transact_response
+from .transactions.coordinator import Coordinator
+from .transactions.plans import plan_transaction
+from .transactions.requests import cross_partition, operations_of, transact_response
+from .transactions.settler import Settler
 from .watch.change_feed import ChangeFeed
 from .watch.streams import Watches
 
@@ -109,9 +114,20 @@ class Gateway:
             proposals=host.proposals,
             liveness=host.liveness,
             exchange=host.exchange,
-            retries=host.retries,
-            clock=clock,
+            retry_policy=RetryPolicy(config=host.retries, clock=clock, rng=rng),
+            run_with_claims=self._run_with_claims,
             rng=rng,
+        )
+        supervisor, factor = host.supervisor, host.timeout_factor
+        self.coordinator = Coordinator(
+            router=router, topology=host.topology, supervisor=supervisor, rng=rng, timeout_factor=factor
+        )
+        self.settler = Settler(
+            router=router,
+            coordinator=self.coordinator,
+            topology=host.topology,
+            supervisor=supervisor,
+            timeout_factor=factor,
         )
         self.leader_cache = router.leader_cache
         self.further_operations = 0
@@ -124,6 +140,10 @@ class Gateway:
         self._counts = Counts(self._coverage)
         feed = ChangeFeed(router=router, local_history=history, supervisor=host.supervisor, rng=rng)
         self.watches = Watches(feed=feed, planner=self._planner, topology=host.topology, limits=limits, rng=rng)
+
+    async def _run_with_claims(self, group: int, command: Command, verdict: Applied, deadline: float) -> Applied:
+        """The router and the coordinator need each other."""
+        return await self.coordinator.run_with_claims(group, command, verdict, deadline)
 
     async def get(self, request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
         """Read a record, linearizably or stale. Raises KeyNotFound, Unavailable, InvalidRequest."""
@@ -151,10 +171,9 @@ class Gateway:
         if getattr(request, "return_previous", False):
             # A transaction, because its outcome keeps the record that it has read: a retry returns the same one.
             steps = [encode_operation(READ, request.key), operation_of(request, self._limits)]
-            transaction = encode_transaction(request.key, (), steps, ())
-            outcome, header = await self._propose_transaction(request, [request.key], transaction, deadline, user)
+            outcome, header = await self._propose_transaction(request, [request.key], ((), steps, ()), deadline, user)
             if outcome.results and outcome.results[-1].refusal:
-                raise refusal_of(outcome.results[-1], header.log_time_ms)
+                raise refusal_of(outcome.results[-1], header.log_time_ms, user)
             try:
                 read, result = outcome.results
                 if read.row is not None:
@@ -171,7 +190,7 @@ class Gateway:
             applied = await self.router.propose(group_of_partition(partition), command, deadline)
             result = applied_outcome(applied, changes=1).results[0]
             if result.refusal:
-                raise refusal_of(result, applied.log_time_ms)
+                raise refusal_of(result, applied.log_time_ms, user)
             header = header_of(partition, topology, applied.log_time_ms)
             response = mutation.response(version=result.version, header=header)
         for name in mutation.results:
@@ -183,10 +202,9 @@ class Gateway:
     ) -> kv_pb2.PatchResponse:
         """A transaction, as for `return_previous`."""
         steps = [operation_of(request, self._limits), encode_operation(READ, request.key)]
-        transaction = encode_transaction(request.key, (), steps, ())
-        outcome, header = await self._propose_transaction(request, [request.key], transaction, deadline, user)
+        outcome, header = await self._propose_transaction(request, [request.key], ((), steps, ()), deadline, user)
         if outcome.results and outcome.results[-1].refusal:
-            raise refusal_of(outcome.results[-1], header.log_time_ms)
+            raise refusal_of(outcome.results[-1], header.log_time_ms, user)
         try:
             result, read = outcome.results
             fill_record(record := kv_pb2.Record(), request.key, decode_row(read.row or b""))
@@ -197,12 +215,10 @@ class Gateway:
     async def transact(
         self, request: kv_pb2.TransactRequest, deadline: float, user: Permissions | None = None
     ) -> kv_pb2.TransactResponse:
-        """Run a transaction as one command. Raises the errors of its mutations."""
-        when, then, otherwise = operations_of(request, self._limits)
-        keys = keys_of_transaction(request)
-        transaction = encode_transaction(keys[0], when, then, otherwise)
-        outcome, header = await self._propose_transaction(request, keys, transaction, deadline, user)
-        return transact_response(request, outcome, header)
+        """Raises the errors of its mutations."""
+        lists = operations_of(request, self._limits)
+        outcome, header = await self._propose_transaction(request, keys_of_transaction(request), lists, deadline, user)
+        return transact_response(request, outcome, header, user)
 
     async def resolve(
         self, request: kv_pb2.ResolveRequest, deadline: float, user: Permissions | None = None
@@ -218,8 +234,12 @@ class Gateway:
         owner = owner_at(topology.feature_level, user)
         command = Command(request.request_id, request.anchor, is_resolve=True, owner=owner)
         partition = partition_of(request.key, topology.partitions)
-        applied = await self.router.propose(group_of_partition(partition), command, deadline)
-        return resolve_response(applied, header_of(partition, topology, applied.log_time_ms))
+        applied = await self.router.propose(group := group_of_partition(partition), command, deadline)
+        check_answered(applied)
+        outcome = read_outcome(applied)
+        completed = await self.coordinator.with_results(group, outcome, deadline)
+        header = header_of(partition, topology, applied.log_time_ms)
+        return resolve_response(completed or msgspec.structs.replace(outcome, results=()), header, user)
 
     async def get_by_index(
         self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None = None
@@ -280,9 +300,8 @@ class Gateway:
         """
         check_batch(request, self._limits)
         self.further_operations += max(0, len(request.operations) - 1)
-        owner = owner_at(self._topology().feature_level, user)
         batch = BatchInProgress(
-            router=self.router, topology=self._topology, limits=self._limits, owner=owner, deadline=deadline
+            router=self.router, topology=self._topology, limits=self._limits, user=user, deadline=deadline
         )
         return await batch.run(request, request.request_id or self._rng.randbytes(REQUEST_ID_BYTES), self._batch_room)
 
@@ -290,26 +309,31 @@ class Gateway:
         self,
         request: MutationRequest | kv_pb2.TransactRequest,
         keys: Sequence[bytes],
-        transaction: bytes,
+        lists: Sequence[Sequence[bytes]],
         deadline: float,
         user: Permissions | None,
     ) -> tuple[Outcome, kv_pb2.Header]:
-        """Execute an encoded transaction on `keys`, with the request_id and the anchor of `request`."""
-        topology = self._topology()
+        """Execute encoded comparisons and branches on `keys`, with the request_id and the anchor of `request`."""
+        topology, transaction = self._topology(), encode_transaction(keys[0], *lists)
         check_enabled(transaction, topology.feature_level)
-        partition = only_partition(keys, topology.partitions)
+        partition = partition_of(keys[0], topology.partitions)
         request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
         owner = owner_at(topology.feature_level, user)
         has_patches = any(kind in PATCH_KINDS for kind, _, _ in parse_operations(transaction))
         command = Command(request_id, request.anchor, transaction, len(keys), owner=owner, has_patches=has_patches)
-        applied = await self.router.propose(group_of_partition(partition), command, deadline)
-        return applied_outcome(applied, changes=None), header_of(partition, topology, applied.log_time_ms)
+        other_key = next((key for key in keys if partition_of(key, topology.partitions) != partition), None)
+        if other_key is None:
+            applied = await self.router.propose(group_of_partition(partition), command, deadline)
+            return applied_outcome(applied, changes=None), header_of(partition, topology, applied.log_time_ms)
+        if topology.feature_level < TRANSACTIONS_LEVEL:
+            raise cross_partition(keys[0], other_key, topology.partitions)
+        plan = plan_transaction(command, keys, lists, topology.partitions)
+        outcome, log_time_ms = await self.coordinator.transact(plan, deadline)
+        return outcome, header_of(partition, topology, log_time_ms)
 
 
-def resolve_response(applied: Applied, header: kv_pb2.Header) -> kv_pb2.ResolveResponse:
-    """Build the response of `Resolve`. Raises Overloaded if there was no room to store that the request is aborted."""
-    outcome = read_outcome(applied)
-    check_answered(applied)
+def resolve_response(outcome: Outcome, header: kv_pb2.Header, user: Permissions | None) -> kv_pb2.ResolveResponse:
+    """Build the response of `Resolve`. Raises InDoubt for a verdict that no command to resolve can have."""
     if outcome.verdict not in REQUEST_OUTCOMES:
         raise unreadable("the outcome of the request", ValueError(f"unexpected verdict {outcome.verdict.name}"))
     response = kv_pb2.ResolveResponse(outcome=REQUEST_OUTCOMES[outcome.verdict], header=header)
@@ -317,7 +341,7 @@ def resolve_response(applied: Applied, header: kv_pb2.Header) -> kv_pb2.ResolveR
         response.succeeded = outcome.succeeded
     for result in outcome.results:
         if result.refusal:
-            response.results.add(error=to_operation_error(refusal_of(result, applied.log_time_ms)))
+            response.results.add(error=to_operation_error(refusal_of(result, header.log_time_ms, user)))
         else:
             response.results.add(version=result.version, existed=result.existed, number=result.number)
     return response

@@ -7,14 +7,16 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 
-from ...api.errors import InvalidRequest, Reason, RingholdError, error_for
+from ...api.errors import InvalidRequest, Reason, RingholdError, error_for, format_key
 from ...api.limits import MIB, TTL_MS_MAX, Limits
 from ...api.merge_patch import check_patch
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_operation_error
+from ...ring.access import Permissions, Right
 from ..statemachine.encoding import (
     ABOVE_REVISION,
     CONDITION_NOT_MET,
+    DUPLICATE,
     NOT_A_NUMBER,
     NOT_FOUND,
     NOT_INDEXABLE,
@@ -171,8 +173,14 @@ def condition_of(condition: kv_pb2.Condition) -> Condition:
     return Condition(ConditionKind[kind.upper()], condition.version)
 
 
-def refusal_of(result: OperationResult, log_time_ms: int) -> RingholdError:
-    """The error of an operation that changed nothing."""
+def refusal_of(result: OperationResult, log_time_ms: int, user: Permissions | None) -> RingholdError:
+    """The error of an operation that changed nothing. It names another key only if the user may read that."""
+    if result.refusal == DUPLICATE:
+        details, other = {"index": result.message, "log_time_ms": str(log_time_ms)}, "another record"
+        if user is None or user.allows(Right.READ, result.other_key):
+            details["other_key"], other = result.other_key.hex(), f"the record {format_key(result.other_key)}"
+        message = f"{other} has this value in the unique index {format_key(result.message.encode())}"
+        return error_for(Reason.DUPLICATE_VALUE, message, details)
     if result.refusal in EXPLAINED_REFUSALS:
         return error_for(EXPLAINED_REFUSALS[result.refusal], result.message, {"log_time_ms": str(log_time_ms)})
     if result.refusal == READS_TOO_LARGE and result.version:
@@ -191,11 +199,15 @@ def refusal_of(result: OperationResult, log_time_ms: int) -> RingholdError:
 
 
 def fill_result(
-    target: kv_pb2.OperationResult, mutation: Mutation, result: OperationResult, header: kv_pb2.Header
+    target: kv_pb2.OperationResult,
+    mutation: Mutation,
+    result: OperationResult,
+    header: kv_pb2.Header,
+    user: Permissions | None,
 ) -> None:
     """Fill the result of one mutation of a batch or a transaction in place."""
     if result.refusal:
-        target.error.CopyFrom(to_operation_error(refusal_of(result, header.log_time_ms)))
+        target.error.CopyFrom(to_operation_error(refusal_of(result, header.log_time_ms, user)))
         return
     response: MutationResponse = getattr(target, mutation.field)
     response.version = result.version

@@ -1,7 +1,7 @@
 """Decodes the outcomes of commands, and turns each verdict but APPLIED into its error."""
 
 from ...api.errors import Overloaded, Reason, error_for
-from ..replication.pending import Applied, Mispredicted
+from ..replication.pending import Applied, Mispredicted, keys_locked
 from ..statemachine.encoding import Outcome, Verdict, decode_outcome
 from .records import unreadable
 
@@ -32,14 +32,20 @@ def applied_outcome(applied: Applied, changes: int | None) -> Outcome:
             message = "this request was aborted by Resolve before it was applied; use a new request_id"
             raise error_for(Reason.REQUEST_ABORTED, message, details)
     check_answered(applied)
-    raise AssertionError(f"unexpected verdict: {outcome.verdict}")
+    raise unreadable("the outcome of the command", ValueError(f"unexpected verdict {outcome.verdict.name}"))
 
 
 def check_room(applied: Applied) -> None:
     """Raises Overloaded if the command had no room for its outcome. An earlier attempt may still find some.
 
-    Raises Unavailable or Mispredicted if it must be derived again, which the next attempt does.
+    Raises Unavailable or Mispredicted if it must be derived again, which the next attempt does. Raises KeysLocked.
     """
+    if applied.outcome[0] == Verdict.APPLIED:
+        return
+    if applied.outcome[0] == Verdict.LOCKED:
+        raise keys_locked()
+    if applied.outcome[0] == Verdict.TRANSACTIONS_FULL:
+        raise Overloaded(Reason.OVERLOADED, "the partition has too many open transactions", {"retry_after_ms": "100"})
     if applied.outcome[0] == Verdict.OTHER_CATALOG:
         raise error_for(Reason.RULES_OUTDATED, "the declared indexes of the partition have just changed")
     if applied.outcome[0] == Verdict.OTHER_BASE:

@@ -12,10 +12,11 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep
 from ...ring.topology import partition_of_group
 from ..context import NodeContext
 from ..gateway.routing.failures import PEER_ERRORS
-from ..replication.pending import Applied
+from ..replication.pending import Applied, keys_locked
 from ..replication.replication import Replication
 from ..statemachine.catalog import BUILDING, definition_of, encode_index_command, load_catalog, next_unfinished
 from ..statemachine.encoding import DERIVED, ROW_HEAD_BYTES, decode_indexes, decode_row, encode_derived
+from ..statemachine.records import RecordStateMachine
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Reader
@@ -66,7 +67,7 @@ class IndexBuilder:
                     del self._unfinished[group]
                     continue
                 await step
-            except PEER_ERRORS:  # a full disk, overload or another leader: the stored position stays
+            except PEER_ERRORS:  # a full disk, overload, a transaction or another leader: the stored position stays
                 self._unfinished[group] = self._unfinished.pop(group)  # it must not hold up the others
                 pause_s = PAUSE_S_MAX
             else:
@@ -78,7 +79,10 @@ class IndexBuilder:
         """None if there is nothing to do here."""
         if not self._has_work(group):
             return None
-        engine, stamp = self._context.engine, self._groups.state_machine(group).state.catalog_stamp
+        engine, machine = self._context.engine, self._groups.state_machine(group)
+        assert isinstance(machine, RecordStateMachine)
+        if machine.parts.predate(stamp := machine.state.catalog_stamp):  # they would write behind the step
+            raise keys_locked()
         try:
             if (index := next_unfinished(load_catalog(engine, group))) is None:
                 return None

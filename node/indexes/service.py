@@ -34,9 +34,8 @@ class IndexService:
     async def create(
         self, request: pb2.CreateIndexRequest, deadline: float, author: Author | None = None
     ) -> pb2.CreateIndexResponse:
-        wanted = IndexDefinition.parse(
-            name := request.definition.name, request.definition.prefix, request.definition.fields
-        )
+        sent = request.definition
+        wanted = IndexDefinition.parse(name := sent.name, sent.prefix, sent.fields, sent.unique)
         self.catalogs.check_enabled()
         coordinator, may_retry = self.coordinator, True
         while True:
@@ -49,8 +48,9 @@ class IndexService:
                     if (await coordinator.reconcile(deadline))[0] != catalog:
                         continue  # they may be those of the same index, which another caller has just created
                     raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} has explicit entries: choose another name")
-                fields = request.definition.fields
-                entry = CatalogEntry(id=catalog.version + 1, name=name, prefix=wanted.prefix, fields=fields)
+                entry = CatalogEntry(
+                    id=catalog.version + 1, name=name, prefix=sent.prefix, fields=sent.fields, is_unique=sent.unique
+                )
                 if await coordinator.replace(catalog, [*catalog.entries, entry], deadline):
                     self._context.log("index_created", index=name)
                     may_retry = False
@@ -125,7 +125,9 @@ def describe(
     """
     parts = [index for copy in copies for index in copy.indexes if index.entry.id == entry.id]
     described = pb2.DeclaredIndex(
-        definition=pb2.IndexDefinition(name=entry.name, prefix=entry.prefix, fields=entry.fields)
+        definition=pb2.IndexDefinition(
+            name=entry.name, prefix=entry.prefix, fields=entry.fields, unique=entry.is_unique
+        )
     )
     if entry.is_dropped:
         described.state = pb2.INDEX_STATE_DROPPING

@@ -51,5 +51,12 @@ class ConfigurationApplied:
     configuration: Configuration
 
 
-GroupsEvent: TypeAlias = LeaderChanged | SnapshotOffered | ReplicaStatusChanged | TopologyWritten
+@dataclass(frozen=True, slots=True)
+class TransactionsPending:
+    """A group that this node leads has prepared parts or decisions. It is repeated for as long as that is so."""
+
+    group: int
+
+
+GroupsEvent: TypeAlias = TransactionsPending | LeaderChanged | SnapshotOffered | ReplicaStatusChanged | TopologyWritten
 WriteLoopEvent: TypeAlias = GroupsEvent | ApplyingFailed | ConfigurationApplied

@@ -79,6 +79,8 @@ class RecordExpiry:
             replica = self._replicas[group]
             log_time_ms = replica.log_time_ms(now)
             keys = machine.expiry_index.due_keys(self._engine, log_time_ms, self._credit) if self._credit else []
+            if machine.parts.prepared:  # one locked key would keep the whole command from being applied
+                keys = [key for key in keys if key not in machine.parts.locks.holders]
             self._credit -= len(keys)
             if keys or (now >= self._time_entries_at and log_time_ms - machine.state.log_time_ms >= IDLE_MS_MIN):
                 with suppress(Overloaded, Unavailable, AnchorOutOfRange):  # the keys stay due for the next round

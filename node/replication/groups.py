@@ -13,17 +13,31 @@ from ..raft.support import DRIFT_MAX
 from ..runtime.clock import Clock
 from ..statemachine.contract import StateMachine
 from ..statemachine.expiry import ReadTime
+from ..statemachine.locks import Locks
+from ..statemachine.records import RecordStateMachine
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Engine, EngineView
 from .expiry import expiring
 from .pending import (
+    WAIT_SHARE,
     PendingCommand,
     ReadAnswer,
+    keys_locked,
     only_copy_damaged,
 )
 from .replicas import ReplicaSet
 from .write_loop import WriteLoop
+
+NO_LOCKS = Locks()
+
+
+class ReadMustWait(Exception):
+    """These parts of transactions may change a record that was to be read. `Groups.read_after` continues the read."""
+
+    def __init__(self, parts: Sequence[bytes]) -> None:
+        super().__init__("a record is locked")
+        self.parts = parts
 
 
 class Groups:
@@ -123,12 +137,14 @@ class Groups:
         With `bytes_max`, the answer has only the first rows that fit into it, which may be none.
 
         Raises NotLeader without a lease, or if a row is damaged and will be rebuilt; DataLoss if the damaged row is the
-        only copy; InvalidRequest if the rows are too large for one answer.
+        only copy; InvalidRequest if the rows are too large for one answer; ReadMustWait.
         """
         now = self._clock.now()
         replica = self._replicas.get(group)
         if replica is None or not replica.has_read_lease(now):
             raise self._replica_set.not_leader(group)
+        if self._state_machines[group].state.prepared_parts:
+            self._check_unlocked(group, keys)
         return ReadAnswer(self._read_rows(group, keys, bytes_max), replica.term, replica.log_time_ms(now))
 
     def read_confirmed(self, group: int, keys: Sequence[bytes], bytes_max: int = 0) -> ReadAnswer:
@@ -137,6 +153,33 @@ class Groups:
         Raises the errors of `read`. NotLeader if the leadership was lost at that moment: the replica may then already
         have applied entries that the new leader has not applied yet, and a later read there would not see them.
         """
+        self._check_unlocked(group, keys)
+        return self._read_as_leader(group, keys, bytes_max)
+
+    async def read_after(
+        self, wait: ReadMustWait, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float
+    ) -> ReadAnswer:
+        """Continue a read when its parts are finished. Raises KeysLocked before `timeout_s`, and the errors of `read`.
+
+        Newer locks are ignored, so that a busy key can be read. Their transactions were decided after the read began.
+        """
+        try:
+            async with asyncio.timeout(timeout_s * WAIT_SHARE):
+                while self.is_leader(group) and any(map(self._locks(group).has_part, wait.parts)):
+                    await self.next_applied()
+        except TimeoutError:
+            raise keys_locked() if self.is_leader(group) else self._replica_set.not_leader(group) from None
+        return self._read_as_leader(group, keys, bytes_max)
+
+    def _locks(self, group: int) -> Locks:
+        machine = self._state_machines.get(group)
+        return machine.parts.locks if isinstance(machine, RecordStateMachine) else NO_LOCKS
+
+    def _check_unlocked(self, group: int, keys: Sequence[bytes]) -> None:
+        if (locks := self._locks(group)) and (parts := locks.writers(keys)):
+            raise ReadMustWait(parts)
+
+    def _read_as_leader(self, group: int, keys: Sequence[bytes], bytes_max: int) -> ReadAnswer:
         replica = self._replicas.get(group)
         if replica is None or not replica.has_applied_current_term:
             raise self._replica_set.not_leader(group)
@@ -175,7 +218,8 @@ class Groups:
         for group, machine in expiring(self._state_machines, groups):
             applied_ms = machine.state.log_time_ms
             expired = machine.expiry_index.due_keys(self._engine, applied_ms, 1)
-            times[group] = ReadTime(applied_ms, self.log_time_ms(group), bool(expired))
+            locked = frozenset(machine.parts.locks.holders)  # as of the view
+            times[group] = ReadTime(applied_ms, self.log_time_ms(group), bool(expired), locked)
         return times
 
     def _read_rows(self, group: int, keys: Sequence[bytes], bytes_max: int) -> list[bytes | None]:
@@ -201,5 +245,5 @@ class Groups:
         state = self._state_machines[group].state
         if not state.expiring_keys:
             return rows
-        time = ReadTime(state.log_time_ms, self.log_time_ms(group))
-        return [row and time.as_read(row) for row in rows]
+        time = ReadTime(state.log_time_ms, self.log_time_ms(group), locked=self._locks(group).holders)
+        return [row and time.as_read(key, row) for key, row in zip(keys, rows, strict=False)]

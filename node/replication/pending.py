@@ -24,6 +24,9 @@ BACKLOG_BYTES_MIN = 256 * KIB
 ABANDONED_AFTER_S = 0.1
 """While no command has waited for this long, none is checked for whether its callers have gone."""
 
+WAIT_SHARE = 0.8
+"""A leader lets a request wait for locks for this share of its timeout, so that the sender learns why it has failed."""
+
 
 class NotLeader(Exception):
     """This node does not lead the group. Nothing was appended.
@@ -58,6 +61,10 @@ class DiskFullForNow(Overloaded):
 
 class Mispredicted(Overloaded):
     """The leader has computed a patch from another value than the record had. Nothing was applied: gateways retry."""
+
+
+class KeysLocked(Overloaded):
+    """A transaction has locked a key. Nothing was applied: gateways retry, unless the command must not wait."""
 
 
 class RecordLost(DataLoss):
@@ -152,12 +159,12 @@ class CommandAdmission:
         pending.repeats.append(asyncio.get_running_loop().create_future())
         return pending.repeats[-1]
 
-    def admit(self, command_id: CommandId, size: int, now: float) -> PendingCommand:
-        """Count a new command of `size` bytes. Raises Overloaded."""
+    def admit(self, command_id: CommandId, size: int, now: float, is_urgent: bool = False) -> PendingCommand:
+        """Count a new command of `size` bytes. Raises Overloaded. Slow commits do not keep out an urgent one."""
         backlog = self.pending_bytes + self.pending_commands * COMMAND_OVERHEAD_BYTES
         is_full = self.pending_commands >= self._commands_max or self.pending_bytes >= self._bytes_max
         is_slow = now < self._backlog_limit.until and backlog >= self._backlog_limit.limit
-        if (is_full or is_slow) and command_id[0] != SYSTEM_GROUP:
+        if (is_full or (is_slow and not is_urgent)) and command_id[0] != SYSTEM_GROUP:
             self.refused += 1
             raise Overloaded(Reason.OVERLOADED, "too many commands wait for their commit", {"retry_after_ms": "50"})
         self.pending_commands += 1
@@ -221,3 +228,7 @@ def only_copy_damaged(group: int, error: Damaged) -> RecordLost:
     """The error for a damaged row of which no other copy exists."""
     details = {"partition": str(partition_of_group(group)), "records": "some"}
     return RecordLost(Reason.NO_HEALTHY_REPLICA, f"the only copy of a record is damaged: {error}", details)
+
+
+def keys_locked() -> KeysLocked:
+    return KeysLocked(Reason.LOCKED, "a transaction has locked a key; nothing was applied", {"retry_after_ms": "50"})

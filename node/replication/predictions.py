@@ -12,7 +12,7 @@ from xxhash import xxh3_64_intdigest
 from ...api.limits import MIB
 from ..runtime.clock import Clock
 from ..statemachine.encoding import Verdict, split_expiry
-from ..statemachine.operations import PATCH_KINDS, TRANSACT, Operation
+from ..statemachine.operations import PATCH_KINDS, Operation, is_transaction
 from ..statemachine.rehearsal import Rehearsal
 from ..storage.checksums import verify_checksum
 from ..storage.engine import Reader
@@ -62,9 +62,9 @@ class Predictions:
 
     def follow(self, group: int, operations: Sequence[Operation]) -> None:
         """Follow the keys on which the patches among the operations depend."""
-        until, is_transaction = self._clock.now() + FOLLOWED_S, is_transacting(operations)
+        until, follows_all = self._clock.now() + FOLLOWED_S, is_transaction(operations)
         for kind, key, _ in operations:
-            if is_transaction or kind in PATCH_KINDS:
+            if follows_all or kind in PATCH_KINDS:
                 self.followed[hashed := xxh3_64_intdigest(key, group)] = until
                 self.followed.move_to_end(hashed)
         self._forget_old_keys()
@@ -73,7 +73,7 @@ class Predictions:
         """The operations that name a followed key. Of a transaction, all or none."""
         self._forget_old_keys()
         found = [each for each in operations if xxh3_64_intdigest(each[1], group) in self.followed]
-        return operations if found and is_transacting(operations) else found
+        return operations if found and is_transaction(operations) else found
 
     def _forget_old_keys(self) -> None:
         followed, now = self.followed, self._clock.now()
@@ -98,7 +98,7 @@ class Predictions:
             return
         prediction.rows.clear()
         for command_id, (operations, _) in prediction.commands.items():
-            rehearsal = Rehearsal(lambda key: self.row(group, log_time_ms, key), revision)
+            rehearsal = Rehearsal(read=lambda key: self.row(group, log_time_ms, key), revision=revision)
             rehearsal.run(operations)
             prediction.rows.update((key, (row, command_id)) for key, row in rehearsal.changes.items())
         prediction.is_outdated = False
@@ -126,7 +126,3 @@ class Predictions:
             self.follow(group, operations)
         if not prediction.commands:
             del self._groups[group]
-
-
-def is_transacting(operations: Sequence[Operation]) -> bool:
-    return bool(operations) and operations[0][0] == TRANSACT

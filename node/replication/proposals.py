@@ -31,6 +31,7 @@ from ..statemachine.rehearsal import PatchingRehearsal, Rehearsal
 from ..storage.checksums import Damaged
 from .holds import Holds
 from .leader_transfer import LeaderTransfers
+from .lock_queues import LockQueues
 from .pending import (
     AnchorOutOfRange,
     Applied,
@@ -70,15 +71,49 @@ class Proposals:
         self._write_loop = write_loop
         self._value_bytes_max = value_bytes_max
         self.holds = Holds(replica_set=replica_set, admission=admission, write_loop=write_loop)
+        self.lock_queues = LockQueues(replica_set=replica_set, clock=clock)
         self._predictions = Predictions(engine=replica_set.engine, clock=clock)
 
     def propose_request(
-        self, group: int, command: Command | ParsedCommand, encoded: bytes, after: Command | ParsedCommand | None = None
+        self,
+        group: int,
+        command: Command | ParsedCommand,
+        encoded: bytes,
+        after: Command | ParsedCommand | None = None,
+        timeout_s: float = 0.0,
     ) -> asyncio.Future[Applied]:
         """Propose the command of a client's request; `encoded` is its encoding. See `propose`.
 
         It is applied only if the command `after` has an outcome by then. Otherwise its verdict is OTHER_BASE.
+        If its keys are locked, it waits for most of `timeout_s`. Then the future raises KeysLocked.
         """
+        machine = self._replica_set.state_machines.get(group)
+        meets_locks = machine is not None and (machine.state.prepared_parts or group in self.lock_queues.by_group)
+        if command.step is None and not meets_locks:
+            return self._propose_unlocked(group, command, encoded, after)
+        parsed = command if isinstance(command, ParsedCommand) else parse_command(encoded)
+        propose = partial(self._propose_unlocked, group, parsed, encoded, after)
+        if parsed.step is not None and parsed.is_resolve:  # whatever its anchor, because keys are locked until then
+            propose = partial(self._propose_settling, group, parsed, encoded)
+        return self.lock_queues.submit(group, parsed, len(encoded), propose, timeout_s)
+
+    def may_defer(self, group: int, command: Command | ParsedCommand) -> bool:
+        """Whether a command that was just proposed may be left without an outcome, while the next one gets one."""
+        if command.has_patches:
+            return True
+        state = self._replica_set.state_machines[group].state
+        may_inherit_locks = command.owner is not None and not self._replicas[group].has_applied_current_term
+        return bool(
+            state.has_unique_index or state.prepared_parts or group in self.lock_queues.by_group or may_inherit_locks
+        )
+
+    def _propose_settling(self, group: int, command: ParsedCommand, encoded: bytes) -> asyncio.Future[Applied]:
+        log_time_ms = self._replicas[group].log_time_ms(self._clock.now())
+        return self.propose(group, encoded, log_time_ms, max(1, command.operation_count), is_urgent=True)
+
+    def _propose_unlocked(
+        self, group: int, command: Command | ParsedCommand, encoded: bytes, after: Command | ParsedCommand | None
+    ) -> asyncio.Future[Applied]:
         anchor_ms = command.anchor_ms
         if command.is_resolve and (replica := self._replicas.get(group)) is not None:
             # Never too old for this leader's clock: the next leader's may be behind, and might still accept the
@@ -94,7 +129,8 @@ class Proposals:
                 return self._propose_predicted(group, machine, parsed, encoded, after, anchor_ms, ahead_ms_max)
         if machine is not None and machine.state.catalog_stamp and isinstance(machine, RecordStateMachine):
             encoded = self._with_derived_entries(group, machine, command, encoded)
-        return self.propose(group, encoded, anchor_ms, max(1, command.operation_count), ahead_ms_max=ahead_ms_max)
+        mutations, is_urgent = max(1, command.operation_count), command.step is not None and holds_locks(command)
+        return self.propose(group, encoded, anchor_ms, mutations, ahead_ms_max=ahead_ms_max, is_urgent=is_urgent)
 
     def _with_derived_entries(
         self, group: int, machine: RecordStateMachine, command: Command | ParsedCommand, encoded: bytes
@@ -142,8 +178,17 @@ class Proposals:
             additions.append((command.operation_count, PREDECESSOR, named.encode()))
         logged = wrap_command(encoded, stamp, additions) if additions or stamp else encoded
         mutations = max(1, command.operation_count)
-        outcome = self.propose(group, logged, anchor_ms, mutations, ahead_ms_max=ahead_ms_max, command_id=command_id)
-        self._predictions.add(command_id, operations, rehearsal)
+        outcome = self.propose(
+            group,
+            logged,
+            anchor_ms,
+            mutations,
+            ahead_ms_max=ahead_ms_max,
+            command_id=command_id,
+            is_urgent=holds_locks(command),
+        )
+        is_part = command.step is not None and command.step.HasField("prepare")  # it changes no record yet
+        self._predictions.add(command_id, () if is_part else operations, rehearsal)
         self._admission.observe(command_id, self._predictions.complete)
         return outcome
 
@@ -162,13 +207,19 @@ class Proposals:
         predictions.renew(group, log_time_ms, revision)
         read = partial(predictions.row, group, log_time_ms)
         if not command.has_patches:
-            followed, rehearsal = predictions.followed_among(group, operations), Rehearsal(read, revision)
+            followed = predictions.followed_among(group, operations)
+            rehearsal = Rehearsal(read=read, revision=revision, step=command.step)
             rehearsal.run(followed)
             return additions, followed, rehearsal
         predictions.follow(group, operations)
         size += sum(len(added) for _, _, added in additions)
         patching = PatchingRehearsal(
-            read=read, revision=revision, deriver=deriver, value_bytes_max=self._value_bytes_max, logged_bytes=size
+            read=read,
+            revision=revision,
+            deriver=deriver,
+            value_bytes_max=self._value_bytes_max,
+            logged_bytes=size,
+            step=command.step,
         )
         results = patching.compute(operations)
         return sorted(additions + results), with_additions(operations, results), patching
@@ -182,6 +233,7 @@ class Proposals:
         *,
         ahead_ms_max: int = ANCHOR_AHEAD_MS_MAX,
         command_id: CommandId | None = None,
+        is_urgent: bool = False,
     ) -> asyncio.Future[Applied]:
         """Propose a command. The future returns its outcome when the command is committed and applied.
 
@@ -189,7 +241,8 @@ class Proposals:
         It is known by its bytes, or else by `command_id`.
 
         `mutations` is the number of mutations in the command. A full disk rejects commands that need space, but not
-        those of the system group: they may admit the node that brings space.
+        those of the system group: they may admit the node that brings space. An urgent command is not rejected for
+        slow commits or compactions.
 
         Raises NotLeader, AnchorOutOfRange, Overloaded or Unavailable if the command was not appended and never will be.
         The future raises NotLeader for the same reason, and LeadershipLost if the outcome is unknown.
@@ -206,14 +259,14 @@ class Proposals:
         is_a_disk_full = self._support.is_disk_full or self._support.full_disks
         if is_a_disk_full and group != SYSTEM_GROUP and grows_data(parse_command(command)):
             self._transfers.check_disk_space(replica, self._clock.now())
-        if self._write_loop.refuses_commands and group != SYSTEM_GROUP:
+        if self._write_loop.refuses_commands and group != SYSTEM_GROUP and not is_urgent:
             reason = "the storage engine is written to faster than it can compact its files"
             raise Overloaded(Reason.OVERLOADED, reason, {"retry_after_ms": "200"})
         now = self._clock.now()
         log_time_ms = replica.log_time_ms(now)
         if not log_time_ms - DEDUPE_WINDOW_MS < anchor_ms <= log_time_ms + ahead_ms_max:
             raise AnchorOutOfRange(log_time_ms)
-        pending = self._admission.admit(command_id, len(command), now)
+        pending = self._admission.admit(command_id, len(command), now, is_urgent)
         if group in self.holds.by_group:
             self.holds.by_group[group].commands.append(QueuedCommand(command, pending, mutations))
         else:
@@ -229,8 +282,14 @@ def with_additions(operations: Sequence[Operation], additions: Sequence[Addition
     return completed
 
 
+def holds_locks(command: Command | ParsedCommand) -> bool:
+    """Whether it is a later step of a transaction. Rejecting that for load would waste the earlier ones (P13)."""
+    return command.step is not None and (command.step.HasField("decide") or not command.operations)
+
+
 def grows_data(command: ParsedCommand) -> bool:
     """Whether a full disk must reject the command. An index can always be dropped."""
     if command.index_command is not None:
         return any(record.entries for record in command.index_command.step.records)
-    return needs_space(command.operations)
+    claims = () if command.step is None else command.step.prepare.claims
+    return needs_space(command.operations) or any(claim.keys for claim in claims)

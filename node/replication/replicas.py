@@ -163,7 +163,7 @@ class ReplicaSet:
     def _make_state_machine(self, group: int, state: GroupState) -> StateMachine:
         """Raises Damaged."""
         if group != SYSTEM_GROUP:
-            return RecordStateMachine(group=group, state=state)
+            return RecordStateMachine(group=group, state=state, reader=self._engine)
         topology = load_topology(self._engine)
         if topology is None:
             raise Damaged("the system group has no topology")
@@ -262,9 +262,10 @@ class ReplicaSet:
         """Make the rows of a snapshot, which are all written, those of the replica.
 
         One atomic engine write stores the state, marks the replica healthy and deletes the log entries that conflict
-        with the snapshot.
+        with the snapshot. Raises Damaged, and then changes nothing, if the rows do not fit the state.
         """
         replica = self.replicas[group]
+        state_machine = self._make_state_machine(group, GroupState.FromString(state.SerializeToString()))
         batch = WriteBatch()
         delete_entries(batch, group, replica.conflicting_entries(state.applied_index, state.applied_term))
         record = ReplicaRecord(status=HEALTHY, replica_id=replica.replica_id)
@@ -272,7 +273,7 @@ class ReplicaSet:
         batch.put(keyspace.state_key(group), add_checksum(state.SerializeToString()))
         self._engine.write(batch)
         self.records[group] = record
-        self._applier.state_machines[group] = self._make_state_machine(group, load_state(self._engine, group))
+        self._applier.state_machines[group] = state_machine
         snapshot = SnapshotMetadata(
             state.applied_index,
             state.applied_term,

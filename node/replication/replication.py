@@ -26,6 +26,7 @@ from .events import (
     ConfigurationApplied,
     GroupsEvent,
     LeaderChanged,
+    TransactionsPending,
     WriteLoopEvent,
 )
 from .expiry import RecordExpiry
@@ -48,6 +49,9 @@ TICK_INTERVAL_S = 0.05
 
 LOG_CHECK_INTERVAL_S = 0.25
 """How often ticks look for logs to compact, while they find none. A group that writes compacts its log anyway."""
+
+TRANSACTIONS_INTERVAL_S = 0.2
+"""How late a leader notices a transaction that is overdue."""
 
 REPLICAS_PER_SLICE = 256
 """Replicas that are ticked before other tasks get a turn (P8)."""
@@ -122,7 +126,7 @@ class Replication:
         self._node_id, self._publish = process.node_id, publish
         self._clock, self._rng = clock, rng
         self._config = config = config or GroupsConfig()
-        self._sync_stuck_until = -inf
+        self._sync_stuck_until = self._announce_transactions_at = -inf
         self._support = support = Support(process.generation, config.timeout_factor)
         self._replicas: dict[int, Replica[PendingCommand]] = {}
         self._applier = Applier(engine, config.applier)
@@ -244,8 +248,18 @@ class Replication:
             self.write_loop.schedule_deferred()
             self._expiry.tick(now, self.admission.pending_commands)
             sweeper.tick(now)
+            self._tick_transactions(now)
             for replica, ready in self.transfers.start_due_transfers(self._replicas.values(), now):
                 self.write_loop.carry_out(replica, ready)
+
+    def _tick_transactions(self, now: float) -> None:
+        self.proposals.lock_queues.tick()
+        if now < self._announce_transactions_at:
+            return
+        self._announce_transactions_at = now + TRANSACTIONS_INTERVAL_S
+        for group, machine in list(self._applier.state_machines.items()):
+            if (machine.state.prepared_parts or machine.state.decisions) and self.groups.is_leader(group):
+                self._publish(TransactionsPending(group))
 
     async def transfer_leaderships(self) -> None:
         """Refuse leadership from now on, and return when no group is led here that another node could lead."""

@@ -27,7 +27,7 @@ from ..backups.service import BackupService
 from ..gateway.batches import check_batch
 from ..gateway.gateway import Gateway
 from ..gateway.queries.selections import check_lengths
-from ..gateway.transactions import check_transaction_size
+from ..gateway.transactions.requests import check_transaction_size
 from ..indexes.service import IndexService
 from ..rebalance.admin_commands import AdminCommands
 from . import deprecated

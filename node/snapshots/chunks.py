@@ -17,7 +17,18 @@ from ..storage.checksums import Damaged, decode_message, verify_checksum
 from ..storage.engine import Row
 from ..storage.keyspace import Bounds, Kind, kind_range
 
-SNAPSHOT_KINDS = (Kind.ROW, Kind.INDEX, Kind.DEDUPE, Kind.EXPIRY, Kind.HISTORY, Kind.CATALOG, Kind.PRESERVED)
+SNAPSHOT_KINDS = (
+    Kind.ROW,
+    Kind.INDEX,
+    Kind.DEDUPE,
+    Kind.EXPIRY,
+    Kind.HISTORY,
+    Kind.CATALOG,
+    Kind.PRESERVED,
+    Kind.PREPARED,
+    Kind.DECISION,
+    Kind.CLAIM,
+)
 """The kinds of rows in a snapshot, in the order of their keys. The group's state is sent separately."""
 
 CHUNK_BYTES_MAX = 64 * 1024
@@ -28,7 +39,7 @@ CHUNK_ROWS_MAX = 256
 """Limits the time that a chunk of many small rows takes."""
 
 ROWS_PER_SCAN_MAX = 32
-CHECKSUMMED_KINDS = (Kind.ROW, Kind.DEDUPE, Kind.HISTORY, Kind.CATALOG, Kind.PRESERVED)
+CHECKSUMMED_KINDS = tuple(kind for kind in SNAPSHOT_KINDS if kind not in (Kind.INDEX, Kind.EXPIRY))
 """The kinds of rows that have a checksum. Index entries and expiry entries are keys without a value."""
 
 STATE_NUMBERS = tuple(each.name for each in GroupState.DESCRIPTOR.fields if each.cpp_type == each.CPPTYPE_UINT64)

@@ -17,6 +17,7 @@ from ..peers.transport import Chunks, SessionEnded, SnapshotRefused
 from ..replication.replicas import ReplicaSet
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
+from ..storage.checksums import Damaged
 from ..storage.engine import Engine, WriteBatch
 from ..storage.range_deletion import delete_ranges
 from .chunks import InvalidChunk, group_state_of, snapshot_ranges, validate_chunk
@@ -259,7 +260,10 @@ class SnapshotInstaller:
         assert installation.state is not None
         if self._replica_set.contradicts_committed(installation.group, installation.state):
             raise InstallAborted("the snapshot contradicts committed entries")
-        self._replica_set.finish_install(installation.group, installation.state)
+        try:
+            self._replica_set.finish_install(installation.group, installation.state)
+        except Damaged as error:
+            raise InstallAborted(f"the rows of the snapshot can't be used: {error}") from error
 
     def _check_replica(self, installation: Installation) -> None:
         """Raises InstallAborted if the replica was destroyed, because its rows are being deleted."""

@@ -4,6 +4,7 @@ from google.protobuf.message import DecodeError
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, LastBackup
 from .contract import UnknownCommand
+from .steps import is_valid_committed
 
 BACKUP_COMMAND = b"\x08"
 """The first byte of a command that is a BackupCommand. operations.py has the other kinds."""
@@ -41,6 +42,7 @@ def parse_backup_command(encoded: bytes) -> BackupCommand:
         or len(command.restore_id) != (RESTORE_ID_BYTES if kind == "revision_floor" else 0)
         or max(command.marker.lease_ms, command.keep_ms) > LEASE_MS_MAX
         or max(command.marker.log_time_ms, command.revision_floor) > NUMBER_MAX
+        or not all(map(is_valid_committed, command.marker.committed))
         or not is_valid_backup(command.last_backup)
     ):
         raise UnknownCommand("invalid command for backups")

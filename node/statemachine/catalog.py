@@ -34,7 +34,7 @@ _parse_definition = lru_cache(maxsize=4 * DEFINITIONS_MAX)(IndexDefinition.parse
 
 def definition_of(entry: CatalogEntry) -> IndexDefinition:
     """Raises InvalidRequest, but not for an entry of a catalog that was checked."""
-    return _parse_definition(entry.name, entry.prefix, tuple(entry.fields))
+    return _parse_definition(entry.name, entry.prefix, tuple(entry.fields), entry.is_unique)
 
 
 def definitions_in(catalog: GroupCatalog, states: Container[int]) -> list[IndexDefinition]:

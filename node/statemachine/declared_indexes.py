@@ -30,7 +30,16 @@ from .catalog import (
     load_catalog,
     next_unfinished,
 )
-from .encoding import NO_INDEXES, ROW_HEAD_BYTES, replace_derived, split_indexes, split_valid_indexes, with_derived
+from .encoding import (
+    NO_INDEXES,
+    NUMBER_BYTES,
+    ROW_HEAD_BYTES,
+    replace_derived,
+    split_indexes,
+    split_valid_indexes,
+    with_derived,
+)
+from .parts import Parts
 from .staged import StagedBatch
 
 FAILURES_KEPT_MAX = 5
@@ -43,8 +52,9 @@ STEP_READ_BYTES_MAX = 4 * MIB
 class DeclaredIndexes:
     """The declared indexes of one partition."""
 
-    def __init__(self, group: int, state: GroupState) -> None:
+    def __init__(self, *, group: int, state: GroupState, parts: Parts) -> None:
         self._group = group
+        self._parts = parts
         self._state = state
         self._row_prefix = keyspace.prefix(keyspace.Kind.ROW, group)
         self._index_prefix = keyspace.prefix(keyspace.Kind.INDEX, group)
@@ -71,7 +81,15 @@ class DeclaredIndexes:
         elif command.catalog.version >= stored.catalog.version:
             self._adopt(stored, command.catalog, staged)
         self._state.has_unfinished_index = next_unfinished(stored) is not None
+        self._state.has_unique_index = any(each.entry.is_unique and each.state in MAINTAINED for each in stored.indexes)
         staged.changes[keyspace.catalog_key(self._group)] = add_checksum(stored.SerializeToString())
+
+    def add_entries(self, key: bytes, version: int, operand: bytes, staged: StagedBatch) -> None:
+        """Apply an INDEX_RECORD, unless its entries were derived under another catalog. Raises Damaged."""
+        stamp, entries = int.from_bytes(operand[:NUMBER_BYTES], "big"), operand[NUMBER_BYTES:]
+        if stamp == self._state.catalog_stamp:
+            name, end, _ = split_valid_indexes(with_derived(NO_INDEXES, entries))[0].partition(keyspace.END)
+            self._index_record(LocalIndex(), name + end, StepRecord(key=key, version=version, entries=entries), staged)
 
     def _adopt(self, stored: GroupCatalog, catalog: Catalog, staged: StagedBatch) -> None:
         """Bring the indexes in line with a catalog, which may be many versions ahead after `ringhold recover`."""
@@ -103,12 +121,12 @@ class DeclaredIndexes:
         self._state.catalog_stamp = self._state.catalogs_adopted if indexes else 0
 
     def _declare(self, entry: CatalogEntry, staged: StagedBatch) -> LocalIndex:
-        """Begin a build, unless the name has entries, which can only be explicit ones."""
+        """Begin a build, unless the name has entries, which can only be explicit ones, or a part may add some."""
         found = staged.scan(*keyspace.index_range(self._group, entry.name, keyspace.Bounds(b"", b"")), limit=1)
-        if not found:
+        key = _key_of_entry(found[0][0]) if found else self._parts.key_with_explicit_entry(entry.name)
+        if key is None:
             return self._begin(entry, BUILDING)
         index = LocalIndex(entry=entry, state=NAME_TAKEN, records_failed=1)
-        key = _key_of_entry(found[0][0])
         index.failures.add(key=key, reason="the record has an explicit entry under the name of the index")
         return index
 
@@ -143,7 +161,7 @@ class DeclaredIndexes:
         if record.problem:
             index.records_failed += 1
             if len(index.failures) < FAILURES_KEPT_MAX:
-                index.failures.add(key=key, reason=record.problem)
+                index.failures.add(key=key, reason=record.problem, other_key=record.other_key)
         old_content = row[ROW_HEAD_BYTES:]  # with the expiry, which stays at its end
         old: list[bytes]
         try:

@@ -16,13 +16,13 @@ from collections.abc import Iterator
 from struct import Struct, error
 from typing import NamedTuple
 
-from ...api.limits import MIB
+from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader, Row
 from ..storage.keyspace import Kind, dedupe_key, kind_range, prefix
-from .encoding import Outcome, Verdict, decode_outcome, encode_outcome, fingerprint_in
-from .operations import ParsedCommand, keeps_rows, split_owner, with_owner
+from .encoding import Outcome, Verdict, decode_outcome, encode_outcome, fingerprint_in, without_rows
+from .operations import ParsedCommand, is_read_only, keeps_rows, split_owner, with_owner
 from .staged import StagedBatch
 
 DEDUPE_WINDOW_MS = 300_000
@@ -39,6 +39,9 @@ DEDUPE_BYTES_MAX = 256 * MIB
 SHARE_FACTOR = 3
 """A user may hold this multiple of what is still free. So one user gets three quarters, and leaves room for others.
 For outcomes that keep rows the factor is 1, so that they never stop the user's other writes."""
+
+READ_ONLY_KEPT_BYTES_MAX = KIB
+"""A larger outcome of a transaction without mutations is stored without its rows, and a retry reads again (P12)."""
 
 MINUTE_MS = 60_000
 EVICTIONS_PER_COMMAND = 2
@@ -115,11 +118,7 @@ class DedupeTable:
         """Return the outcome of a command that must not be applied, None if it is new. Rejections are not stored."""
         stored = staged.get(key)
         if stored is not None:
-            owner, outcome = split_owner(verify_checksum(stored))
-            try:
-                decode_outcome(outcome)
-            except ValueError as problem:
-                raise Damaged(f"a stored outcome can't be read: {problem}") from problem
+            owner, outcome = _split_stored(stored)
             if owner and not command.owner and fingerprint_in(outcome) != command.fingerprint:
                 return self._refusal(Verdict.OWNED)  # the request may have another outcome under a private key
             return outcome if command.is_resolve else self._repeated(outcome, command)
@@ -139,6 +138,23 @@ class DedupeTable:
         self._state.dedupe_bytes += (size := len(key) + len(stored))
         if owner:
             self._change_share(owner, 1, size, staged)
+
+    def is_in_window(self, anchor_ms: int) -> bool:
+        """Whether all outcomes that were ever stored under this anchor are still there."""
+        return anchor_ms >= self._state.log_time_ms - DEDUPE_WINDOW_MS
+
+    def stored(self, request_id: bytes, anchor_ms: int, staged: StagedBatch) -> bytes | None:
+        """The first outcome under an id that a node has chosen, with any owner. Raises Damaged."""
+        stored = staged.get(dedupe_key(self._group, anchor_ms // MINUTE_MS, request_id))
+        return None if stored is None else _split_stored(stored)[1]
+
+    def record_unless_stored(
+        self, request_id: bytes, anchor_ms: int, outcome: bytes, owner: bytes | None, staged: StagedBatch
+    ) -> None:
+        """Store the outcome of a step that releases locks, even if the table is full. An old anchor needs none."""
+        key = dedupe_key(self._group, anchor_ms // MINUTE_MS, request_id)
+        if self.is_in_window(anchor_ms) and staged.get(key) is None:
+            self.record(key, outcome, owner, staged)
 
     def evict(self, commands: int, staged: StagedBatch) -> None:
         """Delete some of the records whose whole anchor minute is outside of the window.
@@ -219,6 +235,23 @@ class DedupeTable:
 
     def _refusal(self, verdict: Verdict) -> bytes:
         return encode_outcome(verdict, self._state.log_time_ms)
+
+
+def storable(outcome: bytes, command: ParsedCommand) -> bytes:
+    """What the table keeps of an outcome."""
+    if len(outcome) <= READ_ONLY_KEPT_BYTES_MAX or command.owner is None or not is_read_only(command.operations):
+        return outcome
+    return without_rows(outcome) if command.step is None or command.step.is_read_only else outcome
+
+
+def _split_stored(stored: bytes) -> tuple[bytes | None, bytes]:
+    """The owner and the encoded outcome in a record. Raises Damaged."""
+    owner, outcome = split_owner(verify_checksum(stored))
+    try:
+        decode_outcome(outcome)
+    except ValueError as problem:
+        raise Damaged(f"a stored outcome can't be read: {problem}") from problem
+    return owner, outcome
 
 
 def decode_share(payload: bytes) -> Share:

@@ -8,7 +8,7 @@ Numbers are unsigned and big-endian.
     row         kind (1) | version (8) | create version (8) | content | expiry in ms (8) if EXPIRING_ROW
     outcome     verdict (1) | log time in ms (8) | fingerprint (8) | version (8) | branch (1) if any | effects
     effect      kind (1) | new number (8) if COUNTED, version (8) if refused, EXPIRY_SET or RESTORED,
-                size (8) and row if FOUND
+                size (8) and row if FOUND, size (8) and a protobuf message if DETAILS
 
 The fingerprint is the xxh3_64 of the operations. The version of an outcome is that of its first change. Each further
 change has the next one.
@@ -40,6 +40,7 @@ NOT_INDEXABLE = 11
 NOT_PATCHABLE = 12
 PATCHES_TOO_LARGE = 13
 ABOVE_REVISION = 15
+DUPLICATE = 0x16
 REFUSED_WITH_MESSAGE = (NOT_INDEXABLE, NOT_PATCHABLE, PATCHES_TOO_LARGE)
 REFUSED = (
     CONDITION_NOT_MET,
@@ -48,9 +49,11 @@ REFUSED = (
     NOT_FOUND,
     READS_TOO_LARGE,
     ABOVE_REVISION,
+    DUPLICATE,
     *REFUSED_WITH_MESSAGE,
 )
-"""The effects of operations that were refused and changed nothing. A message follows its size (8)."""
+"""The effects of operations that were refused and changed nothing. A message follows its size (8). That of a DUPLICATE
+is the escaped name of the index, and the key of the other record."""
 
 EXPIRY_SET = 9
 FOUND = 10
@@ -62,6 +65,9 @@ RESTORED = 14
 THEN = b"\x20"
 OTHERWISE = b"\x21"
 """The branch that a transaction has taken."""
+
+DETAILS = 0x22
+"""Follows the effects of a step of a transaction, and belongs to no operation."""
 
 NUMBER_BYTES = 8
 
@@ -277,6 +283,11 @@ class Verdict(IntEnum):
     * `OTHER_CATALOG`: the declared indexes have changed since the leader took the command. Nothing was applied.
     * `OTHER_BASE`: a patch was computed from another value, or the command must follow one that has no outcome. Nothing
       was applied.
+    * `LOCKED`: a transaction over partitions has locked one of its keys. Nothing was applied.
+    * `NEEDS_CLAIMS`: it would give a record a new entry in a unique index. Nothing was applied.
+    * `PREPARED`: the part of a transaction holds its locks.
+    * `ATTEMPT_ENDED`: the attempt of a transaction can no longer be decided. Nothing was applied.
+    * `TRANSACTIONS_FULL`: there was no room for another part or decision. Nothing was applied.
     """
 
     APPLIED = 1
@@ -287,6 +298,20 @@ class Verdict(IntEnum):
     OWNED = 6
     OTHER_CATALOG = 7
     OTHER_BASE = 8
+    LOCKED = 9
+    NEEDS_CLAIMS = 10
+    PREPARED = 11
+    ATTEMPT_ENDED = 12
+    TRANSACTIONS_FULL = 13
+
+
+class NotApplied(Exception):
+    """A command changes nothing and stores no outcome, so that it can be proposed again."""
+
+    def __init__(self, verdict: Verdict, details: bytes | None = None) -> None:
+        super().__init__(verdict.name)
+        self.verdict = verdict
+        self.effects = b"" if details is None else encode_details(details)
 
 
 class OperationResult(msgspec.Struct, frozen=True):
@@ -294,7 +319,7 @@ class OperationResult(msgspec.Struct, frozen=True):
 
     `number` is the new number after an INCREMENT. `refusal` is the reason why the operation changed nothing, one of
     REFUSED. Then, and after EXPIRY_SET, `version` is the present one. `row` is what a READ has found.
-    `message` explains one of REFUSED_WITH_MESSAGE.
+    `message` explains one of REFUSED_WITH_MESSAGE. For a DUPLICATE it is the index in which `other_key` has the value.
     """
 
     version: int
@@ -303,12 +328,14 @@ class OperationResult(msgspec.Struct, frozen=True):
     refusal: int = 0
     row: bytes | None = None
     message: str = ""
+    other_key: bytes = b""
 
 
 class Outcome(msgspec.Struct, frozen=True):
     """The outcome of a command, stored as its deduplication record. Only an APPLIED command has results.
 
-    `succeeded` says whether the comparisons of a transaction held. It is None for other commands.
+    `succeeded` says whether the comparisons of a transaction held. It is None for other commands. `details` are an
+    encoded `Decision` of records.proto if the verdict is APPLIED, and otherwise a `Report`.
     """
 
     verdict: Verdict
@@ -316,6 +343,7 @@ class Outcome(msgspec.Struct, frozen=True):
     fingerprint: bytes = bytes(8)
     results: Sequence[OperationResult] = ()
     succeeded: bool | None = None
+    details: bytes = b""
 
 
 def encode_effect(kind: int, number: int) -> bytes:
@@ -326,6 +354,19 @@ def encode_effect(kind: int, number: int) -> bytes:
 def encode_refusal(kind: int, message: bytes) -> bytes:
     """The effect for one of REFUSED_WITH_MESSAGE."""
     return encode_effect(kind, len(message)) + message
+
+
+def encode_details(message: bytes) -> bytes:
+    return encode_effect(DETAILS, len(message)) + message
+
+
+def is_refusal(effect: bytes) -> bool:
+    """Whether the bytes are the effect of one operation that was refused."""
+    try:
+        outcome = decode_outcome(encode_outcome(Verdict.APPLIED, 0, effects=effect))
+    except ValueError:
+        return False
+    return len(outcome.results) == 1 and effect[0] in REFUSED and outcome.succeeded is None and not outcome.details
 
 
 def encode_outcome(
@@ -342,7 +383,7 @@ def decode_outcome(encoded: bytes) -> Outcome:
     except error as problem:
         raise ValueError("it is not an outcome") from problem
     results: list[OperationResult] = []
-    position, end, succeeded = _OUTCOME_HEAD.size, len(encoded), None
+    position, end, succeeded, details = _OUTCOME_HEAD.size, len(encoded), None, b""
     while position < end:
         effect = encoded[position]
         position += 1
@@ -357,22 +398,29 @@ def decode_outcome(encoded: bytes) -> Outcome:
             version += 1
         elif effect in THEN + OTHERWISE:
             succeeded = effect in THEN
-        elif effect == FOUND or effect in REFUSED_WITH_MESSAGE:
+        elif effect in (FOUND, DETAILS, DUPLICATE) or effect in REFUSED_WITH_MESSAGE:
             start = position + NUMBER_BYTES
             position = start + int.from_bytes(encoded[position:start], "big")
             if position > end:
                 raise ValueError("an effect is incomplete")
-            if effect == FOUND:
-                results.append(OperationResult(0, existed=True, row=encoded[start:position]))
+            if effect == DETAILS:
+                details = encoded[start:position]
             else:
-                message = encoded[start:position].decode(errors="replace")
-                results.append(OperationResult(0, existed=False, refusal=effect, message=message))
+                results.append(_sized_result(effect, encoded[start:position]))
         else:
             value = encoded[position : position + NUMBER_BYTES]
             results.append(_rare_result(effect, value, version))
             version += effect & COUNTED != 0
             position += NUMBER_BYTES
-    return Outcome(Verdict(verdict), log_time_ms, fingerprint, results, succeeded)
+    return Outcome(Verdict(verdict), log_time_ms, fingerprint, results, succeeded, details)
+
+
+def _sized_result(effect: int, content: bytes) -> OperationResult:
+    """The result of an effect that is followed by a size and a content. Raises ValueError if it can't be read."""
+    if effect == FOUND:
+        return OperationResult(0, existed=True, row=content)
+    message, other_key = split_component(content) if effect == DUPLICATE else (content, b"")
+    return OperationResult(0, False, refusal=effect, message=message.decode(errors="replace"), other_key=other_key)
 
 
 def _rare_result(effect: int, value: bytes, version: int) -> OperationResult:
@@ -404,3 +452,8 @@ def lacks_rows(outcome: bytes) -> bool:
 def fingerprint_in(outcome: bytes) -> bytes:
     """The fingerprint in an encoded outcome."""
     return outcome[9:17]
+
+
+def effects_in(outcome: bytes) -> bytes:
+    """The effects in an encoded outcome."""
+    return outcome[_OUTCOME_HEAD.size :]

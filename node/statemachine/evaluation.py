@@ -7,6 +7,7 @@ record will be (P2).
 import re
 from typing import NamedTuple
 
+from ...api.relations import number_relates
 from .encoding import (
     CONDITION_NOT_MET,
     NO_INDEXES,
@@ -24,11 +25,14 @@ from .encoding import (
 from .entry_conditions import meets_conditions
 from .operations import (
     CHECK_VALUE,
+    COMPARE_FIELD,
+    COMPARE_NUMBER,
     CONDITIONAL,
     DELETE,
     DELETE_MATCHING,
     INCREMENT,
     INCREMENT_WITH_TTL,
+    INDEX_RECORD,
     OPCODES,
     PATCH,
     RESTORE,
@@ -40,7 +44,7 @@ from .operations import (
     Acts,
     split_operation,
 )
-from .patches import UPSERT, VALUE, result_for
+from .patches import HOLDS, UPSERT, VALUE, result_for
 
 NUMBER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 NUMBER_MIN, NUMBER_MAX = -(2**63), 2**63 - 1
@@ -56,6 +60,7 @@ class Refused(Exception):
 
 class PlainOperation(NamedTuple):
     """What becomes of a record. `kind` is SET or DELETE, or None if the record keeps its content and its version.
+    It is INDEX_RECORD, with that operand as the content, if only its derived entries change.
 
     `ttl_ms` is 0 for no TTL, and None if the expiry stays as it is. `number` is the new number of an increment.
     `versions` are those of a restored record, as a row has them.
@@ -96,11 +101,22 @@ def to_plain_operation(kind: int, rest: bytes, row: bytes) -> PlainOperation | N
         if not row:
             raise Refused(NOT_FOUND, 0)
         return PlainOperation(None, b"", ttl_ms)
-    if kind == CHECK_VALUE and (not row or value_of(row[ROW_HEAD_BYTES:]) != operand):
+    if kind == INDEX_RECORD:
+        return PlainOperation(INDEX_RECORD, operand, None) if row else None
+    if kind in (CHECK_VALUE, COMPARE_NUMBER, COMPARE_FIELD) and not (row and value_compares(kind, operand, row)):
         raise Refused(CONDITION_NOT_MET, version)
     # No assertion against ON_GROUP: another node can send such an operation in a place where it does not act (P11).
     assert OPCODES[kind].acts in (Acts.NEVER, Acts.ON_GROUP), f"the kind {kind} has a row of OPCODES, but no effect"
     return None
+
+
+def value_compares(kind: int, operand: bytes, row: bytes) -> bool:
+    """Whether the value in a row passes a comparison. Raises OtherBase."""
+    if kind == COMPARE_FIELD:
+        result, content = result_for(operand, row)
+        return result == VALUE and value_of(content) == HOLDS
+    value = value_of(row[ROW_HEAD_BYTES:])
+    return value == operand if kind == CHECK_VALUE else bool(operand) and number_relates(value, operand[0], operand[1:])
 
 
 def restored(operand: bytes, ttl_ms: int, row: bytes, version: int) -> PlainOperation | None:

@@ -2,9 +2,10 @@
 
 A record has expired if its expiry is not after the *applied* log time of its group. So it expires at the same entry on
 all replicas, and no later leader can see it again (P2, P7). From then on reads leave it out. The next command that
-names its key removes it.
+names its key removes it. A record that a transaction has locked expires when it is unlocked.
 """
 
+from collections.abc import Container
 from typing import NamedTuple
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
@@ -18,19 +19,22 @@ from .staged import StagedBatch
 class ReadTime(NamedTuple):
     """The log time of a read: the applied one, and that of the replica's clock, which is later on an idle leader.
 
-    `has_expired_rows` is False if it is known that all expired records have been removed.
+    `has_expired_rows` is False if it is known that all expired records have been removed. `locked` has the keys whose
+    records do not expire now.
     """
 
     applied_ms: int
     now_ms: int
     has_expired_rows: bool = True
+    locked: Container[object] = ()
 
-    def as_read(self, row: bytes) -> bytes | None:
+    def as_read(self, key: bytes, row: bytes) -> bytes | None:
         """The payload of a row with the time that is left, at least 1 ms, as its expiry. None if it has expired."""
         plain, expiry_ms = split_expiry(row)
         if not expiry_ms:
             return row
-        return with_expiry(plain, max(1, expiry_ms - self.now_ms)) if expiry_ms > self.applied_ms else None
+        is_live = expiry_ms > self.applied_ms or key in self.locked
+        return with_expiry(plain, max(1, expiry_ms - self.now_ms)) if is_live else None
 
 
 class ExpiryIndex:

@@ -16,6 +16,9 @@ OWNER_LEVEL = 2
 INDEXES_LEVEL = 2
 """Declared indexes, and the right to create them."""
 
+TRANSACTIONS_LEVEL = 2
+"""Transactions over partitions."""
+
 BACKUPS_LEVEL = 2
 """Instants, restoring, and the right to make backups."""
 

@@ -8,6 +8,7 @@ it is: nothing that a client has sent is parsed and encoded again. Numbers are u
     operation   kind (1) | size of key (4) | size of the rest (4) | key | condition if CONDITIONAL | TTL (8) | operand
     condition   kind (1) | version (8)
     wrapped     WRAPPED (1) | stamp of the catalog (8) | size of the command (4) | command | additions
+    step        STEP (1) | zeros (8) | size of the step (4) | TransactionStep | command; it may be wrapped
     addition    position of an operation (4) | kind (1) | size (4) | content
 
 A new kind of operation needs a number, a row of `OPCODES` and a function that encodes it here, and its effect on a
@@ -24,7 +25,7 @@ import msgspec
 from xxhash import xxh3_64_digest
 
 from ...api.limits import TTL_MS_MAX
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, IndexCommand
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, IndexCommand, TransactionStep
 from .backup_commands import BACKUP_COMMAND, parse_backup_command
 from .catalog import INDEX_COMMAND, parse_index_command
 from .contract import UnknownCommand
@@ -41,6 +42,7 @@ from .encoding import (
     with_derived,
 )
 from .patches import is_valid_requested, is_valid_result, with_result
+from .steps import ANCHOR_MS_MAX, parse_step
 
 MUTATE = 1
 RESOLVE = 2
@@ -48,6 +50,7 @@ OWNED_MUTATE = 3
 OWNED_RESOLVE = 4
 WRAPPED = 5
 PATCHING = 7
+STEP = 10
 """The kinds of commands, besides INDEX_COMMAND and BACKUP_COMMAND. Never reuse a value. PATCHING is an OWNED_MUTATE
 that may have patches, so that no other command is searched for them."""
 
@@ -88,6 +91,9 @@ KEEP_ELASTIC_HISTORY = 14
 DELETE_MATCHING = 15
 PATCH = 16
 RESTORE = 17
+COMPARE_NUMBER = 18
+COMPARE_FIELD = 19
+INDEX_RECORD = 20
 """The kinds of operations. Never reuse a value. Their order means nothing."""
 
 REFUSE = 0x7F
@@ -96,7 +102,8 @@ REFUSE = 0x7F
 CONDITIONAL = 0x80
 """Added to the kind of an operation that has a condition."""
 
-PATCH_KINDS = frozenset((PATCH, PATCH | CONDITIONAL))
+PATCH_KINDS = frozenset((PATCH, PATCH | CONDITIONAL, COMPARE_FIELD, COMPARE_FIELD | CONDITIONAL))
+"""The operations that need JSON, so that the leader computes their results."""
 
 _COMMAND_HEAD = Struct(">BQI")
 _HEAD_BYTES = _COMMAND_HEAD.size
@@ -132,7 +139,7 @@ class Operand(Enum):
 
     `CONTENT` is that of a record, `NUMBER` is signed (8), `BRANCHES` are the BRANCH_SIZES. `BYTES` are the value that
     is compared, or the end of a range that starts with the key. patches.py describes `PATCH`. `RESTORED` is the
-    RESTORED_HEAD and a content.
+    RESTORED_HEAD and a content. `ENTRIES` are the stamp of a catalog (8), and derived entries of one index.
     """
 
     NONE = auto()
@@ -142,6 +149,7 @@ class Operand(Enum):
     BYTES = auto()
     PATCH = auto()
     RESTORED = auto()
+    ENTRIES = auto()
 
 
 _OPERAND_SIZES = {Operand.NONE: 0, Operand.NUMBER: NUMBER_BYTES, Operand.BRANCHES: BRANCH_SIZES.size}
@@ -180,6 +188,9 @@ OPCODES: Mapping[int, Opcode] = {
     DELETE_MATCHING: Opcode(Acts.ON_RECORD, Operand.BYTES, level=2, has_ttl=False, needs_space=False),
     PATCH: Opcode(Acts.ON_RECORD, Operand.PATCH, level=2, has_ttl=True, needs_space=True),
     RESTORE: Opcode(Acts.ON_RECORD, Operand.RESTORED, level=2, has_ttl=True, needs_space=True),
+    COMPARE_NUMBER: Opcode(Acts.NEVER, Operand.BYTES, level=2, has_ttl=False, needs_space=False),
+    COMPARE_FIELD: Opcode(Acts.NEVER, Operand.PATCH, level=2, has_ttl=False, needs_space=False),
+    INDEX_RECORD: Opcode(Acts.ON_RECORD, Operand.ENTRIES, level=2, has_ttl=False, needs_space=True),
 }
 
 PLAIN_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts is Acts.PLAINLY)
@@ -216,7 +227,8 @@ class Command(msgspec.Struct):
     `operations` are encoded; `operation_count` is their number. `is_resolve`: there are no operations. The command
     returns the outcome of the request. If the request was not applied yet, it never will be. `owner` is the name of the
     user whose request it is, empty if there are no users. It is None below feature level 2, and in the commands that
-    nodes make for themselves. `has_patches` must be set if an operation is a PATCH, and needs an owner.
+    nodes make for themselves. `has_patches` must be set if an operation is of PATCH_KINDS, and needs an owner.
+    `step` makes it a step of a transaction over partitions.
     """
 
     request_id: bytes
@@ -226,6 +238,7 @@ class Command(msgspec.Struct):
     is_resolve: bool = False
     owner: bytes | None = None
     has_patches: bool = False
+    step: TransactionStep | None = None
 
     def encode(self) -> bytes:
         if self.owner is None:
@@ -234,6 +247,9 @@ class Command(msgspec.Struct):
             kind = OWNED_RESOLVE if self.is_resolve else PATCHING if self.has_patches else OWNED_MUTATE
             owner = with_owner(self.owner, b"")
         head = _COMMAND_HEAD.pack(kind, self.anchor_ms, len(self.request_id))
+        if self.step is not None:
+            step = self.step.SerializeToString()
+            head = _COMMAND_HEAD.pack(STEP, 0, len(step)) + step + head
         return head + self.request_id + owner + self.operations
 
 
@@ -241,7 +257,7 @@ class ParsedCommand(msgspec.Struct, frozen=True):
     """A command as the state machine applies it. The fingerprint has 8 bytes.
 
     The operations of a wrapped command contain its additions. Those of an `index_command` only name its keys.
-    It is applied only if the request of its `predecessor` has an outcome.
+    It is applied only if the request of its `predecessor` has an outcome. One with a `step` keeps its `logged` bytes.
     """
 
     request_id: bytes
@@ -255,6 +271,8 @@ class ParsedCommand(msgspec.Struct, frozen=True):
     has_patches: bool = False
     predecessor: "ParsedCommand | None" = None
     backup_command: BackupCommand | None = None
+    step: TransactionStep | None = None
+    logged: bytes = b""
 
     @property
     def operation_count(self) -> int:
@@ -270,13 +288,16 @@ def parse_command(encoded: bytes) -> ParsedCommand:
     """
     if encoded[:1] in _MESSAGE_KINDS:
         return _parse_message(encoded)
-    stamp, additions, predecessor = 0, b"", None
+    logged, stamp, additions, predecessor, step = encoded, 0, b"", None, None
     try:
         kind, anchor_ms, size = _COMMAND_HEAD.unpack_from(encoded)
         if kind == WRAPPED:
             if (end := _HEAD_BYTES + size) > len(encoded):
                 raise UnknownCommand("the wrapped command is incomplete")
             stamp, encoded, additions = anchor_ms, encoded[_HEAD_BYTES:end], encoded[end:]
+            kind, anchor_ms, size = _COMMAND_HEAD.unpack_from(encoded)
+        if kind == STEP:
+            step, encoded = encoded[_HEAD_BYTES : _HEAD_BYTES + size], encoded[_HEAD_BYTES + size :]
             kind, anchor_ms, size = _COMMAND_HEAD.unpack_from(encoded)
         start = _HEAD_BYTES + size
         request_id, owner = encoded[_HEAD_BYTES:start], None
@@ -295,9 +316,21 @@ def parse_command(encoded: bytes) -> ParsedCommand:
     if kind not in (MUTATE, RESOLVE) or (kind == RESOLVE and operations):
         raise UnknownCommand("the command has parts that this version does not know")
     fingerprint = xxh3_64_digest(encoded[start:])
-    return ParsedCommand(
+    command = ParsedCommand(
         request_id, anchor_ms, operations, fingerprint, kind == RESOLVE, owner, stamp, None, has_patches, predecessor
     )
+    return command if step is None else _with_step(command, step, logged)
+
+
+def _with_step(command: ParsedCommand, encoded_step: bytes, logged: bytes) -> ParsedCommand:
+    """Raises UnknownCommand."""
+    step, operations = parse_step(encoded_step, command.request_id, is_resolve=command.is_resolve), command.operations
+    if operations and step.HasField("prepare") and not is_transaction(operations):
+        raise UnknownCommand("the operations of a part are no transaction")
+    if command.anchor_ms >= ANCHOR_MS_MAX:
+        raise UnknownCommand("the anchor of a step is invalid")
+    fingerprint = step.decide.fingerprint or command.fingerprint
+    return msgspec.structs.replace(command, step=step, logged=logged, fingerprint=fingerprint)
 
 
 def _parse_message(encoded: bytes) -> ParsedCommand:
@@ -409,6 +442,8 @@ def is_valid_operation(kind: int, rest: bytes) -> bool:
             return False
         _, version, create_version = RESTORED_HEAD.unpack_from(operand)
         return bool(0 < create_version <= version)
+    if expected is Operand.ENTRIES:
+        return len(operand) > NUMBER_BYTES and is_valid_derived(operand[NUMBER_BYTES:])
     return expected is Operand.BYTES or len(operand) == _OPERAND_SIZES[expected]
 
 
@@ -427,6 +462,27 @@ def split_operation(kind: int, rest: bytes) -> tuple[Condition | None, int, byte
             raise ValueError("the TTL is incomplete")
         ttl_ms, rest = int.from_bytes(rest[:NUMBER_BYTES], "big"), rest[NUMBER_BYTES:]
     return condition, ttl_ms, rest
+
+
+def without_condition(operation: Operation) -> Operation:
+    kind, key, rest = operation
+    return (kind & ~CONDITIONAL, key, rest[_CONDITION.size :]) if kind & CONDITIONAL else operation
+
+
+def is_transaction(operations: Sequence[Operation]) -> bool:
+    return bool(operations) and operations[0][0] == TRANSACT
+
+
+def split_transaction(
+    operations: Sequence[Operation],
+) -> tuple[Sequence[Operation], Sequence[Operation], Sequence[Operation]]:
+    """The comparisons and the two branches of operations that begin with a TRANSACT."""
+    compared, then = BRANCH_SIZES.unpack(operations[0][2])
+    return (
+        operations[1 : 1 + compared],
+        operations[1 + compared : 1 + compared + then],
+        operations[1 + compared + then :],
+    )
 
 
 def record_content(kind: int, rest: bytes) -> bytes:
@@ -508,6 +564,12 @@ def encode_restore(key: bytes, record: StoredRecord, *, overwrites: bool) -> byt
     value, version, create_version, indexes, ttl_ms = record
     rest = _RESTORE_START.pack(ttl_ms, overwrites, version, create_version) + encode_content(value, indexes)
     return _OPERATION_HEAD.pack(RESTORE, len(key), len(rest)) + key + rest
+
+
+def encode_index_record(key: bytes, version: int, catalog_stamp: int, entries: bytes) -> bytes:
+    """The operation that gives a record of this version its entries, from `encode_derived`, in one unique index."""
+    content = catalog_stamp.to_bytes(NUMBER_BYTES, "big") + entries
+    return encode_operation(INDEX_RECORD, key, content, Condition(ConditionKind.VERSION, version))
 
 
 def encode_transaction(key: bytes, when: Sequence[bytes], then: Sequence[bytes], otherwise: Sequence[bytes]) -> bytes:

@@ -4,6 +4,9 @@
     computed    flags with COMPUTED (1) | result
     result      guard (16) | VALUE and a content with only derived entries, or the effect of a refusal and its message
 
+A COMPARE_FIELD is computed in the same way. It has a path in place of the merge patch, then the operator (1) and the
+operand. The value in its result says whether it holds.
+
 No command contains the computed form: it takes the place of the other when a wrapped command is parsed.
 """
 
@@ -16,12 +19,15 @@ from xxhash import xxh3_128_digest
 from ...api.errors import InvalidRequest, Reason
 from ...api.limits import KIB, Limits
 from ...api.merge_patch import check_patch
+from ...api.relations import check_relation
 from ..storage.checksums import Damaged
 from .encoding import (
     NO_INDEXES,
     REFUSED_WITH_MESSAGE,
     ROW_HEAD_BYTES,
     SIZE_BYTES,
+    NotApplied,
+    Verdict,
     is_valid_derived,
     split_indexes,
     value_of,
@@ -33,6 +39,7 @@ COMPUTED = 0x80
 VALUE = 0
 GUARD_BYTES = 16
 NO_RECORD = bytes(GUARD_BYTES)
+HOLDS, FAILS = b"1", b"0"
 
 SUMS_BYTES_MAX = 128 * KIB
 """More than the most paths and numbers need, with every character escaped."""
@@ -41,8 +48,11 @@ _HEAD = Struct(">BI")
 _decode_sums = msgspec.json.Decoder(dict[str, str]).decode
 
 
-class OtherBase(Exception):
+class OtherBase(NotApplied):
     """The leader has not computed a patch from the value that the record has now."""
+
+    def __init__(self) -> None:
+        super().__init__(Verdict.OTHER_BASE)
 
 
 def encode_requested(merge: bytes, add: Mapping[str, str], *, upsert: bool) -> bytes:
@@ -73,6 +83,22 @@ def check_requested(operand: bytes, limits: Limits) -> None:
     check_patch(merge, add)
 
 
+def encode_relation(path: str, operator: int, operand: bytes) -> bytes:
+    """The requested form of a COMPARE_FIELD."""
+    return _HEAD.pack(0, len(field := path.encode())) + field + bytes([operator]) + operand
+
+
+def decode_relation(requested: bytes) -> tuple[str, int, bytes]:
+    """The inverse of `encode_relation`. Raises InvalidRequest unless a gateway can have encoded it."""
+    end = _HEAD.size + _HEAD.unpack_from(requested)[1]
+    try:
+        relation = requested[_HEAD.size : end].decode(), requested[end], requested[end + 1 :]
+    except (UnicodeDecodeError, IndexError) as error:
+        raise InvalidRequest(Reason.CONDITION_INVALID, "the relation can't be read") from error
+    check_relation(*relation)
+    return relation
+
+
 def guard_of(row: bytes) -> bytes:
     """Stands for the value in a row without an expiry. A patch depends on nothing else of it."""
     return xxh3_128_digest(value_of(row[ROW_HEAD_BYTES:])) if row else NO_RECORD
@@ -96,6 +122,11 @@ def is_valid_result(result: bytes) -> bool:
 def with_result(requested: bytes, result: bytes) -> bytes:
     """The computed form of an operand."""
     return bytes([requested[0] | COMPUTED]) + result
+
+
+def computed_content(operand: bytes) -> bytes:
+    """The content in a result, with only derived entries. Empty if the leader has computed none."""
+    return operand[2 + GUARD_BYTES :] if operand[0] & COMPUTED and operand[1 + GUARD_BYTES] == VALUE else b""
 
 
 def result_for(operand: bytes, row: bytes) -> tuple[int, bytes]:

@@ -491,10 +491,10 @@ def _matching(
     while (size < room or not start) and (some := keys[start : start + (ROWS_PER_SLICE if room > 0 else 1)]):
         matches = _matches(view, [(key[skip:], group) for key in some], with_records, NO_TTL, BYTES_PER_SLICE)
         start += len(matches)
-        for key, (_, row) in zip(some, matches, strict=False):
+        for key, (pair, row) in zip(some, matches, strict=False):
             size += len(row)
             if (
-                (time is None or time.as_read(row) is not None)
+                (time is None or time.as_read(pair.partition(END)[2] if spec.index else pair, row) is not None)
                 and _meets(group, row, spec.where)
                 and (not spec.once or _is_first(key, row, spec.where[-1]))
             ):
@@ -549,17 +549,20 @@ def _matches(
         bytes_max -= sum(map(len, filter(None, some))) - HEADER_BYTES * len(some)
         if bytes_max < 0:
             break
-    return [(pair, _row_of(pair, group, row, times)) for (pair, group), row in zip(found, stored, strict=False)]
+    if not times:  # as below, but faster
+        return [(pair, _row_of(b"", group, row, times)) for (pair, group), row in zip(found, stored, strict=False)]
+    read = zip(found, keys, stored, strict=False)
+    return [(pair, _row_of(key[PREFIX_BYTES:], group, row, times)) for (pair, group), key, row in read]
 
 
-def _row_of(pair: bytes, group: int, stored: bytes | None, times: ReadTimes) -> bytes:
+def _row_of(key: bytes, group: int, stored: bytes | None, times: ReadTimes) -> bytes:
     if stored is None:
         raise RowsDamaged(group, "a match has no row")
     try:
         row = verify_checksum(stored)
     except Damaged as error:
         raise RowsDamaged(group, f"a row that a query met is damaged: {error}") from error
-    read = times[group].as_read(row) if group in times else row
+    read = times[group].as_read(key, row) if group in times else row
     if read is None:
         raise RowsDamaged(group, "an expired record has no expiry entry")
     return read

@@ -4,18 +4,20 @@ It applies each command at most once (P3). A row, its index entries, the dedupli
 are written atomically (P4). See docs/internals/storage.md.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import accumulate
 from operator import itemgetter
+from typing import TypeAlias
 
-from ...api.limits import KIB, MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState, LogEntry
+from ...api.limits import MIB
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState, LogEntry, TransactionStep
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
-from ..storage.engine import WriteBatch
+from ..storage.engine import Reader, WriteBatch
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, prefix, row_ranges
 from .contract import advance, stage_state
 from .declared_indexes import DeclaredIndexes
-from .dedupe import DEDUPE_BYTES_MAX, DEDUPE_RECORDS_MAX, DedupeTable
+from .dedupe import DEDUPE_BYTES_MAX, DEDUPE_RECORDS_MAX, DedupeTable, storable
 from .encoding import (
     ABOVE_REVISION,
     CHANGED,
@@ -33,6 +35,7 @@ from .encoding import (
     SIZE_BYTES,
     THEN,
     UNCHANGED,
+    NotApplied,
     Verdict,
     decode_row,
     encode_effect,
@@ -41,19 +44,19 @@ from .encoding import (
     split_expiry,
     split_indexes,
     split_valid_indexes,
-    without_rows,
 )
 from .entry_progress import EntryProgress
 from .evaluation import PlainOperation, Refused, to_plain_operation
 from .expiry import ExpiryIndex, ReadTime
 from .history import KEEPING_HISTORY, NO_EXPIRIES, Expiries, History
 from .instants import Instants
+from .locks import wanted_locks
 from .operations import (
-    BRANCH_SIZES,
     CHECK,
     DELETE,
     DELETE_RANGE,
     GROUP_KINDS,
+    INDEX_RECORD,
     PLAIN_KINDS,
     READ,
     REFUSE,
@@ -65,26 +68,30 @@ from .operations import (
     Operation,
     ParsedCommand,
     is_read_only,
+    is_transaction,
     parse_command,
+    split_transaction,
 )
+from .parts import Parts
 from .patches import OtherBase
 from .skipped_versions import may_keep_version, note_deleted, raise_revision
 from .staged import StagedBatch
+from .transactions import NO_EFFECT, Transactions, first_refusal
+from .unique_entries import Grants, UniqueEntries
 
-NO_EFFECT = bytes([UNCHANGED])
 RESTORED_EFFECT = bytes([RESTORED])
 NO_TTL = bytes(8)
-KIND_OF = itemgetter(0)
+KIND_OF, KEY_OF = itemgetter(0), itemgetter(1)
 
 READ_BYTES_MAX = 2 * MIB
 """What a transaction may read. Its outcome stores the rows, so that a retry returns the same ones (P3)."""
 
-READ_ONLY_KEPT_BYTES_MAX = KIB
-"""A larger outcome of a transaction without mutations is stored without its rows, and a retry reads again (P12)."""
-
 NAMED_BYTES_MAX = 16 * MIB
 """The stored records of all parts of a transaction, which is applied without a pause (P12). From feature level 2 on."""
-NAMES_TOO_MUCH = THEN + encode_effect(READS_TOO_LARGE, NAMED_BYTES_MAX)
+NAMES_TOO_MUCH = encode_effect(READS_TOO_LARGE, NAMED_BYTES_MAX)
+
+ALONE = TransactionStep.Decide()
+"""What other partitions add to a transaction that has no keys there."""
 
 RANGE_KEYS_MAX = 64
 RANGE_BYTES_MAX = MIB
@@ -92,24 +99,35 @@ RANGE_BYTES_MAX = MIB
 
 RANGE_ROWS_PER_SCAN = 16
 
+Evaluate: TypeAlias = Callable[[Operation, StagedBatch], bytes]
+
 
 class RecordStateMachine:
-    """Applies mutations to the rows of one group. Takes over `state` and changes it in place."""
+    """Applies mutations to the rows of one group. Takes over `state` and changes it in place.
+
+    `reader` has the rows. It is needed only if the state has prepared parts or decisions. Raises Damaged.
+    """
 
     def __init__(
         self,
         *,
         group: int,
         state: GroupState,
+        reader: Reader | None = None,
         dedupe_records_max: int = DEDUPE_RECORDS_MAX,
         dedupe_bytes_max: int = DEDUPE_BYTES_MAX,
     ) -> None:
         self.state = state
         self.expiry_index = ExpiryIndex(group, state)
         self.history = History(group, state)
-        self.indexes = DeclaredIndexes(group, state)
+        self.parts = Parts(group=group, state=state, reader=reader)
+        self.indexes = DeclaredIndexes(group=group, state=state, parts=self.parts)
         self.instants = Instants(group, state)
         self.dedupe = DedupeTable(group=group, state=state, records_max=dedupe_records_max, bytes_max=dedupe_bytes_max)
+        self._unique = UniqueEntries(group, state)
+        self.transactions = Transactions(
+            group=group, state=state, parts=self.parts, unique=self._unique, dedupe=self.dedupe, records=self
+        )
         self._group = group
         self._row_prefix = prefix(Kind.ROW, group)
         self._index_prefix = prefix(Kind.INDEX, group)
@@ -178,35 +196,55 @@ class RecordStateMachine:
             return encode_outcome(Verdict.APPLIED, self.state.log_time_ms)
         if command.backup_command is not None:
             return self._run_for_backup(command.backup_command, staged)
+        if command.step is not None and (answer := self.transactions.answer(command, command.step, staged)):
+            return answer
         key = self.dedupe.key(command, staged)
         known = self.dedupe.find_outcome(key, command, staged)
         if known is not None and not must_run_anyway(command, known):
             return known
-        if command.catalog_stamp != self.state.catalog_stamp and depends_on_catalog(command):
-            return encode_outcome(Verdict.OTHER_CATALOG, self.state.log_time_ms)
-        if command.predecessor is not None and not self._may_follow(command.predecessor, staged):
-            return encode_outcome(Verdict.OTHER_BASE, self.state.log_time_ms)
-        if command.is_resolve:
-            outcome = encode_outcome(Verdict.ABORTED, self.state.log_time_ms)
-        else:
-            progress = self._progress
-            try:
-                if not self._execute(command, progress, staged):
-                    return None
-            except OtherBase:
-                progress.end_command()
-                return encode_outcome(Verdict.OTHER_BASE, self.state.log_time_ms)
-            version, effects = progress.end_command()
-            log_time_ms = self.state.log_time_ms
-            outcome = encode_outcome(Verdict.APPLIED, log_time_ms, command.fingerprint, version, effects)
-        if known is None:
-            is_large = len(outcome) > READ_ONLY_KEPT_BYTES_MAX and command.owner is not None
-            kept = without_rows(outcome) if is_large and is_read_only(command.operations) else outcome
-            self.dedupe.record(key, kept, command.owner, staged)
+        try:
+            outcome = self._run_new(command, staged)
+        except NotApplied as reason:
+            self._progress.end_command()
+            if command.step is not None and reason.verdict is Verdict.NEEDS_CLAIMS:
+                # Its gateway aborts the parts now, so a copy of this command that is still under way must not commit.
+                self.transactions.end(command.step.attempt, command.step.decide.attempt_anchor_ms, staged)
+            return encode_outcome(reason.verdict, self.state.log_time_ms, effects=reason.effects)
+        if known is None and outcome is not None and (command.step is None or command.step.HasField("decide")):
+            self.dedupe.record(key, storable(outcome, command), command.owner, staged)
         return outcome
+
+    def _run_new(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
+        """Apply a command that has no outcome, and return one. None after a pause. Raises NotApplied."""
+        state, progress, step = self.state, self._progress, command.step
+        if command.catalog_stamp != state.catalog_stamp and depends_on_catalog(command):
+            raise NotApplied(Verdict.OTHER_CATALOG)
+        if command.predecessor is not None and not self._may_follow(command.predecessor, staged):
+            raise OtherBase
+        if command.is_resolve:
+            return encode_outcome(Verdict.ABORTED, state.log_time_ms)
+        if step is not None or self.parts.prepared:
+            self.transactions.check_admissible(command, staged)
+            if step is not None and step.HasField("prepare"):
+                keys = [name for name in wanted_locks(command) if isinstance(name, bytes)]
+                if not self._remove_all_expired(keys, progress, staged):
+                    return None
+                progress.end_command()
+                return self.transactions.prepare(command, step, staged)
+        has_begun = progress.version or progress.operations
+        if state.has_unique_index and not has_begun and not is_transaction(command.operations):
+            self._unique.check_operations(command.operations, grants_of(command), staged)
+        if not self._execute(command, progress, staged):
+            return None
+        version, effects = progress.end_command()
+        if step is not None:
+            effects += self.transactions.decide(step, effects, staged)
+        return encode_outcome(Verdict.APPLIED, state.log_time_ms, command.fingerprint, version, effects)
 
     def _run_for_backup(self, command: BackupCommand, staged: StagedBatch) -> bytes | None:
         """These commands need no stored outcome, because they can be repeated. None after a pause."""
+        if not self.transactions.finish_committed(command.marker.committed, staged):
+            return None
         if not command.HasField("revision_floor"):
             self.instants.apply(command, staged)
         elif not raise_revision(self.state, command, self.history, staged):
@@ -220,17 +258,15 @@ class RecordStateMachine:
     def _execute(self, command: ParsedCommand, progress: EntryProgress, staged: StagedBatch) -> bool:
         """Remove the expired records under the keys of a command, then run it. Returns False after a pause.
 
-        Raises OtherBase if the command itself has changed nothing.
+        Raises NotApplied if the command itself has changed nothing.
         """
         operations = command.operations
         if not progress.version:
-            while self.state.expiring_keys and progress.operations < len(operations):
-                if staged.must_pause:
-                    return False
-                self._remove_expired(operations[progress.operations][1], staged)
-                progress.operations += 1
+            if self.state.expiring_keys and not self._remove_all_expired([*map(KEY_OF, operations)], progress, staged):
+                return False
             progress.version, progress.operations = self.state.revision + 1, 0
-        if not operations or (not self.state.expiring_keys and PLAIN_KINDS.issuperset(map(KIND_OF, operations))):
+        may_be_plain = not self.state.expiring_keys and command.step is None
+        if not operations or (may_be_plain and PLAIN_KINDS.issuperset(map(KIND_OF, operations))):
             # Nothing that is stored matters to these operations, so they skip `_evaluate`.
             progress.effects += self._change_records(operations[progress.operations :], staged)
             progress.operations = len(progress.effects)
@@ -245,27 +281,29 @@ class RecordStateMachine:
             raise
 
     def _execute_by_kind(self, command: ParsedCommand, progress: EntryProgress, staged: StagedBatch) -> bool:
-        """Run a command whose first operation says how. Returns False after a pause. Raises OtherBase."""
-        operations = command.operations
+        """Run a command whose first operation says how. Returns False after a pause. Raises NotApplied."""
+        operations, grants = command.operations, grants_of(command)
+        evaluate: Evaluate = partial(self._evaluate_claimed, grants) if grants else self._evaluate
         kind, key, rest = operations[0]
         if kind == TRANSACT:
-            sizes = accumulate(len(self._row(named, staged)) for _, named, _ in operations[1:])
-            # Only commands with an owner have the limit: replicas below feature level 2 do not know it.
-            is_refused = command.owner is not None and any(size > NAMED_BYTES_MAX for size in sizes)
-            progress.effects = NAMES_TOO_MUCH if is_refused else self._transact(operations, staged)
+            progress.effects = self._transact(command, staged)
         elif kind == DELETE_RANGE:
             progress.effects = self._delete_range(Bounds(key, rest), staged)
         elif kind in KEEPING_HISTORY:
             self.history.keep(kind)
             progress.effects = NO_EFFECT
         elif command.has_patches:
-            progress.effects = self._patch(operations, staged)
-        elif kind == RESTORE and not progress.operations and (effects := self._restore_new(operations, staged)):
+            progress.effects = self._patch(operations, evaluate, staged)
+        elif (
+            kind == RESTORE
+            and not (progress.operations or grants)
+            and (effects := self._restore_new(operations, staged))
+        ):
             progress.effects = effects
         else:
             assert kind not in GROUP_KINDS, f"the kind {kind} has a row of OPCODES, but no effect"
             for operation in operations[progress.operations :]:
-                progress.effects += self._evaluate(operation, staged)
+                progress.effects += evaluate(operation, staged)
                 progress.operations += 1
                 if staged.must_pause:
                     return progress.operations == len(operations)
@@ -276,17 +314,30 @@ class RecordStateMachine:
         stored = staged.get(self._row_prefix + key)
         return b"" if stored is None else verify_checksum(stored)
 
+    def _remove_all_expired(self, keys: Sequence[bytes], progress: EntryProgress, staged: StagedBatch) -> bool:
+        """Returns False after a pause."""
+        while self.state.expiring_keys and progress.operations < len(keys):
+            if staged.must_pause:
+                return False
+            self._remove_expired(keys[progress.operations], staged)
+            progress.operations += 1
+        return True
+
     def _remove_expired(self, key: bytes, staged: StagedBatch) -> None:
         """Remove a record if it has expired. That is a revision."""
         row, expiry_ms = split_expiry(self._row(key, staged))
-        if 0 < expiry_ms <= self.state.log_time_ms:
+        if 0 < expiry_ms <= self.state.log_time_ms and key not in self.parts.locks.holders:
             self.instants.preserve(key, staged)
             self.expiry_index.detach(key, row, expiry_ms, staged)
             self._change_records([(DELETE, key, b"")], staged, Expiries(old_ms=self.state.log_time_ms))
 
     def _delete_range(self, bounds: Bounds, staged: StagedBatch) -> bytes:
-        """Delete the first records of a range. Returns the effect of each Delete, and the next key if there is one."""
-        ((start, end),) = row_ranges([self._group], bounds)
+        """Delete the first records of a range. Returns the effect of each Delete, and the next key if there is one.
+
+        It ends before a locked key, whose record may not exist yet. Raises NotApplied if that is the first.
+        """
+        locked = self.parts.locks.first_key(*bounds)
+        ((start, end),) = row_ranges([self._group], Bounds(bounds.start, locked or bounds.end))
         effects, size = b"", 0
         while start < end and (rows := staged.scan(start, end, limit=RANGE_ROWS_PER_SCAN, bytes_max=RANGE_BYTES_MAX)):
             for stored_key, stored in rows:
@@ -298,44 +349,89 @@ class RecordStateMachine:
                 effects += self._evaluate((DELETE, key, b""), staged)
                 size += len(stored)
             start = rows[-1][0] + b"\x00"
-        return effects
+        if locked and not effects:
+            raise NotApplied(Verdict.LOCKED)
+        return effects + encode_effect(FOUND, len(locked)) + locked if locked else effects
 
-    def _patch(self, operations: Sequence[Operation], staged: StagedBatch) -> bytes:
+    def _patch(self, operations: Sequence[Operation], evaluate: Evaluate, staged: StagedBatch) -> bytes:
         """Apply operations with patches among them, without a pause. Raises OtherBase, and then stages nothing."""
         keys = {key: None for kind, key, _ in operations if kind != REFUSE}
         if any(size > NAMED_BYTES_MAX for size in accumulate(len(self._row(key, staged)) for key in keys)):
             raise OtherBase  # the leader has seen far smaller records
         tentative = StagedBatch(staged, WriteBatch())
-        effects = b"".join([self._evaluate(operation, tentative) for operation in operations])
+        effects = b"".join([evaluate(operation, tentative) for operation in operations])
         staged.changes.update(tentative.changes)
         return effects
 
-    def _transact(self, operations: Sequence[Operation], staged: StagedBatch) -> bytes:
-        """Apply one branch of a transaction, or nothing if one of its operations is refused. Returns the effects."""
-        (_, _, sizes), *rest = operations
-        compared, then = BRANCH_SIZES.unpack(sizes)
+    def _transact(self, command: ParsedCommand, staged: StagedBatch) -> bytes:
+        """Apply one branch of a transaction, or nothing if one of its operations is refused. Returns the effects.
+
+        Raises NotApplied.
+        """
+        if refusal := self.refusal_of_all(command, staged):
+            return THEN + refusal
+        when, then, otherwise = split_transaction(command.operations)
+        decide = ALONE if command.step is None else command.step.decide
         before, tentative = self.state.SerializeToString(), StagedBatch(staged, WriteBatch())
-        succeeded = all(self._evaluate(each, tentative) == NO_EFFECT for each in rest[:compared])
-        branch = THEN if succeeded else OTHERWISE
-        effects: list[bytes] = []
-        size = 0
-        for operation in rest[compared : compared + then] if succeeded else rest[compared + then :]:
-            kind, key, _ = operation
-            effect = self._read(key, tentative) if kind == READ else self._evaluate(operation, tentative)
-            size += len(effect)
-            if size > READ_BYTES_MAX:
-                effect = encode_effect(READS_TOO_LARGE, 0)
-            if effect[0] in REFUSED:
+        succeeded = not decide.comparisons_fail and self.compare(when, tentative)
+        branch, elsewhere = (THEN, decide.then) if succeeded else (OTHERWISE, decide.otherwise)
+        effects = self.run_branch(then if succeeded else otherwise, tentative, elsewhere.read_bytes)
+        own_refusal = effects[-1] if effects and effects[-1][0] in REFUSED else b""
+        if own_refusal or elsewhere.refusal:
+            self.state.ParseFromString(before)
+            return branch + first_refusal(own_refusal, len(effects) - 1, elsewhere)
+        if self.state.has_unique_index:
+            try:
+                self._unique.check_transaction(tentative, staged, decide.grants)
+            except NotApplied:
                 self.state.ParseFromString(before)
-                return branch + NO_EFFECT * len(effects) + effect
-            effects.append(effect)
+                raise
         staged.changes.update(tentative.changes)
         return branch + b"".join(effects)
 
+    def refusal_of_all(self, command: ParsedCommand, staged: StagedBatch) -> bytes:
+        """See `Records`."""
+        if command.owner is None:  # replicas below feature level 2 know neither refusal
+            return b""
+        operations = command.operations
+        if any(
+            size > NAMED_BYTES_MAX for size in accumulate(len(self._row(key, staged)) for _, key, _ in operations[1:])
+        ):
+            return NAMES_TOO_MUCH
+        # A comparison that the leader could not compute neither holds nor fails.
+        return next((rest for kind, _, rest in split_transaction(operations)[0] if kind == REFUSE), b"")
+
+    def compare(self, comparisons: Sequence[Operation], staged: StagedBatch) -> bool:
+        """See `Records`."""
+        return all(self._evaluate(each, staged) == NO_EFFECT for each in comparisons)
+
+    def run_branch(self, operations: Sequence[Operation], staged: StagedBatch, read_bytes: float = 0) -> list[bytes]:
+        """See `Records`."""
+        effects: list[bytes] = []
+        for operation in operations:
+            kind, key, _ = operation
+            effect = self._read(key, staged) if kind == READ else self._evaluate(operation, staged)
+            read_bytes += len(effect)
+            effects.append(effect := encode_effect(READS_TOO_LARGE, 0) if read_bytes > READ_BYTES_MAX else effect)
+            if effect[0] in REFUSED:
+                break
+        return effects
+
     def _read(self, key: bytes, staged: StagedBatch) -> bytes:
         """The effect of a READ."""
-        row = ReadTime(self.state.log_time_ms, self.state.log_time_ms).as_read(self._row(key, staged))
+        time = ReadTime(self.state.log_time_ms, self.state.log_time_ms, locked=self.parts.locks.holders)
+        row = time.as_read(key, self._row(key, staged))
         return encode_effect(FOUND, len(row)) + row if row else NO_EFFECT
+
+    def _evaluate_claimed(self, grants: Grants, operation: Operation, staged: StagedBatch) -> bytes:
+        """As `_evaluate`, but the operation is refused if it would duplicate a value in a unique index."""
+        before, tentative = self.state.SerializeToString(), StagedBatch(staged, WriteBatch())
+        effect = self._evaluate(operation, tentative)
+        if refusal := self._unique.refusal(tentative, staged, grants):
+            self.state.ParseFromString(before)
+            return refusal
+        staged.changes.update(tentative.changes)
+        return effect
 
     def _evaluate(self, operation: Operation, staged: StagedBatch) -> bytes:
         """Apply an operation of any kind to a record that has not expired. Returns its effect."""
@@ -349,6 +445,9 @@ class RecordStateMachine:
             return refused.effect
         if plain is None:
             return NO_EFFECT
+        if plain.kind == INDEX_RECORD:
+            self.indexes.add_entries(key, version_of(row), plain.content, staged)
+            return NO_EFFECT
         if plain.versions and int.from_bytes(plain.versions[:8], "big") > self.state.revision:
             return encode_effect(ABOVE_REVISION, self.state.revision)
         self.instants.preserve(key, staged, is_restored=bool(plain.versions))
@@ -361,7 +460,10 @@ class RecordStateMachine:
         elif plain.versions:
             effect = self._restore(key, plain, row, Expiries(old_expiry_ms, expiry_ms), staged)
         else:
-            expiries = Expiries(old_expiry_ms, expiry_ms)
+            live_ms = (
+                self.state.log_time_ms + 1
+            )  # a locked record has outlived its expiry, and is not reported as expired
+            expiries = Expiries(old_expiry_ms and max(old_expiry_ms, live_ms), expiry_ms and max(expiry_ms, live_ms))
             effect = self._change_records([(plain.kind, key, plain.content)], staged, expiries)
         if expiry_ms:
             self.expiry_index.attach(key, self._row(key, staged), expiry_ms, staged)
@@ -478,6 +580,10 @@ class RecordStateMachine:
                 staged.changes[self._index_prefix + entry + key] = b""
 
 
+def grants_of(command: ParsedCommand) -> Grants:
+    return {} if command.step is None else {grant.entry: grant for grant in command.step.decide.grants}
+
+
 def depends_on_catalog(command: ParsedCommand) -> bool:
     """Whether a command may change records. Deletes count, so that they do not overtake a Set that is derived again."""
     return not is_read_only([each for each in command.operations if each[0] not in KEEPING_HISTORY])
@@ -485,7 +591,7 @@ def depends_on_catalog(command: ParsedCommand) -> bool:
 
 def must_run_anyway(command: ParsedCommand, known: bytes) -> bool:
     """Whether a command that can be repeated without harm is applied, although the table has an answer for it."""
-    if not command.operations:
+    if not command.operations or command.step is not None:
         return False
     if known[0] == Verdict.OWNED:  # a user who guesses the ids of a node's own commands must not hold them up
         return command.operations[0][0] in (CHECK, *KEEPING_HISTORY)

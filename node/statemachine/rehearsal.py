@@ -8,6 +8,8 @@ from collections.abc import Callable, Sequence
 from ...api.index_derivation import Deriver, NotIndexable
 from ...api.limits import MIB
 from ...api.merge_patch import WORK_BYTES_MAX, NotPatchable, Patcher, TooMuchWork
+from ...api.proto.ringhold.storage.v1.records_pb2 import TransactionStep
+from ...api.relations import field_relates
 from .encoding import (
     NO_INDEXES,
     NOT_INDEXABLE,
@@ -21,19 +23,21 @@ from .encoding import (
 from .evaluation import Refused, to_plain_operation
 from .operations import (
     BRANCH_SIZES,
+    COMPARE_FIELD,
+    CONDITIONAL,
     DELETE,
     PATCH_KINDS,
     PATCH_RESULT,
     REFUSE,
     SET,
     TOO_MUCH,
-    TRANSACT,
     Addition,
     Operation,
+    is_transaction,
     split_operation,
     with_addition,
 )
-from .patches import VALUE, OtherBase, decode_requested, encode_result
+from .patches import FAILS, HOLDS, VALUE, OtherBase, decode_relation, decode_requested, encode_result
 
 READ_BYTES_MAX = 8 * MIB
 """The rows of one command, each as often as it is named. It must stay below `NAMED_BYTES_MAX` of the replicas."""
@@ -52,9 +56,11 @@ class Rehearsal:
     """One run of one command. `read` returns the expected row of a key without its expiry, or no bytes.
 
     `changes` has the rows afterwards. Their versions follow `revision`, which is right if no other command is pending.
+    `step` is that of the command.
     """
 
-    def __init__(self, read: Callable[[bytes], bytes], revision: int) -> None:
+    def __init__(self, *, read: Callable[[bytes], bytes], revision: int, step: TransactionStep | None = None) -> None:
+        self._transaction_step = step or TransactionStep()
         self.changes: dict[bytes, bytes] = {}
         self._read = read
         self._revision = revision
@@ -68,16 +74,22 @@ class Rehearsal:
             self.changes.clear()
 
     def _run(self, operations: Sequence[Operation]) -> None:
-        if not operations or operations[0][0] != TRANSACT:
+        if not is_transaction(operations):
             for position, operation in enumerate(operations):
                 self._step(position, operation)
             return
         compared, then = BRANCH_SIZES.unpack(operations[0][2])
         steps = list(enumerate(operations))[1:]
-        succeeded = all(self._step(*each) for each in steps[:compared])
-        branch = steps[compared : compared + then] if succeeded else steps[compared + then :]
-        if not all(self._step(*each) for each in branch):
-            self.changes.clear()
+        is_part, revision = self._transaction_step.HasField("prepare"), self._revision
+        succeeded = not self._transaction_step.decide.comparisons_fail
+        succeeded = succeeded and all(self._step(*each) for each in steps[:compared])
+        branches = [steps[compared : compared + then]] if succeeded else []
+        if is_part or not succeeded:  # a comparison may fail in another partition
+            branches.append(steps[compared + then :])
+        for branch in branches:
+            self._revision = revision
+            if not all(self._step(*each) for each in branch) or is_part:
+                self.changes.clear()
 
     def _step(self, _position: int, operation: Operation) -> bool:
         """Returns False if the operation is refused."""
@@ -116,8 +128,9 @@ class PatchingRehearsal(Rehearsal):
         deriver: Deriver | None,
         value_bytes_max: int,
         logged_bytes: int,
+        step: TransactionStep | None = None,
     ) -> None:
-        super().__init__(read, revision)
+        super().__init__(read=read, revision=revision, step=step)
         self._deriver = deriver
         self._value_bytes_max = value_bytes_max
         self._room = max(LOGGED_BYTES_MAX, 3 * value_bytes_max) - logged_bytes
@@ -152,14 +165,11 @@ class PatchingRehearsal(Rehearsal):
     def _result(self, operation: Operation, row: bytes) -> bytes | None:
         """None if it is beyond the limits of the command, as all further ones are then."""
         kind, key, rest = operation
-        merge, add = decode_requested(split_operation(kind, rest)[2])
+        requested, value = split_operation(kind, rest)[2], value_of(row[ROW_HEAD_BYTES:]) if row else b"{}"
         try:
-            value = self._patcher.patched(value_of(row[ROW_HEAD_BYTES:]) if row else b"{}", merge, add)
-            if len(value) > self._value_bytes_max:
-                limit = self._value_bytes_max
-                raise NotPatchable(f"the new value has {len(value)} bytes, at most {limit} are allowed")
-            entries = self._deriver.entries(key, value) if self._deriver else ()
-            result = encode_result(row, VALUE, with_derived(NO_INDEXES, encode_derived(entries)) + value)
+            is_comparison = kind & ~CONDITIONAL == COMPARE_FIELD
+            content = self._compared(requested, value) if is_comparison else self._patched(key, requested, value)
+            result = encode_result(row, VALUE, content)
         except NotPatchable as error:
             result = encode_result(row, NOT_PATCHABLE, str(error).encode())
         except NotIndexable as error:
@@ -169,3 +179,16 @@ class PatchingRehearsal(Rehearsal):
             return None
         self._room -= len(result)
         return result if self._room >= 0 else None
+
+    def _patched(self, key: bytes, requested: bytes, old_value: bytes) -> bytes:
+        """Raises NotPatchable, NotIndexable and TooMuchWork."""
+        value = self._patcher.patched(old_value, *decode_requested(requested))
+        if len(value) > self._value_bytes_max:
+            raise NotPatchable(f"the new value has {len(value)} bytes, at most {self._value_bytes_max} are allowed")
+        entries = self._deriver.entries(key, value) if self._deriver else ()
+        return with_derived(NO_INDEXES, encode_derived(entries)) + value
+
+    def _compared(self, requested: bytes, value: bytes) -> bytes:
+        """Raises TooMuchWork."""
+        path, operator, operand = decode_relation(requested)
+        return NO_INDEXES + (HOLDS if field_relates(self._patcher.field(value, path), operator, operand) else FAILS)

@@ -33,6 +33,9 @@ class Kind(IntEnum):
     HISTORY = 0x0A
     CATALOG = 0x0B
     PRESERVED = 0x0C
+    PREPARED = 0x0D
+    DECISION = 0x0E
+    CLAIM = 0x0F
 
     @property
     def bounds(self) -> "Bounds":
@@ -49,7 +52,7 @@ AFTER_END = b"\x00\x02"
 
 _NODE = bytes([Kind.NODE])
 _STATE, _VOTE, _LOG, _ROW, _INDEX, _DEDUPE, _EXPIRY, _REPLICA, _HISTORY, _CATALOG, _PRESERVED = (
-    kind << 32 for kind in GROUP_KINDS
+    kind << 32 for kind in GROUP_KINDS if kind <= Kind.PRESERVED
 )
 
 

@@ -23,10 +23,10 @@ def resolve_answers_without_logging() -> Iterator[None]:
 
     def make(original: Any) -> Any:
         def append(
-            proposals: Proposals, group: int, command: Command, encoded: bytes, after: Command | None = None
+            proposals: Proposals, group: int, command: Command, encoded: bytes, *others: Any
         ) -> "asyncio.Future[Applied]":
             if not command.is_resolve:
-                future: asyncio.Future[Applied] = original(proposals, group, command, encoded, after)
+                future: asyncio.Future[Applied] = original(proposals, group, command, encoded, *others)
                 return future
             return answer_from_dedupe_table(proposals, group, command)
 

@@ -41,6 +41,9 @@ REPLICATED_KINDS = (
     Kind.HISTORY,
     Kind.CATALOG,
     Kind.PRESERVED,
+    Kind.PREPARED,
+    Kind.DECISION,
+    Kind.CLAIM,
 )
 """Rows that replicas with the same applied index hold byte for byte. Votes and logs differ."""
 

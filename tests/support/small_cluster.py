@@ -23,7 +23,7 @@ from ringhold.node.gateway.routing.leader_cache import LeaderCache
 from ringhold.node.gateway.routing.retries import RetryConfig
 from ringhold.node.gateway.routing.router import Router
 from ringhold.node.peers.exchange import Exchange, RequestLost, RequestNotSent
-from ringhold.node.replication.events import GroupsEvent, LeaderChanged
+from ringhold.node.replication.events import GroupsEvent, LeaderChanged, TransactionsPending
 from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.replication import NodeProcess, Replication
 from ringhold.node.runtime.clock import LoopClock
@@ -147,7 +147,7 @@ class SmallCluster:
     def _node(self, node_id: str, limits: Limits, attempts: RetryConfig) -> SmallNode:
         gate, rng = Gate(), Random(node_id)
         engine = founded_engine(self.topology, node_id, gate)
-        replication = self._replication(node_id, engine, rng, lambda: gateway.leader_cache)
+        replication = self._replication(node_id, engine, rng, lambda: gateway)
         gateway = Gateway(
             GatewayHost(
                 groups=replication.groups,
@@ -170,6 +170,7 @@ class SmallCluster:
             "propose": gateway.leader.propose,
             "query": in_task(gateway.leader.query),
             "history": in_task(gateway.leader.history),
+            "attempts": at_once(gateway.coordinator.serve_attempts),
             "relay": in_task(gateway.router.relay),
             "describe": at_once(lambda _: Reply(describe=self.nodes[node_id].describe())),
         }
@@ -184,11 +185,13 @@ class SmallCluster:
         )
 
     def _replication(
-        self, node_id: str, engine: MemoryEngine, rng: Random, cache: Callable[[], LeaderCache]
+        self, node_id: str, engine: MemoryEngine, rng: Random, gateway: Callable[[], Gateway]
     ) -> Replication:
         def publish(event: GroupsEvent) -> None:
             if isinstance(event, LeaderChanged):
-                cache().update_from_replica(event.group, event.leader, event.term, self.clock.now())
+                gateway().leader_cache.update_from_replica(event.group, event.leader, event.term, self.clock.now())
+            elif isinstance(event, TransactionsPending):
+                gateway().settler.wake(event.group)
 
         replication = Replication(
             process=NodeProcess(node_id, 1),

@@ -19,13 +19,15 @@ from ....api.proto.ringhold.internal.v1.peer_pb2 import (
 )
 from ....ring.topology import SYSTEM_GROUP
 from ...peers.exchange import RequestLost, Respond
-from ...replication.groups import Groups
+from ...replication.groups import Groups, ReadMustWait
 from ...replication.pending import Applied, ReadAnswer
 from ...replication.proposals import Proposals
 from ...statemachine.assumed_indexes import CatalogDiffers
 from ...statemachine.contract import UnknownCommand
 from ...statemachine.encoding import NO_INDEXES, decode_indexes, value_of
 from ...statemachine.operations import (
+    COMPARE_FIELD,
+    CONDITIONAL,
     LEADER_KINDS,
     PATCH_KINDS,
     SET,
@@ -34,7 +36,7 @@ from ...statemachine.operations import (
     record_content,
     split_operation,
 )
-from ...statemachine.patches import check_requested
+from ...statemachine.patches import check_requested, decode_relation
 from ...statemachine.projection import PATHS_MAX
 from ...statemachine.queries import FILTERS_MAX, RANGES_MAX, QuerySpec
 from ...storage.keyspace import Bounds
@@ -42,7 +44,7 @@ from ..peer_service import in_task
 from ..routing.commit_timer import time_out
 from ..routing.failures import NOT_APPENDED, PEER_ERRORS, to_failure
 from ..routing.journeys import MICROS_PER_S, micros, slowest_stages
-from ..routing.router import call_when_done, read_confirmed
+from ..routing.router import call_when_done, read_waiting
 from .local_history import LocalHistory
 from .local_query import LocalQueries
 
@@ -74,14 +76,17 @@ class LeaderService:
         if request.read.stale:
             respond(read_reply(self._groups.read_stale(group, keys, bytes_max), keys))
         elif self._groups.is_leader(group) and not self._groups.has_read_lease(group):
-            return in_task(self._read_confirmed)(request, respond)
+            return in_task(self._read_waiting)(request, respond)
         else:
-            respond(read_reply(self._groups.read(group, keys, bytes_max), keys))
+            try:
+                respond(read_reply(self._groups.read(group, keys, bytes_max), keys))
+            except ReadMustWait:
+                return in_task(self._read_waiting)(request, respond)
         return None
 
-    async def _read_confirmed(self, request: Request) -> Reply:
+    async def _read_waiting(self, request: Request) -> Reply:
         group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
-        return read_reply(await read_confirmed(self._groups, group, keys, bytes_max, request.timeout_ms / 1000), keys)
+        return read_reply(await read_waiting(self._groups, group, keys, bytes_max, request.timeout_ms / 1000), keys)
 
     def propose(self, sent: Request, respond: Respond) -> None:
         """Answer when all commands have an outcome, or the sender no longer waits: then queued ones are dropped."""
@@ -91,20 +96,21 @@ class LeaderService:
             raise RingholdError("UNKNOWN_REQUEST", "each command needs a group")
         pending: list[asyncio.Future[Applied]] = []
         after: ParsedCommand | None = None
+        timeout_s = sent.timeout_ms / 1000 or self._limits.deadline_max_s
         for group, encoded in zip(groups, commands, strict=True):
             if request.in_order and pending and pending[-1].done():
                 outcome = pending[-1]  # it was rejected, and no later command may overtake it
             else:
                 try:
                     command = parse_proposed(group, encoded, self._limits)
-                    outcome = self._proposals.propose_request(group, command, encoded, after)
-                    if request.in_order and (command.has_patches or after is not None):
+                    outcome = self._proposals.propose_request(group, command, encoded, after, timeout_s)
+                    if request.in_order and (after is not None or self._proposals.may_defer(group, command)):
                         after = command
                 except NOT_APPENDED as error:  # the other commands of the request don't depend on this one
                     outcome = loop.create_future()
                     outcome.set_exception(error)
             pending.append(outcome)
-        timer = loop.call_later(sent.timeout_ms / 1000 or self._limits.deadline_max_s, time_out, pending)
+        timer = loop.call_later(timeout_s, time_out, pending)
         stages_from = loop.time() + sent.stages_from_us / MICROS_PER_S if sent.HasField("stages_from_us") else inf
 
         def answer() -> None:
@@ -230,7 +236,9 @@ def parse_proposed(group: int, encoded: bytes, limits: Limits) -> ParsedCommand:
         raise RingholdError("UNKNOWN_REQUEST", f"this node can't run the command: {error}") from error
     if not command.anchor_ms:
         raise RingholdError("UNKNOWN_REQUEST", "this node can't run a command without an anchor")
-    if command.has_patches and command.operation_count > MUTATIONS_PER_COMMAND_MAX + 1:  # with a TRANSACT
+    if (
+        command.has_patches or command.step is not None
+    ) and command.operation_count > MUTATIONS_PER_COMMAND_MAX + 1:  # with a TRANSACT
         raise RingholdError("UNKNOWN_REQUEST", "the command has too many operations")
     for kind, key, operand in command.operations:
         limits.check_key(key)
@@ -240,5 +248,13 @@ def parse_proposed(group: int, encoded: bytes, limits: Limits) -> ParsedCommand:
             if not content.startswith(NO_INDEXES):
                 limits.check_indexes(decode_indexes(content))
         elif kind in PATCH_KINDS:
-            check_requested(split_operation(kind, operand)[2], limits)
+            check_computable(kind, split_operation(kind, operand)[2], limits)
     return command
+
+
+def check_computable(kind: int, requested: bytes, limits: Limits) -> None:
+    """Raises InvalidRequest unless this node can compute the result of an operation of PATCH_KINDS."""
+    if kind & ~CONDITIONAL == COMPARE_FIELD:
+        decode_relation(requested)
+    else:
+        check_requested(requested, limits)

@@ -3,7 +3,7 @@
 from ....api.errors import Reason, RingholdError, error_for, number_in
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Failure
 from ...peers.exchange import RequestLost, RequestNotSent
-from ...replication.pending import AnchorOutOfRange, DiskFullForNow, LeadershipLost, NotLeader, RecordLost
+from ...replication.pending import AnchorOutOfRange, DiskFullForNow, KeysLocked, LeadershipLost, NotLeader, RecordLost
 
 UNANSWERED = (NotLeader, RequestNotSent, RequestLost)
 """The request has not reached a leader, or its reply was lost. Another attempt, or another node, may answer it."""
@@ -27,6 +27,8 @@ def from_failure(failure: Failure, group: int) -> Exception:
         return RequestLost(failure.message)
     if failure.reason == "NOT_SENT":
         return RequestNotSent(failure.message)
+    if failure.reason == Reason.LOCKED:
+        return KeysLocked(failure.reason, failure.message, details)
     # These two have no reason of their own, which earlier releases would not know.
     if failure.reason == Reason.DISK_FULL and "moving" in details:
         return DiskFullForNow(failure.reason, failure.message, details)

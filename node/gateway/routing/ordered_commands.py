@@ -7,7 +7,8 @@ remove entries from the end of the log. So a command is in the log only if all c
 Without an outcome for a command, all further ones wait until its retries have ended. A retry can't change the order:
 commands that an earlier attempt has appended are applied where they are first in the log.
 
-A command with patches may be in the log and still get no outcome. So each command after one names its predecessor.
+A command may be in the log and still get no outcome, because of a patch, a lock or a unique index. Each command after
+such a one names its predecessor.
 """
 
 import asyncio
@@ -27,7 +28,7 @@ from .router import Router, applied_in
 ORDERED_COMMANDS_MAX = MUTATIONS_PER_COMMAND_MAX
 """Commands in one request. If each has one mutation, they fill one log entry."""
 
-REPEATED_VERDICTS = (Verdict.EXPIRED, Verdict.OTHER_CATALOG, Verdict.OTHER_BASE)
+REPEATED_VERDICTS = (Verdict.EXPIRED, Verdict.OTHER_CATALOG, Verdict.OTHER_BASE, Verdict.LOCKED, Verdict.NEEDS_CLAIMS)
 
 Outcome: TypeAlias = Applied | BaseException
 """What an attempt of a command returned or raised."""
@@ -92,8 +93,8 @@ async def attempt_in_order(router: Router, group: int, commands: Sequence[Comman
     after: Command | None = None
     for command in commands:
         try:
-            pending.append(router.proposals.propose_request(group, command, command.encode(), after))
-            after = command if command.has_patches or after is not None else None
+            pending.append(router.proposals.propose_request(group, command, command.encode(), after, timeout_s))
+            after = command if after is not None or router.proposals.may_defer(group, command) else None
         except NOT_APPENDED as error:  # no later command may overtake it
             rejected = [error] * (len(commands) - len(pending))
             break

@@ -7,7 +7,7 @@ from ....api.backoff import longest_pause_s
 from ....api.errors import InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, in_doubt
 from ....ring.topology import SYSTEM_GROUP, partition_of_group
 from ...peers.exchange import RequestLost
-from ...replication.pending import AnchorOutOfRange, NotLeader
+from ...replication.pending import AnchorOutOfRange, KeysLocked, NotLeader
 from ...runtime.clock import Clock
 from ...statemachine.operations import Command, changed_keys
 from .failures import UNANSWERED
@@ -108,8 +108,10 @@ class Attempts:
         if isinstance(error, RequestLost):
             self._unanswered += 1
             self.is_outcome_unknown = self.is_outcome_unknown or self._is_mutation
+        elif isinstance(error, KeysLocked):
+            self._unanswered += 1  # it has lost its place in the queue, so the next attempt may wait for longer
         if is_hopeless:
-            raise self._unless_in_doubt(isolated_error(self._consequence)) from error
+            raise self.unless_in_doubt(isolated_error(self._consequence)) from error
         is_redirected = False
         if isinstance(error, NotLeader):
             self._lost_replicas.record(group, self.target, is_lost=error.is_replica_lost)
@@ -118,11 +120,11 @@ class Attempts:
         if not is_redirected and isinstance(error, (*UNANSWERED, Unavailable)):  # other errors come from a leader
             cache.mark_unreachable(group, self.target, self._is_reachable)
         if self._lost_replicas.is_group_lost(group):
-            raise self._unless_in_doubt(no_healthy_replica([group])) from error
+            raise self.unless_in_doubt(no_healthy_replica([group])) from error
         if not await self.pause():
             message = f"no leader of {group_name(group)} answered in time; {self._consequence}"
             no_quorum = self._unavailable_error(message, needed=len(cache.replicas(group)) // 2 + 1)
-            raise self._unless_in_doubt(error if isinstance(error, Overloaded) else no_quorum) from error
+            raise self.unless_in_doubt(error if isinstance(error, Overloaded) else no_quorum) from error
 
     async def pause(self) -> bool:
         """Pause before the next attempt. Returns False immediately if no time is left for one."""
@@ -141,7 +143,7 @@ class Attempts:
                 Reason.ANCHOR_INVALID, "the anchor is far ahead of the partition's log time", log_time
             )
         message = "the anchor is outside the deduplication window; this attempt was not applied"
-        return self._unless_in_doubt(InvalidRequest(Reason.REQUEST_EXPIRED, message, log_time))
+        return self.unless_in_doubt(InvalidRequest(Reason.REQUEST_EXPIRED, message, log_time))
 
     @property
     def _consequence(self) -> str:
@@ -154,13 +156,15 @@ class Attempts:
             details["partition"] = str(partition_of_group(self._group))
         return Unavailable(Reason.NO_QUORUM, message, details)
 
-    def _unless_in_doubt(self, error: RingholdError) -> RingholdError:
+    def unless_in_doubt(self, error: RingholdError) -> RingholdError:
         """Every other error says that nothing was applied, so InDoubt replaces it if an attempt may have been (P3)."""
         if not self.is_outcome_unknown:
             return error
         assert self._command is not None, "only the outcome of a command can be unknown"
         message, command = "no outcome in time: the mutation may or may not have been applied", self._command
-        return in_doubt(message, command.request_id, command.anchor_ms, changed_keys(command.operations)[0])
+        return in_doubt(
+            message, command.request_id, command.anchor_ms, next(iter(changed_keys(command.operations)), b"")
+        )
 
 
 def isolated_error(consequence: str) -> Unavailable:

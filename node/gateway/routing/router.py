@@ -13,23 +13,23 @@ from typing import Any, TypeAlias, TypeVar
 
 import msgspec
 
-from ....api.errors import DataLoss, RingholdError, Unavailable
+from ....api.errors import DataLoss, InDoubt, Reason, RingholdError, Unavailable
 from ....api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, RelayRequest, Reply, Request
 from ...peers.exchange import Exchange, RequestLost, RequestNotSent
 from ...replication.commit_stages import CommitStages
-from ...replication.groups import Groups
+from ...replication.groups import Groups, ReadMustWait
 from ...replication.liveness import Liveness
 from ...replication.pending import (
     AnchorOutOfRange,
     Applied,
     DiskFullForNow,
+    KeysLocked,
     LeadershipLost,
     Mispredicted,
     NotLeader,
     ReadAnswer,
 )
 from ...replication.proposals import Proposals
-from ...runtime.clock import Clock
 from ...statemachine.dedupe import DEDUPE_WINDOW_MS
 from ...statemachine.encoding import Verdict
 from ...statemachine.operations import Command
@@ -39,7 +39,7 @@ from .failures import NOT_APPENDED, PEER_ERRORS, UNANSWERED, from_failure
 from .journeys import Journey, Journeys, has_result, slowest_stages, stages_in
 from .leader_cache import IsReachable, LeaderCache
 from .lost_groups import no_healthy_replica
-from .retries import Attempts, RetryConfig, RetryPolicy, isolated_error
+from .retries import Attempts, RetryPolicy, isolated_error
 
 COMMANDS_PER_REQUEST_MAX = 64
 """Commands of a batch in one request. The receiving node appends all of them in one callback (P8)."""
@@ -63,6 +63,17 @@ class RemoteAttempt(msgspec.Struct, frozen=True):
 
 Attempt: TypeAlias = LocalAttempt | RemoteAttempt | Exception
 """A running attempt, or the error that prevented it from starting."""
+
+RunWithClaims: TypeAlias = Callable[[int, Command, Applied, float], Awaitable[Applied]]
+"""Continues a command that has had the verdict NEEDS_CLAIMS, until a deadline. Raises as `Router.propose`."""
+
+
+class ClaimsNeeded(RingholdError):
+    """Ends an attempt whose `verdict` is NEEDS_CLAIMS. It never leaves the router."""
+
+    def __init__(self, verdict: Applied) -> None:
+        super().__init__(Reason.UNKNOWN, "the command needs claims")
+        self.verdict = verdict
 
 
 @dataclass(slots=True)
@@ -90,15 +101,16 @@ class Router:
         proposals: Proposals,
         liveness: Liveness,
         exchange: Exchange,
-        retries: RetryConfig,
-        clock: Clock,
+        retry_policy: RetryPolicy,
+        run_with_claims: RunWithClaims,
         rng: random.Random,
     ) -> None:
         self.node_id = groups.node_id
-        self.clock = clock
+        self.clock = retry_policy.clock
+        self._run_with_claims = run_with_claims
         self.leader_cache = LeaderCache()
         self.journeys = Journeys()
-        self.retry_policy = RetryPolicy(config=retries, clock=clock, rng=rng)
+        self.retry_policy = retry_policy
         self.groups = groups
         self.proposals = proposals
         self._liveness = liveness
@@ -114,14 +126,14 @@ class Router:
         if self.groups.is_leader(group):
             try:
                 return self.groups.read(group, keys, bytes_max)
-            except NotLeader:
-                pass  # it has no lease, or a row is damaged: an attempt confirms this leader, or finds the next one
+            except (NotLeader, ReadMustWait):
+                pass  # it has no lease, or a row is damaged or locked: an attempt waits, or finds the next leader
         attempts, began_at = self._attempts(group, deadline), self.clock.now()
         while True:
             leader = attempts.target = self.pick_target(group)
             try:
                 if leader == self.node_id:
-                    return await read_confirmed(self.groups, group, keys, bytes_max, attempts.timeout_s())
+                    return await read_waiting(self.groups, group, keys, bytes_max, attempts.timeout_s())
                 request = Request(read=ReadRequest(group=group, keys=keys, bytes_max=bytes_max))
                 if self.journeys.traceparents:
                     self.journeys.prepare(request, deadline)
@@ -129,7 +141,7 @@ class Router:
                 answer, rows = reply.read, rows_in(reply, keys, bytes_max)
                 self.leader_cache.record_reply(group, leader, answer.term, answer.log_time_ms, self.clock.now())
                 return ReadAnswer(rows, answer.term, answer.log_time_ms)
-            except (*UNANSWERED, Unavailable) as error:
+            except (*UNANSWERED, Unavailable, KeysLocked) as error:
                 await attempts.handle_failure(error, is_hopeless=self.is_hopeless(group))
             finally:
                 if (took_s := self.clock.now() - began_at) >= self.journeys.noted_from_s:
@@ -305,11 +317,15 @@ class Router:
     def _proposal(self, group: int, command: Command, deadline: float) -> Proposal:
         """Choose the first target. A command without an anchor gets the estimated log time of the group."""
         leader, has_gateway_anchor = self.pick_target(group), not command.anchor_ms
-        if has_gateway_anchor and leader == self.node_id and self.groups.has_read_lease(group):
-            command.anchor_ms = self.groups.log_time_ms(group)
-        elif has_gateway_anchor:  # never 0, which would mean that the command has no anchor
-            command.anchor_ms = max(1, self.leader_cache.get(group).log_time_at(self.clock.now()))
+        if has_gateway_anchor:  # never 0, which would mean that the command has no anchor
+            command.anchor_ms = max(1, self.estimated_log_time_ms(group))
         return Proposal(group, command, deadline, has_gateway_anchor, leader)
+
+    def estimated_log_time_ms(self, group: int) -> int:
+        """0 if it is unknown."""
+        if self.groups.has_read_lease(group):
+            return self.groups.log_time_ms(group)
+        return self.leader_cache.get(group).log_time_at(self.clock.now())
 
     async def _retry(self, proposal: Proposal, failure: Exception) -> Applied:
         """Retry a command whose first attempt had no outcome. Raises the same errors as `propose`."""
@@ -323,9 +339,14 @@ class Router:
                     if attempts.is_outcome_unknown or not proposal.has_gateway_anchor:
                         raise attempts.anchor_error(failure) from failure
                     proposal.command.anchor_ms = log_time_ms
-                case RingholdError() if not (
-                    isinstance(failure, Unavailable | DiskFullForNow | Mispredicted) or attempts.is_outcome_unknown
-                ):
+                case ClaimsNeeded(verdict=verdict):
+                    try:
+                        return await self._run_with_claims(proposal.group, proposal.command, verdict, proposal.deadline)
+                    except InDoubt:
+                        raise
+                    except RingholdError as error:
+                        raise attempts.unless_in_doubt(error) from error.__cause__
+                case RingholdError() if not (is_passing(failure, proposal.command) or attempts.is_outcome_unknown):
                     raise failure  # the next attempt would be rejected too, and no earlier one was applied
                 case _:  # a retry may succeed, or provide the outcome of an earlier attempt
                     await attempts.handle_failure(failure, is_hopeless=self.is_hopeless(proposal.group))
@@ -368,7 +389,7 @@ class Router:
             for proposal in proposals:
                 try:
                     outcome = self.proposals.propose_request(
-                        proposal.group, proposal.command, proposal.command.encode()
+                        proposal.group, proposal.command, proposal.command.encode(), None, timeout_s
                     )
                 except NOT_APPENDED as error:
                     proposal.attempt = error
@@ -407,8 +428,11 @@ class Router:
             self.leader_cache.record_reply(
                 proposal.group, proposal.target, applied.term, applied.log_time_ms, self.clock.now()
             )
-        check_anchor(applied, proposal.command)
-        check_room(applied)
+        if applied.outcome[0] != Verdict.APPLIED:
+            check_anchor(applied, proposal.command)
+            check_room(applied)
+            if applied.outcome[0] == Verdict.NEEDS_CLAIMS and proposal.command.step is None:
+                raise ClaimsNeeded(applied)
         return applied
 
     async def _outcome_or_error(self, proposal: Proposal) -> Applied | Exception:
@@ -460,16 +484,31 @@ def call_when_done(futures: Iterator[asyncio.Future[Any]], then: Callable[[], ob
     then()
 
 
-async def read_confirmed(
+def is_passing(failure: RingholdError, command: Command) -> bool:
+    """Whether another attempt of a command may succeed soon after this rejection."""
+    if isinstance(failure, KeysLocked):
+        return command.step is None or command.step.may_wait
+    return isinstance(failure, Unavailable | DiskFullForNow | Mispredicted)
+
+
+async def read_waiting(
     groups: Groups, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float
 ) -> ReadAnswer:
-    """Read without a lease, once a majority has confirmed that this node leads. Raises NotLeader, RequestLost."""
+    """Read as the leader: without a lease once a majority has confirmed it, and locked records once they are unlocked.
+
+    Raises NotLeader, RequestLost, KeysLocked.
+    """
     try:
-        async with asyncio.timeout(timeout_s):
-            await groups.confirm_leadership(group)
-    except TimeoutError as error:
-        raise RequestLost("no majority has confirmed this leader in time") from error
-    return groups.read_confirmed(group, keys, bytes_max)
+        if groups.has_read_lease(group):
+            return groups.read(group, keys, bytes_max)
+        try:
+            async with asyncio.timeout(timeout_s):
+                await groups.confirm_leadership(group)
+        except TimeoutError as error:
+            raise RequestLost("no majority has confirmed this leader in time") from error
+        return groups.read_confirmed(group, keys, bytes_max)
+    except ReadMustWait as wait:
+        return await groups.read_after(wait, group, keys, bytes_max, timeout_s)
 
 
 def rows_in(reply: Reply, keys: Sequence[bytes], bytes_max: int) -> list[bytes | None]:

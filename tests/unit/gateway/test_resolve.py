@@ -10,7 +10,7 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold.api.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import InDoubt, InvalidRequest, Overloaded, Unavailable
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.gateway import resolve_response
+from ringhold.node.gateway.outcomes import check_answered
 from ringhold.node.raft.replica import TIME_ENTRY_INTERVAL_S
 from ringhold.node.replication.pending import Applied
 from ringhold.node.replication.proposals import ANCHOR_AHEAD_MS_MAX
@@ -192,7 +192,7 @@ def test_resolve_fails_if_the_dedupe_table_is_full() -> None:
     """Without a record, the request could still be applied later."""
     outcome = encode_outcome(Verdict.DEDUPE_FULL, 1)
     with pytest.raises(Overloaded) as caught:
-        resolve_response(Applied(outcome, 1, 7), kv_pb2.Header())
+        check_answered(Applied(outcome, 1, 7))
     assert (caught.value.reason, caught.value.details["log_time_ms"]) == ("DEDUPE_FULL", "7")
 
 

@@ -101,7 +101,11 @@ async def test_a_retry_returns_the_first_outcome() -> None:
         ({"when": [{"key": A}]}, "a condition is"),
         ({"then": [{"get": {"key": A, "consistency": 2}}]}, "no stale reads"),
         ({"otherwise": [{"delete": {"key": A, "request_id": b"id"}}]}, "only the whole transaction"),
-        ({"then": [SET_A], "when": [{"key": b"%d" % n, "value": b""} for n in range(5)]}, "'{t}a' is in partition"),
+        ({"when": [{"key": A, "relation": {"operand": "1"}}]}, "one of the operators"),
+        ({"when": [{"key": A, "relation": {"operator": 1, "operand": '"a"'}}]}, "for text, name a field"),
+        ({"when": [{"key": A, "relation": {"field": "a.", "operator": 1, "operand": "1"}}]}, "is not a path"),
+        ({"when": [{"key": A, "relation": {"field": "a", "operator": 1, "operand": "null"}}]}, "have no order"),
+        ({"when": [{"key": A, "relation": {"field": "a", "operator": 5, "operand": "[]"}}]}, "a JSON text, true"),
     ],
 )
 @virtual_time

@@ -123,4 +123,4 @@ def test_a_transaction_names_a_limited_size(owner, parts, is_refused):
     (outcome,) = group.apply(Command(b"id", START_MS, transaction, owner=owner).encode())
     assert (group.row(b"b") is None) == is_refused
     if is_refused:
-        assert refusal_of(outcome.results[-1], START_MS).reason == "TRANSACTION_INVALID"
+        assert refusal_of(outcome.results[-1], START_MS, None).reason == "TRANSACTION_INVALID"

@@ -5,7 +5,7 @@ from support.record_group import Group
 from support.rows import set_of
 
 from ringhold.node.statemachine import evaluation, operations, records
-from ringhold.node.statemachine.encoding import encode_content
+from ringhold.node.statemachine.encoding import encode_content, encode_derived
 from ringhold.node.statemachine.operations import (
     CONDITIONAL,
     OPCODES,
@@ -26,6 +26,7 @@ OPERANDS = {
     Operand.BYTES: b"z",
     Operand.PATCH: encode_requested(b'{"a":1}', {}, upsert=False),
     Operand.RESTORED: operations.RESTORED_HEAD.pack(True, 1, 1) + encode_content(b"a longer value"),
+    Operand.ENTRIES: bytes(8) + encode_derived([("name", b"value")]),
 }
 UNUSED_KIND = CONDITIONAL - 2
 
@@ -43,11 +44,14 @@ def test_the_kinds_keep_their_numbers() -> None:
     """Logs store them. A kind without a row is not valid, and a row needs no level that this release lacks."""
     stored = (
         "SET DELETE INCREMENT SET_WITH_TTL TOUCH CHECK CHECK_VALUE READ TRANSACT DELETE_RANGE KEEP_HISTORY "
-        "SET_KEEPING_TTL INCREMENT_WITH_TTL KEEP_ELASTIC_HISTORY DELETE_MATCHING PATCH RESTORE"
+        "SET_KEEPING_TTL INCREMENT_WITH_TTL KEEP_ELASTIC_HISTORY DELETE_MATCHING PATCH RESTORE "
+        "COMPARE_NUMBER COMPARE_FIELD INDEX_RECORD"
     )
     assert [getattr(operations, name) for name in stored.split()] == list(OPCODES) == list(range(1, len(OPCODES) + 1))
     valid = {kind for kind in range(CONDITIONAL) for size in range(17) if is_valid_operation(kind, bytes(size))}
-    valid |= {kind for kind in range(CONDITIONAL) if is_valid_operation(kind, rest_of(OPCODES[operations.RESTORE]))}
+    valid |= {
+        kind for kind in range(CONDITIONAL) for each in OPCODES.values() if is_valid_operation(kind, rest_of(each))
+    }
     assert valid == OPCODES.keys()
     assert all(1 <= opcode.level <= FEATURE_LEVEL for opcode in OPCODES.values())
 
@@ -58,7 +62,7 @@ def test_an_operation_does_what_its_row_says(kind: int) -> None:
     opcode, group = OPCODES[kind], Group()
     assert is_valid_operation(kind, rest_of(opcode))
     assert not opcode.has_ttl or not is_valid_operation(kind, rest_of(opcode)[:7])
-    if kind == operations.PATCH:
+    if kind in operations.PATCH_KINDS:
         return  # only with the result of a leader, as in test_patches.py
     group.run(set_of(b"k", b"1"))
     before, size = contents(group), group.state_machine.state.bytes

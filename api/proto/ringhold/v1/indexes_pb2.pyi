@@ -23,22 +23,26 @@ INDEX_STATE_DROPPING: IndexState
 INDEX_STATE_UNKNOWN: IndexState
 
 class IndexDefinition(_message.Message):
-    __slots__ = ("name", "prefix", "fields")
+    __slots__ = ("name", "prefix", "fields", "unique")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
+    UNIQUE_FIELD_NUMBER: _ClassVar[int]
     name: str
     prefix: bytes
     fields: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ...) -> None: ...
+    unique: bool
+    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., unique: bool = ...) -> None: ...
 
 class IndexFailure(_message.Message):
-    __slots__ = ("key", "reason")
+    __slots__ = ("key", "reason", "other_key")
     KEY_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
+    OTHER_KEY_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     reason: str
-    def __init__(self, key: _Optional[bytes] = ..., reason: _Optional[str] = ...) -> None: ...
+    other_key: bytes
+    def __init__(self, key: _Optional[bytes] = ..., reason: _Optional[str] = ..., other_key: _Optional[bytes] = ...) -> None: ...
 
 class DeclaredIndex(_message.Message):
     __slots__ = ("definition", "state", "records_done", "records_total", "records_failed", "failures")

@@ -20,6 +20,16 @@ class ChangeKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     CHANGE_KIND_DELETE: _ClassVar[ChangeKind]
     CHANGE_KIND_EXPIRE: _ClassVar[ChangeKind]
 
+class Operator(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    OPERATOR_UNSPECIFIED: _ClassVar[Operator]
+    OPERATOR_LESS: _ClassVar[Operator]
+    OPERATOR_LESS_OR_EQUAL: _ClassVar[Operator]
+    OPERATOR_GREATER: _ClassVar[Operator]
+    OPERATOR_GREATER_OR_EQUAL: _ClassVar[Operator]
+    OPERATOR_EQUAL: _ClassVar[Operator]
+    OPERATOR_NOT_EQUAL: _ClassVar[Operator]
+
 class RequestOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     REQUEST_OUTCOME_UNSPECIFIED: _ClassVar[RequestOutcome]
@@ -40,6 +50,13 @@ CHANGE_KIND_UNSPECIFIED: ChangeKind
 CHANGE_KIND_SET: ChangeKind
 CHANGE_KIND_DELETE: ChangeKind
 CHANGE_KIND_EXPIRE: ChangeKind
+OPERATOR_UNSPECIFIED: Operator
+OPERATOR_LESS: Operator
+OPERATOR_LESS_OR_EQUAL: Operator
+OPERATOR_GREATER: Operator
+OPERATOR_GREATER_OR_EQUAL: Operator
+OPERATOR_EQUAL: Operator
+OPERATOR_NOT_EQUAL: Operator
 REQUEST_OUTCOME_UNSPECIFIED: RequestOutcome
 REQUEST_OUTCOME_APPLIED: RequestOutcome
 REQUEST_OUTCOME_ABORTED: RequestOutcome
@@ -698,14 +715,26 @@ class BatchResponse(_message.Message):
     def __init__(self, results: _Optional[_Iterable[_Union[OperationResult, _Mapping]]] = ...) -> None: ...
 
 class Comparison(_message.Message):
-    __slots__ = ("key", "condition", "value")
+    __slots__ = ("key", "condition", "value", "relation")
     KEY_FIELD_NUMBER: _ClassVar[int]
     CONDITION_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
+    RELATION_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     condition: Condition
     value: bytes
-    def __init__(self, key: _Optional[bytes] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., value: _Optional[bytes] = ...) -> None: ...
+    relation: Relation
+    def __init__(self, key: _Optional[bytes] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., value: _Optional[bytes] = ..., relation: _Optional[_Union[Relation, _Mapping]] = ...) -> None: ...
+
+class Relation(_message.Message):
+    __slots__ = ("field", "operator", "operand")
+    FIELD_FIELD_NUMBER: _ClassVar[int]
+    OPERATOR_FIELD_NUMBER: _ClassVar[int]
+    OPERAND_FIELD_NUMBER: _ClassVar[int]
+    field: str
+    operator: Operator
+    operand: str
+    def __init__(self, field: _Optional[str] = ..., operator: _Optional[_Union[Operator, str]] = ..., operand: _Optional[str] = ...) -> None: ...
 
 class TransactRequest(_message.Message):
     __slots__ = ("when", "then", "otherwise", "request_id", "anchor")

@@ -176,8 +176,8 @@ class KVServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Transact(self, request, context):
-        """Transact compares records of one partition, and executes one of two lists of operations, all in one atomic step. If
-        an operation is refused, the call fails with its error, and nothing changes.
+        """Transact compares records, and executes one of two lists of operations, all in one atomic step. If an operation is
+        refused, the call fails with its error, and nothing changes.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

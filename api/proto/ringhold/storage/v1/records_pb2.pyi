@@ -7,6 +7,13 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class Fate(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    FATE_UNSPECIFIED: _ClassVar[Fate]
+    FATE_ABORT: _ClassVar[Fate]
+    FATE_THEN: _ClassVar[Fate]
+    FATE_OTHERWISE: _ClassVar[Fate]
+
 class ReplicaStatus(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     REPLICA_STATUS_UNSPECIFIED: _ClassVar[ReplicaStatus]
@@ -14,6 +21,10 @@ class ReplicaStatus(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     REPLICA_STATUS_DAMAGED: _ClassVar[ReplicaStatus]
     REPLICA_STATUS_INSTALLING: _ClassVar[ReplicaStatus]
     REPLICA_STATUS_GONE: _ClassVar[ReplicaStatus]
+FATE_UNSPECIFIED: Fate
+FATE_ABORT: Fate
+FATE_THEN: Fate
+FATE_OTHERWISE: Fate
 REPLICA_STATUS_UNSPECIFIED: ReplicaStatus
 REPLICA_STATUS_HEALTHY: ReplicaStatus
 REPLICA_STATUS_DAMAGED: ReplicaStatus
@@ -51,7 +62,7 @@ class Configuration(_message.Message):
     def __init__(self, voters: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., learners: _Optional[_Iterable[_Union[Member, _Mapping]]] = ...) -> None: ...
 
 class GroupState(_message.Message):
-    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup", "restore_id")
+    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup", "restore_id", "prepared_parts", "prepared_bytes", "decisions", "claims", "has_unique_index")
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     APPLIED_TERM_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -76,6 +87,11 @@ class GroupState(_message.Message):
     SKIPPED_UNTIL_FIELD_NUMBER: _ClassVar[int]
     LAST_BACKUP_FIELD_NUMBER: _ClassVar[int]
     RESTORE_ID_FIELD_NUMBER: _ClassVar[int]
+    PREPARED_PARTS_FIELD_NUMBER: _ClassVar[int]
+    PREPARED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    DECISIONS_FIELD_NUMBER: _ClassVar[int]
+    CLAIMS_FIELD_NUMBER: _ClassVar[int]
+    HAS_UNIQUE_INDEX_FIELD_NUMBER: _ClassVar[int]
     applied_index: int
     applied_term: int
     revision: int
@@ -100,7 +116,183 @@ class GroupState(_message.Message):
     skipped_until: int
     last_backup: LastBackup
     restore_id: bytes
-    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ...) -> None: ...
+    prepared_parts: int
+    prepared_bytes: int
+    decisions: int
+    claims: int
+    has_unique_index: bool
+    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ..., prepared_parts: _Optional[int] = ..., prepared_bytes: _Optional[int] = ..., decisions: _Optional[int] = ..., claims: _Optional[int] = ..., has_unique_index: bool = ...) -> None: ...
+
+class TransactionStep(_message.Message):
+    __slots__ = ("attempt", "prepare", "decide", "finish", "inquire", "forget", "finished", "may_wait", "is_read_only")
+    class Prepare(_message.Message):
+        __slots__ = ("home", "attempt_anchor_ms", "gateway", "written_keys", "read_keys", "claims", "probes")
+        HOME_FIELD_NUMBER: _ClassVar[int]
+        ATTEMPT_ANCHOR_MS_FIELD_NUMBER: _ClassVar[int]
+        GATEWAY_FIELD_NUMBER: _ClassVar[int]
+        WRITTEN_KEYS_FIELD_NUMBER: _ClassVar[int]
+        READ_KEYS_FIELD_NUMBER: _ClassVar[int]
+        CLAIMS_FIELD_NUMBER: _ClassVar[int]
+        PROBES_FIELD_NUMBER: _ClassVar[int]
+        home: int
+        attempt_anchor_ms: int
+        gateway: str
+        written_keys: _containers.RepeatedScalarFieldContainer[bytes]
+        read_keys: _containers.RepeatedScalarFieldContainer[bytes]
+        claims: _containers.RepeatedCompositeFieldContainer[Claim]
+        probes: _containers.RepeatedCompositeFieldContainer[UniqueEntry]
+        def __init__(self, home: _Optional[int] = ..., attempt_anchor_ms: _Optional[int] = ..., gateway: _Optional[str] = ..., written_keys: _Optional[_Iterable[bytes]] = ..., read_keys: _Optional[_Iterable[bytes]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., probes: _Optional[_Iterable[_Union[UniqueEntry, _Mapping]]] = ...) -> None: ...
+    class Decide(_message.Message):
+        __slots__ = ("attempt_anchor_ms", "fingerprint", "comparisons_fail", "then", "otherwise", "grants")
+        ATTEMPT_ANCHOR_MS_FIELD_NUMBER: _ClassVar[int]
+        FINGERPRINT_FIELD_NUMBER: _ClassVar[int]
+        COMPARISONS_FAIL_FIELD_NUMBER: _ClassVar[int]
+        THEN_FIELD_NUMBER: _ClassVar[int]
+        OTHERWISE_FIELD_NUMBER: _ClassVar[int]
+        GRANTS_FIELD_NUMBER: _ClassVar[int]
+        attempt_anchor_ms: int
+        fingerprint: bytes
+        comparisons_fail: bool
+        then: Branch
+        otherwise: Branch
+        grants: _containers.RepeatedCompositeFieldContainer[Grant]
+        def __init__(self, attempt_anchor_ms: _Optional[int] = ..., fingerprint: _Optional[bytes] = ..., comparisons_fail: bool = ..., then: _Optional[_Union[Branch, _Mapping]] = ..., otherwise: _Optional[_Union[Branch, _Mapping]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ...) -> None: ...
+    ATTEMPT_FIELD_NUMBER: _ClassVar[int]
+    PREPARE_FIELD_NUMBER: _ClassVar[int]
+    DECIDE_FIELD_NUMBER: _ClassVar[int]
+    FINISH_FIELD_NUMBER: _ClassVar[int]
+    INQUIRE_FIELD_NUMBER: _ClassVar[int]
+    FORGET_FIELD_NUMBER: _ClassVar[int]
+    FINISHED_FIELD_NUMBER: _ClassVar[int]
+    MAY_WAIT_FIELD_NUMBER: _ClassVar[int]
+    IS_READ_ONLY_FIELD_NUMBER: _ClassVar[int]
+    attempt: bytes
+    prepare: TransactionStep.Prepare
+    decide: TransactionStep.Decide
+    finish: Fate
+    inquire: bool
+    forget: bool
+    finished: _containers.RepeatedScalarFieldContainer[bytes]
+    may_wait: bool
+    is_read_only: bool
+    def __init__(self, attempt: _Optional[bytes] = ..., prepare: _Optional[_Union[TransactionStep.Prepare, _Mapping]] = ..., decide: _Optional[_Union[TransactionStep.Decide, _Mapping]] = ..., finish: _Optional[_Union[Fate, str]] = ..., inquire: bool = ..., forget: bool = ..., finished: _Optional[_Iterable[bytes]] = ..., may_wait: bool = ..., is_read_only: bool = ...) -> None: ...
+
+class PartName(_message.Message):
+    __slots__ = ("group", "id", "anchor_ms", "positions")
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    ANCHOR_MS_FIELD_NUMBER: _ClassVar[int]
+    POSITIONS_FIELD_NUMBER: _ClassVar[int]
+    group: int
+    id: bytes
+    anchor_ms: int
+    positions: bytes
+    def __init__(self, group: _Optional[int] = ..., id: _Optional[bytes] = ..., anchor_ms: _Optional[int] = ..., positions: _Optional[bytes] = ...) -> None: ...
+
+class Branch(_message.Message):
+    __slots__ = ("parts", "positions", "refusal", "refused_at", "read_bytes")
+    PARTS_FIELD_NUMBER: _ClassVar[int]
+    POSITIONS_FIELD_NUMBER: _ClassVar[int]
+    REFUSAL_FIELD_NUMBER: _ClassVar[int]
+    REFUSED_AT_FIELD_NUMBER: _ClassVar[int]
+    READ_BYTES_FIELD_NUMBER: _ClassVar[int]
+    parts: _containers.RepeatedCompositeFieldContainer[PartName]
+    positions: bytes
+    refusal: bytes
+    refused_at: int
+    read_bytes: int
+    def __init__(self, parts: _Optional[_Iterable[_Union[PartName, _Mapping]]] = ..., positions: _Optional[bytes] = ..., refusal: _Optional[bytes] = ..., refused_at: _Optional[int] = ..., read_bytes: _Optional[int] = ...) -> None: ...
+
+class Decision(_message.Message):
+    __slots__ = ("attempt", "fate", "parts", "positions", "log_time_ms")
+    ATTEMPT_FIELD_NUMBER: _ClassVar[int]
+    FATE_FIELD_NUMBER: _ClassVar[int]
+    PARTS_FIELD_NUMBER: _ClassVar[int]
+    POSITIONS_FIELD_NUMBER: _ClassVar[int]
+    LOG_TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    attempt: bytes
+    fate: Fate
+    parts: _containers.RepeatedCompositeFieldContainer[PartName]
+    positions: bytes
+    log_time_ms: int
+    def __init__(self, attempt: _Optional[bytes] = ..., fate: _Optional[_Union[Fate, str]] = ..., parts: _Optional[_Iterable[_Union[PartName, _Mapping]]] = ..., positions: _Optional[bytes] = ..., log_time_ms: _Optional[int] = ...) -> None: ...
+
+class PreparedPart(_message.Message):
+    __slots__ = ("command", "report", "term", "log_time_ms")
+    COMMAND_FIELD_NUMBER: _ClassVar[int]
+    REPORT_FIELD_NUMBER: _ClassVar[int]
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    LOG_TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    command: bytes
+    report: Report
+    term: int
+    log_time_ms: int
+    def __init__(self, command: _Optional[bytes] = ..., report: _Optional[_Union[Report, _Mapping]] = ..., term: _Optional[int] = ..., log_time_ms: _Optional[int] = ...) -> None: ...
+
+class Report(_message.Message):
+    __slots__ = ("comparisons_fail", "then", "otherwise", "claims", "found")
+    class OfBranch(_message.Message):
+        __slots__ = ("refusal", "refused_at", "read_bytes", "gained", "lost")
+        REFUSAL_FIELD_NUMBER: _ClassVar[int]
+        REFUSED_AT_FIELD_NUMBER: _ClassVar[int]
+        READ_BYTES_FIELD_NUMBER: _ClassVar[int]
+        GAINED_FIELD_NUMBER: _ClassVar[int]
+        LOST_FIELD_NUMBER: _ClassVar[int]
+        refusal: bytes
+        refused_at: int
+        read_bytes: int
+        gained: _containers.RepeatedCompositeFieldContainer[UniqueEntry]
+        lost: _containers.RepeatedCompositeFieldContainer[UniqueEntry]
+        def __init__(self, refusal: _Optional[bytes] = ..., refused_at: _Optional[int] = ..., read_bytes: _Optional[int] = ..., gained: _Optional[_Iterable[_Union[UniqueEntry, _Mapping]]] = ..., lost: _Optional[_Iterable[_Union[UniqueEntry, _Mapping]]] = ...) -> None: ...
+    COMPARISONS_FAIL_FIELD_NUMBER: _ClassVar[int]
+    THEN_FIELD_NUMBER: _ClassVar[int]
+    OTHERWISE_FIELD_NUMBER: _ClassVar[int]
+    CLAIMS_FIELD_NUMBER: _ClassVar[int]
+    FOUND_FIELD_NUMBER: _ClassVar[int]
+    comparisons_fail: bool
+    then: Report.OfBranch
+    otherwise: Report.OfBranch
+    claims: _containers.RepeatedCompositeFieldContainer[Claim]
+    found: _containers.RepeatedCompositeFieldContainer[UniqueEntry]
+    def __init__(self, comparisons_fail: bool = ..., then: _Optional[_Union[Report.OfBranch, _Mapping]] = ..., otherwise: _Optional[_Union[Report.OfBranch, _Mapping]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., found: _Optional[_Iterable[_Union[UniqueEntry, _Mapping]]] = ...) -> None: ...
+
+class UniqueEntry(_message.Message):
+    __slots__ = ("entry", "key", "position")
+    ENTRY_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    entry: bytes
+    key: bytes
+    position: int
+    def __init__(self, entry: _Optional[bytes] = ..., key: _Optional[bytes] = ..., position: _Optional[int] = ...) -> None: ...
+
+class Claim(_message.Message):
+    __slots__ = ("entry", "keys")
+    ENTRY_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    entry: bytes
+    keys: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, entry: _Optional[bytes] = ..., keys: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class Grant(_message.Message):
+    __slots__ = ("entry", "keys", "holder")
+    ENTRY_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    HOLDER_FIELD_NUMBER: _ClassVar[int]
+    entry: bytes
+    keys: _containers.RepeatedScalarFieldContainer[bytes]
+    holder: bytes
+    def __init__(self, entry: _Optional[bytes] = ..., keys: _Optional[_Iterable[bytes]] = ..., holder: _Optional[bytes] = ...) -> None: ...
+
+class CommittedPart(_message.Message):
+    __slots__ = ("group", "id", "fate")
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    FATE_FIELD_NUMBER: _ClassVar[int]
+    group: int
+    id: bytes
+    fate: Fate
+    def __init__(self, group: _Optional[int] = ..., id: _Optional[bytes] = ..., fate: _Optional[_Union[Fate, str]] = ...) -> None: ...
 
 class KeptInstant(_message.Message):
     __slots__ = ("id", "marker", "revision", "log_time_ms", "keys", "bytes", "until_ms", "preserved_bytes", "has_ended", "swept_until")
@@ -143,12 +335,14 @@ class LastBackup(_message.Message):
 class BackupCommand(_message.Message):
     __slots__ = ("instant", "barrier", "marker", "keep_ms", "end", "sweep", "revision_floor", "last_backup", "restore_id")
     class Marker(_message.Message):
-        __slots__ = ("log_time_ms", "lease_ms")
+        __slots__ = ("log_time_ms", "lease_ms", "committed")
         LOG_TIME_MS_FIELD_NUMBER: _ClassVar[int]
         LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+        COMMITTED_FIELD_NUMBER: _ClassVar[int]
         log_time_ms: int
         lease_ms: int
-        def __init__(self, log_time_ms: _Optional[int] = ..., lease_ms: _Optional[int] = ...) -> None: ...
+        committed: _containers.RepeatedCompositeFieldContainer[CommittedPart]
+        def __init__(self, log_time_ms: _Optional[int] = ..., lease_ms: _Optional[int] = ..., committed: _Optional[_Iterable[_Union[CommittedPart, _Mapping]]] = ...) -> None: ...
     class Sweep(_message.Message):
         __slots__ = ("is_disk_full",)
         IS_DISK_FULL_FIELD_NUMBER: _ClassVar[int]
@@ -183,20 +377,22 @@ class Catalog(_message.Message):
     def __init__(self, version: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[CatalogEntry, _Mapping]]] = ...) -> None: ...
 
 class CatalogEntry(_message.Message):
-    __slots__ = ("id", "name", "prefix", "fields", "attempt", "is_dropped")
+    __slots__ = ("id", "name", "prefix", "fields", "attempt", "is_dropped", "is_unique")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     IS_DROPPED_FIELD_NUMBER: _ClassVar[int]
+    IS_UNIQUE_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     prefix: bytes
     fields: _containers.RepeatedScalarFieldContainer[str]
     attempt: int
     is_dropped: bool
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., attempt: _Optional[int] = ..., is_dropped: bool = ...) -> None: ...
+    is_unique: bool
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., attempt: _Optional[int] = ..., is_dropped: bool = ..., is_unique: bool = ...) -> None: ...
 
 class GroupCatalog(_message.Message):
     __slots__ = ("catalog", "indexes")
@@ -225,12 +421,14 @@ class LocalIndex(_message.Message):
     STATE_DROPPING: LocalIndex.State
     STATE_DROPPED: LocalIndex.State
     class Failure(_message.Message):
-        __slots__ = ("key", "reason")
+        __slots__ = ("key", "reason", "other_key")
         KEY_FIELD_NUMBER: _ClassVar[int]
         REASON_FIELD_NUMBER: _ClassVar[int]
+        OTHER_KEY_FIELD_NUMBER: _ClassVar[int]
         key: bytes
         reason: str
-        def __init__(self, key: _Optional[bytes] = ..., reason: _Optional[str] = ...) -> None: ...
+        other_key: bytes
+        def __init__(self, key: _Optional[bytes] = ..., reason: _Optional[str] = ..., other_key: _Optional[bytes] = ...) -> None: ...
     ENTRY_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
@@ -274,16 +472,18 @@ class IndexStep(_message.Message):
     def __init__(self, stamp: _Optional[int] = ..., id: _Optional[int] = ..., start: _Optional[bytes] = ..., next: _Optional[bytes] = ..., examined: _Optional[int] = ..., records: _Optional[_Iterable[_Union[StepRecord, _Mapping]]] = ...) -> None: ...
 
 class StepRecord(_message.Message):
-    __slots__ = ("key", "version", "entries", "problem")
+    __slots__ = ("key", "version", "entries", "problem", "other_key")
     KEY_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    OTHER_KEY_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     version: int
     entries: bytes
     problem: str
-    def __init__(self, key: _Optional[bytes] = ..., version: _Optional[int] = ..., entries: _Optional[bytes] = ..., problem: _Optional[str] = ...) -> None: ...
+    other_key: bytes
+    def __init__(self, key: _Optional[bytes] = ..., version: _Optional[int] = ..., entries: _Optional[bytes] = ..., problem: _Optional[str] = ..., other_key: _Optional[bytes] = ...) -> None: ...
 
 class UnfinishedEntry(_message.Message):
     __slots__ = ("term", "history_changes", "commands", "version", "operations", "effects")

@@ -1,16 +1,17 @@
 """Checks a transaction, converts it to operations of the log, and builds its response, like etcd's Txn."""
 
-from collections.abc import Sequence
-
-from ...api.commands import MUTATIONS_PER_COMMAND_MAX
-from ...api.errors import InvalidRequest, Reason, error_for, format_key
-from ...api.limits import Limits, too_large
-from ...api.proto.ringhold.v1 import kv_pb2
-from ...api.status import to_operation_error
-from ...ring.hashing import partition_of
-from ..statemachine.encoding import Outcome
-from ..statemachine.operations import CHECK, CHECK_VALUE, READ, encode_operation
-from .mutations import (
+from ....api.commands import MUTATIONS_PER_COMMAND_MAX
+from ....api.errors import InvalidRequest, Reason, error_for, format_key
+from ....api.limits import Limits, too_large
+from ....api.proto.ringhold.v1 import kv_pb2
+from ....api.relations import check_relation
+from ....api.status import to_operation_error
+from ....ring.access import Permissions
+from ....ring.hashing import partition_of
+from ...statemachine.encoding import Outcome
+from ...statemachine.operations import CHECK, CHECK_VALUE, COMPARE_FIELD, COMPARE_NUMBER, READ, encode_operation
+from ...statemachine.patches import encode_relation
+from ..mutations import (
     MUTATIONS,
     MutationRequest,
     condition_of,
@@ -20,7 +21,7 @@ from .mutations import (
     record_not_allowed,
     refusal_of,
 )
-from .records import get_response, is_stale, not_found, unreadable
+from ..records import get_response, is_stale, not_found, unreadable
 
 
 def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list[bytes], list[bytes], list[bytes]]:
@@ -33,9 +34,20 @@ def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list
         if each.HasField("value"):
             limits.check_value(each.value)
             when.append(encode_operation(CHECK_VALUE, each.key, each.value))
+        elif each.HasField("relation"):
+            when.append(relation_operation(each.key, each.relation))
         else:
             when.append(encode_operation(CHECK, each.key, condition=condition_of(each.condition)))
     return when, [step_of(each, limits) for each in request.then], [step_of(each, limits) for each in request.otherwise]
+
+
+def relation_operation(key: bytes, relation: kv_pb2.Relation) -> bytes:
+    """Raises InvalidRequest."""
+    operand = relation.operand.encode().strip(b" \t\r\n")
+    check_relation(relation.field, relation.operator, operand)
+    if relation.field:
+        return encode_operation(COMPARE_FIELD, key, encode_relation(relation.field, relation.operator, operand))
+    return encode_operation(COMPARE_NUMBER, key, bytes([relation.operator]) + operand)
 
 
 def check_transaction_size(request: kv_pb2.TransactRequest, limits: Limits) -> None:
@@ -67,28 +79,25 @@ def step_of(operation: kv_pb2.Operation, limits: Limits) -> bytes:
     return operation_of(mutation, limits)
 
 
-def only_partition(keys: Sequence[bytes], partitions: int) -> int:
-    """The partition of all keys. Raises InvalidRequest, which names two of them, if there are several."""
-    first = partition_of(keys[0], partitions)
-    for key in keys:
-        if (other := partition_of(key, partitions)) != first:
-            raise InvalidRequest(
-                Reason.CROSS_PARTITION,
-                f"{format_key(keys[0])} is in partition {first}, but {format_key(key)} in {other}. Give all keys of a "
-                "transaction the same hash tag, such as cart/{ann} and order/{ann}",
-                {"partitions": f"{first},{other}"},
-            )
-    return first
+def cross_partition(key: bytes, other_key: bytes, partitions: int) -> InvalidRequest:
+    """The error for keys of two partitions at feature level 1."""
+    first, other = partition_of(key, partitions), partition_of(other_key, partitions)
+    return InvalidRequest(
+        Reason.CROSS_PARTITION,
+        f"{format_key(key)} is in partition {first}, but {format_key(other_key)} in {other}. That needs feature level "
+        "2: run `ringhold cluster upgrade`, or give all keys the same hash tag, such as cart/{ann} and order/{ann}",
+        {"partitions": f"{first},{other}"},
+    )
 
 
 def transact_response(
-    request: kv_pb2.TransactRequest, outcome: Outcome, header: kv_pb2.Header
+    request: kv_pb2.TransactRequest, outcome: Outcome, header: kv_pb2.Header, user: Permissions | None
 ) -> kv_pb2.TransactResponse:
     """Build the response for the branch that was executed. Raises the error of a rejected operation, if any."""
     results = outcome.results
     branch, executed = ("then", request.then) if outcome.succeeded else ("otherwise", request.otherwise)
     if results and results[-1].refusal:
-        error, position = refusal_of(results[-1], header.log_time_ms), len(results) - 1
+        error, position = refusal_of(results[-1], header.log_time_ms, user), len(results) - 1
         message = f"the transaction has changed nothing, because of {branch}[{position}]: {error.message}"
         raise error_for(error.reason, message, {**error.details, "branch": branch, "operation": str(position)})
     if outcome.succeeded is None or len(results) != len(executed):
@@ -96,7 +105,7 @@ def transact_response(
     response = kv_pb2.TransactResponse(succeeded=outcome.succeeded, header=header)
     for operation, result in zip(executed, results, strict=True):
         if (kind := operation.WhichOneof("kind") or "") != "get":
-            fill_result(response.results.add(), MUTATIONS[type(getattr(operation, kind))], result, header)
+            fill_result(response.results.add(), MUTATIONS[type(getattr(operation, kind))], result, header, user)
         elif result.row is None:
             response.results.add(error=to_operation_error(not_found(header)))
         else:

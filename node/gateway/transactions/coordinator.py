@@ -1,0 +1,226 @@
+"""Runs the attempts of a request that needs several partitions, until one is decided, and finishes its parts (P16).
+
+All that it keeps in memory only saves work: if this node fails, settler.py of the others completes what it has begun.
+See docs/internals/transactions.md.
+"""
+
+import asyncio
+import random
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import nullcontext
+
+import msgspec
+from google.protobuf.message import DecodeError
+
+from ....api.errors import InDoubt, Reason, RingholdError, Unavailable, error_for, in_doubt
+from ....api.proto.ringhold.internal.v1.peer_pb2 import Attempts, Reply, Request
+from ....api.proto.ringhold.storage.v1.records_pb2 import FATE_ABORT, Decision, Fate, PartName
+from ....ring.topology import SYSTEM_GROUP, Topology
+from ...replication.pending import Applied, KeysLocked
+from ...runtime.supervisor import Supervisor
+from ...statemachine.encoding import OperationResult, Outcome, Verdict
+from ...statemachine.operations import Command
+from ...statemachine.steps import FORGOTTEN_MAX
+from ..outcomes import applied_outcome, read_outcome
+from ..records import unreadable
+from ..routing.router import Router
+from .attempts import prepare_attempt
+from .parts import AttemptParts, TryAgain, finish_commands, given_up, report_in, run_all
+from .plans import CommitPlan, plan_command
+
+STEP_S_MAX = 2.0
+"""An attempt whose step takes longer counts as dead, and may lose its locks. It exceeds the time of a failover."""
+
+FINISH_S_MAX = 2.0
+"""For finishes that no caller waits for. Afterwards they are left to the settlers."""
+
+LARGE_COMMANDS_MAX = 16
+"""Commands with several claims that a node runs at a time. Each has a part in many partitions (P13)."""
+
+
+class Coordinator:
+    """The transactions that this node runs as their gateway. `decided` and `repeated` count attempts."""
+
+    def __init__(
+        self,
+        *,
+        router: Router,
+        topology: Callable[[], Topology],
+        supervisor: Supervisor,
+        rng: random.Random,
+        timeout_factor: float,
+    ) -> None:
+        self.decided = self.repeated = 0
+        self._router = router
+        self._topology = topology
+        self._supervisor = supervisor
+        self._rng = rng
+        self._timeout_factor = timeout_factor
+        self._running: dict[bytes, AttemptParts] = {}
+        self._keys_in_use: Counter[bytes] = Counter()
+        self._large_commands = asyncio.Semaphore(LARGE_COMMANDS_MAX)
+        self._finished: dict[int, deque[bytes]] = {}
+        """By home: the attempts whose decisions the next command there may delete."""
+
+    def in_progress(self, attempts: Iterable[bytes]) -> list[bytes]:
+        """Those of the attempts that this node runs, and that are not stuck."""
+        since = self._router.clock.now() - STEP_S_MAX * self._timeout_factor
+        return [each for each in attempts if each in self._running and self._running[each].stepped_at > since]
+
+    def serve_attempts(self, request: Request) -> Reply:
+        """`in_progress` for another node."""
+        return Reply(attempts=Attempts(ids=self.in_progress(request.attempts.ids)))
+
+    async def transact(self, plan: CommitPlan, deadline: float) -> tuple[Outcome, int]:
+        """Return the outcome of a transaction over partitions, and the log time of its home. Raises as a mutation."""
+        while True:
+            try:
+                applied, command = await self._decide(plan, deadline)
+                try:
+                    outcome = await self.with_results(plan.home, applied_outcome(applied, changes=None), deadline)
+                except PartUnfinished as error:
+                    message = f"the transaction is committed, but not applied in all partitions yet: {error}"
+                    raise in_doubt(message, command.request_id, command.anchor_ms, plan.keys[0]) from error
+            except InDoubt as error:
+                if not plan.is_read_only:
+                    raise
+                raise error_for(Reason.NO_QUORUM, "a partition did not answer in time; nothing was read") from error
+            if not plan.is_read_only or not (outcome is None or any(each.row == b"" for each in outcome.results)):
+                break  # else a response was lost, and its rows were too large to be kept
+        if outcome is None:
+            message = "an earlier attempt has committed the transaction so long ago that its results are no longer kept"
+            raise error_for(Reason.REQUEST_EXPIRED, message, {"log_time_ms": str(applied.log_time_ms)})
+        return outcome, applied.log_time_ms
+
+    async def run_with_claims(self, group: int, command: Command, verdict: Applied, deadline: float) -> Applied:
+        """Run a command of one partition whose `verdict` was NEEDS_CLAIMS. Raises as `Router.propose`."""
+        plan = plan_command(group, command)
+        plan.learn_claims(report_in(verdict, Verdict.NEEDS_CLAIMS))
+        return await self._run_in_home(plan, deadline)
+
+    async def collect_claims(self, group: int, entries: Iterable[bytes], deadline: float) -> None:
+        """Remove the keys that lack their value from these claims of a group. Raises RingholdError."""
+        command = Command(b"claims/" + self._rng.randbytes(16), owner=b"")
+        await self._run_in_home(
+            CommitPlan(home=group, command=command, keys=(), wanted={each: [] for each in entries}), deadline
+        )
+
+    async def _run_in_home(self, plan: CommitPlan, deadline: float) -> Applied:
+        """All results are the home's, so nobody waits for the other parts, which are claims."""
+        async with self._large_commands if len(plan.wanted) > 1 else nullcontext():
+            applied, _ = await self._decide(plan, deadline)
+        if (decision := self._decision_in(read_outcome(applied))).parts:
+            self._finish_later(decision.parts, decision.fate, then=lambda: self._forget(plan.home, decision))
+        return applied
+
+    async def _decide(self, plan: CommitPlan, deadline: float) -> tuple[Applied, Command]:
+        """Make attempts until the request has a final verdict. Returns it, with the command that has got it."""
+        in_use, keys, failures = self._keys_in_use, set(plan.keys), 0
+        plan.is_ordered |= any(key in in_use for key in keys)  # a conflict is likely
+        in_use.update(keys)
+        try:
+            while True:
+                try:
+                    return await self._attempt(plan, deadline)
+                except TryAgain as failure:
+                    self.repeated += 1
+                    if not await self._router.retry_policy.pause(failures, deadline):
+                        raise failure.error from None
+                    failures += 1
+        finally:
+            for key in keys:
+                if in_use[key] > 1:
+                    in_use[key] -= 1
+                else:
+                    del in_use[key]
+
+    async def _attempt(self, plan: CommitPlan, deadline: float) -> tuple[Applied, Command]:
+        """Raises TryAgain and RingholdError. It aborts the parts that it knows will never commit."""
+        router, home = self._router, plan.home
+        anchor_ms = router.estimated_log_time_ms(home) or max(1, (await router.read(home, (), deadline)).log_time_ms)
+        parts = AttemptParts(plan=plan, anchor_ms=anchor_ms, router=router, rng=self._rng, deadline=deadline)
+        self._running[parts.attempt], command = parts, None
+        try:
+            command = await prepare_attempt(plan, parts, self._topology().partitions)
+            assert command.step is not None
+            command.step.finished.extend(self._finished.pop(home, ()))
+            applied = await router.propose(home, command, deadline)
+        except (TryAgain, RingholdError) as error:
+            if command is None or not isinstance(error, InDoubt):  # else only the home can tell
+                self._finish_later(parts.names, FATE_ABORT)
+            if command is None or not isinstance(error, KeysLocked):
+                raise
+            plan.is_ordered = True
+            raise TryAgain(error) from error
+        finally:
+            del self._running[parts.attempt]
+        outcome = read_outcome(applied)
+        if outcome.verdict is Verdict.APPLIED and plan.is_read_only and not outcome.details:
+            outcome = msgspec.structs.replace(outcome, verdict=Verdict.ATTEMPT_ENDED)  # kept without its rows
+        decision = self._decision_in(outcome)
+        is_own, committed = decision.attempt == parts.attempt, {part.id for part in decision.parts}
+        left = [name for name in parts.names if name.id not in committed and not (is_own and name.group == home)]
+        self._finish_later(left, FATE_ABORT)
+        if outcome.verdict is Verdict.NEEDS_CLAIMS:
+            plan.learn_claims(report_in(applied, Verdict.NEEDS_CLAIMS))
+        if outcome.verdict in (Verdict.NEEDS_CLAIMS, Verdict.ATTEMPT_ENDED):
+            raise given_up()
+        self.decided += 1
+        return applied, command
+
+    async def with_results(self, home: int, outcome: Outcome, deadline: float) -> Outcome | None:
+        """Finish the parts that the outcome of a request commits, and add their results to those of the home.
+
+        None if a part no longer has its results. Raises PartUnfinished.
+        """
+        decision = self._decision_in(outcome)
+        if not any(part.positions for part in decision.parts):
+            if decision.parts:
+                self._finish_later(decision.parts, decision.fate, then=lambda: self._forget(home, decision))
+            return outcome
+        finished = await run_all(self._router, finish_commands(decision.parts, decision.fate), deadline)
+        if all(isinstance(each, Applied) for each in finished):
+            self._forget(home, decision)
+        shares: list[tuple[bytes, Sequence[OperationResult]]] = [(decision.positions, outcome.results)]
+        for part, applied in zip(decision.parts, finished, strict=True):
+            if part.positions and isinstance(applied, RingholdError):
+                raise PartUnfinished(Reason.NO_QUORUM, applied.message, applied.details) from applied
+            if part.positions and isinstance(applied, Applied):
+                shares.append((part.positions, read_outcome(applied).results))
+        if any(len(positions) != len(results) for positions, results in shares):
+            return None
+        placed = {position: result for each in shares for position, result in zip(*each, strict=True)}
+        return msgspec.structs.replace(outcome, results=[placed[position] for position in sorted(placed)])
+
+    def _decision_in(self, outcome: Outcome) -> Decision:
+        """An empty one unless an attempt has decided the request. Raises InDoubt if it can't be read."""
+        try:
+            decision = Decision.FromString(outcome.details if outcome.verdict is Verdict.APPLIED else b"")
+        except DecodeError as error:
+            raise unreadable("the decision", ValueError(str(error))) from error
+        if not all(is_partition(part.group, self._topology()) for part in decision.parts):
+            raise unreadable("the decision", ValueError("it names no partition of the cluster"))
+        return decision
+
+    def _forget(self, home: int, decision: Decision) -> None:
+        self._finished.setdefault(home, deque(maxlen=FORGOTTEN_MAX)).append(decision.attempt)
+
+    def _finish_later(self, parts: Sequence[PartName], fate: Fate, then: Callable[[], None] = lambda: None) -> None:
+        """Finish parts without keeping the caller. `then` is called if all of them have answered."""
+
+        async def finish() -> None:
+            deadline = self._router.clock.now() + FINISH_S_MAX * self._timeout_factor
+            if all(isinstance(each, Applied) for each in await run_all(self._router, commands, deadline)):
+                then()
+
+        if commands := finish_commands(parts, fate):
+            self._supervisor.spawn_request("transaction_finish", finish(), lambda: None)
+
+
+class PartUnfinished(Unavailable):
+    """A transaction is committed, and one of its partitions has not answered."""
+
+
+def is_partition(group: int, topology: Topology) -> bool:
+    return SYSTEM_GROUP < group <= topology.partitions

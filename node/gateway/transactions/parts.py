@@ -1,0 +1,141 @@
+"""The parts of one attempt of a transaction: it prepares them, and remembers which may hold locks."""
+
+import random
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from google.protobuf.message import DecodeError
+
+from ....api.errors import InDoubt, Reason, RingholdError, error_for
+from ....api.proto.ringhold.storage.v1.records_pb2 import Fate, PartName, Report, TransactionStep
+from ...replication.pending import Applied, KeysLocked
+from ...statemachine.encoding import Verdict
+from ...statemachine.operations import Command
+from ...statemachine.steps import ATTEMPT_BYTES, part_id
+from ..outcomes import read_outcome
+from ..records import unreadable
+from ..routing.router import Router
+from .plans import CommitPlan, PartitionShare
+
+
+class TryAgain(Exception):
+    """An attempt will never commit, and another one may. `error` is for the caller if no time is left for that."""
+
+    def __init__(self, error: RingholdError) -> None:
+        super().__init__(error.message)
+        self.error = error
+
+
+class Preparation(NamedTuple):
+    """A part to prepare. `prepare` has what it locks besides the keys of its `share`."""
+
+    group: int
+    prepare: TransactionStep.Prepare
+    share: PartitionShare | None = None
+
+
+class Prepared(NamedTuple):
+    name: PartName
+    report: Report
+
+
+class AttemptParts:
+    """`names` has the parts that are prepared, or may be. `stepped_at` is when the attempt last made progress."""
+
+    def __init__(
+        self, *, plan: CommitPlan, anchor_ms: int, router: Router, rng: random.Random, deadline: float
+    ) -> None:
+        self.attempt = rng.randbytes(ATTEMPT_BYTES)
+        self.anchor_ms = anchor_ms
+        self.names: list[PartName] = []
+        self.stepped_at = router.clock.now()
+        self._plan = plan
+        self._router = router
+        self._deadline = deadline
+        self._count = 0
+
+    async def prepare_all(self, preparations: Sequence[Preparation]) -> list[Prepared]:
+        """Prepare parts whose locks come after all that the attempt holds. Raises TryAgain and RingholdError.
+
+        They must be in the order of their locks. An ordered attempt takes them one by one, and waits for each.
+        """
+        if not self._plan.is_ordered:
+            return await self.prepare(preparations, may_wait=len(preparations) == 1 and not self.names)
+        return [(await self.prepare([each], may_wait=True))[0] for each in preparations]
+
+    async def prepare(self, preparations: Sequence[Preparation], *, may_wait: bool) -> list[Prepared]:
+        """Prepare parts at the same time. Raises TryAgain, and RingholdError if another attempt would not help."""
+        commands = [(each.group, self._command(each, may_wait)) for each in preparations]
+        outcomes = await run_all(self._router, commands, self._deadline)
+        self.stepped_at = self._router.clock.now()
+        names = [PartName(group=group, id=each.request_id, anchor_ms=each.anchor_ms) for group, each in commands]
+        self.names += (name for name, each in zip(names, outcomes, strict=True) if isinstance(each, Applied | InDoubt))
+        errors = [each for each in outcomes if isinstance(each, RingholdError)]
+        for error in errors:
+            if isinstance(error, InDoubt):  # about the part: without a decision, the request has no effect
+                raise TryAgain(error_for(Reason.NO_QUORUM, "a partition did not answer in time; nothing was applied"))
+            if not isinstance(error, KeysLocked):
+                raise error
+        if errors:
+            self._plan.is_ordered = True
+            raise TryAgain(errors[0])
+        applied = [each for each in outcomes if isinstance(each, Applied)]
+        return [Prepared(name, report_in(each)) for name, each in zip(names, applied, strict=True)]
+
+    def _command(self, preparation: Preparation, may_wait: bool) -> Command:
+        plan, share = self._plan, preparation.share
+        step = TransactionStep(attempt=self.attempt, may_wait=may_wait, is_read_only=plan.is_read_only)
+        prepare = step.prepare
+        prepare.CopyFrom(preparation.prepare)
+        prepare.home, prepare.attempt_anchor_ms, prepare.gateway = plan.home, self.anchor_ms, self._router.node_id
+        self._count += 1
+        command = Command(part_id(self.attempt, self._count), owner=plan.command.owner, step=step)
+        if share is None:
+            command.operation_count = len(prepare.claims) + len(prepare.probes) + len(prepare.written_keys)
+        else:
+            command.operations, command.operation_count = share.operations, share.operation_count
+            command.has_patches = share.has_patches
+        return command
+
+
+def report_in(applied: Applied, expected: Verdict = Verdict.PREPARED) -> Report:
+    """Raises TryAgain after any other verdict, and InDoubt if it can't be read."""
+    outcome = read_outcome(applied)
+    if outcome.verdict is not expected:
+        raise given_up()
+    try:
+        return Report.FromString(outcome.details)
+    except DecodeError as error:
+        raise unreadable("the report of a partition", ValueError(str(error))) from error
+
+
+def given_up() -> TryAgain:
+    message = "the transaction took so long that its locks were released; nothing was applied"
+    return TryAgain(error_for(Reason.LOCKED, message, {"retry_after_ms": "50"}))
+
+
+def finish_commands(parts: Iterable[PartName], fate: Fate) -> list[tuple[int, Command]]:
+    return [
+        (
+            part.group,
+            Command(
+                part.id,
+                part.anchor_ms,
+                is_resolve=True,
+                step=TransactionStep(attempt=part.id[:ATTEMPT_BYTES], finish=fate),
+            ),
+        )
+        for part in parts
+    ]
+
+
+async def run_all(
+    router: Router, commands: Sequence[tuple[int, Command]], deadline: float
+) -> list[Applied | RingholdError]:
+    """As `Router.propose_many`, which costs more for the usual case of one command."""
+    if len(commands) != 1:
+        return await router.propose_many(commands, deadline)
+    try:
+        return [await router.propose(*commands[0], deadline)]
+    except RingholdError as error:
+        return [error]

@@ -1,0 +1,154 @@
+"""Divides the operations of a request among partitions, and combines what their parts report."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+import msgspec
+from xxhash import xxh3_64_digest
+
+from ....api.proto.ringhold.storage.v1.records_pb2 import Branch, PartName, Report, TransactionStep, UniqueEntry
+from ....ring.hashing import partition_of
+from ....ring.topology import group_of_partition
+from ...statemachine.encoding import READS_TOO_LARGE, encode_effect
+from ...statemachine.operations import (
+    PATCH_KINDS,
+    Command,
+    encode_transaction,
+    is_read_only,
+    is_transaction,
+    key_of,
+    parse_operations,
+    split_transaction,
+)
+from ...statemachine.records import READ_BYTES_MAX
+
+
+class PartitionShare(msgspec.Struct, frozen=True):
+    """The operations of a transaction in one partition, as a transaction of their own.
+
+    `positions` has for each of the two branches where its operations stand in the whole branch.
+    """
+
+    operations: bytes
+    operation_count: int
+    has_patches: bool
+    positions: tuple[bytes, bytes]
+
+
+@dataclass(slots=True, kw_only=True)
+class CommitPlan:
+    """What the attempts of one request have in common, and what they have learned.
+
+    `command` has the home's operations. `shares` are by group, with the home's, and empty unless the request is a
+    transaction. `keys` are those of all operations.
+    """
+
+    home: int
+    command: Command
+    keys: Sequence[bytes]
+    shares: Mapping[int, PartitionShare] = field(default_factory=dict)
+    fingerprint: bytes = b""
+    is_read_only: bool = False
+    is_ordered: bool = False
+    """Whether locks are taken one after the other, waiting for each."""
+    prepares_home: bool = False
+    """Whether the home must report like the others, because a transaction gains unique entries there."""
+    wanted: dict[bytes, list[bytes]] = field(default_factory=dict)
+    """Unless it is a transaction: the entries to claim, each with the keys that may gain it."""
+    probed_keys: dict[bytes, None] = field(default_factory=dict)
+    """Records whose probes have met a lock. They are locked with the others."""
+
+    def learn_claims(self, report: Report) -> None:
+        """Take note of the verdict NEEDS_CLAIMS."""
+        self.prepares_home = bool(self.shares)
+        self.wanted = {}
+        for each in report.then.gained:
+            self.wanted.setdefault(each.entry, []).append(each.key)
+
+
+def plan_transaction(
+    request: Command, keys: Sequence[bytes], lists: Sequence[Sequence[bytes]], partitions: int
+) -> CommitPlan:
+    """`request` is the whole transaction as one command, and `lists` are its encoded comparisons and branches."""
+    divided: dict[int, tuple[list[int], list[int], list[int]]] = {}
+    for number, operations in enumerate(lists):
+        for position, operation in enumerate(operations):
+            divided.setdefault(group_of_key(key_of(operation), partitions), ([], [], []))[number].append(position)
+    home, shares = group_of_key(keys[0], partitions), {}
+    for group, positions in divided.items():
+        when, then, otherwise = ([lists[number][each] for each in chosen] for number, chosen in enumerate(positions))
+        own = [*when, *then, *otherwise]
+        encoded = encode_transaction(keys[0] if group == home else key_of(own[0]), when, then, otherwise)
+        has_patches = any(operation[0] in PATCH_KINDS for operation in own)
+        shares[group] = PartitionShare(encoded, len(own), has_patches, (bytes(positions[1]), bytes(positions[2])))
+    share = shares[home]
+    return CommitPlan(
+        home=home,
+        command=msgspec.structs.replace(
+            request, operations=share.operations, operation_count=share.operation_count, has_patches=share.has_patches
+        ),
+        keys=keys,
+        shares=shares,
+        fingerprint=xxh3_64_digest(request.operations),
+        is_read_only=is_read_only(parse_operations(request.operations)),
+    )
+
+
+def plan_command(group: int, command: Command) -> CommitPlan:
+    """The plan for a command of one partition that needs claims."""
+    operations = parse_operations(command.operations)
+    plan = CommitPlan(home=group, command=command, keys=[key for _, key, _ in operations])
+    if is_transaction(operations):
+        _, then, otherwise = split_transaction(operations)
+        positions = bytes(range(len(then))), bytes(range(len(otherwise)))
+        plan.shares = {
+            group: PartitionShare(command.operations, command.operation_count, command.has_patches, positions)
+        }
+    return plan
+
+
+def group_of_key(key: bytes, partitions: int) -> int:
+    return group_of_partition(partition_of(key, partitions))
+
+
+def add_report(decide: TransactionStep.Decide, part: PartName, share: PartitionShare, report: Report) -> None:
+    """Add what a part in another partition than the home has found."""
+    decide.comparisons_fail |= report.comparisons_fail
+    branches = zip((decide.then, decide.otherwise), (report.then, report.otherwise), share.positions, strict=True)
+    for branch, found, positions in branches:
+        if positions:
+            branch.parts.add(group=part.group, id=part.id, anchor_ms=part.anchor_ms, positions=positions)
+        if found.refusal:
+            refuse(branch, position_in(positions, found.refused_at), found.refusal)
+        branch.read_bytes += min(found.read_bytes, READ_BYTES_MAX)
+        if branch.read_bytes > READ_BYTES_MAX and positions:
+            refuse(branch, positions[-1], encode_effect(READS_TOO_LARGE, 0))
+
+
+def refuse(branch: Branch, position: int, refusal: bytes) -> None:
+    """Of several refusals, that of the first operation counts."""
+    if not branch.refusal or position < branch.refused_at:
+        branch.refusal, branch.refused_at = refusal, position
+
+
+def unique_changes(
+    shares: Mapping[int, PartitionShare], reports: Mapping[int, Report], *, is_otherwise: bool
+) -> tuple[list[UniqueEntry], set[tuple[bytes, bytes]]] | None:
+    """The entries that a branch adds, in order, and (entry, key) of those that it removes. None if it is refused."""
+    gained: list[UniqueEntry] = []
+    lost: set[tuple[bytes, bytes]] = set()
+    for group, report in reports.items():
+        found, positions = report.otherwise if is_otherwise else report.then, shares[group].positions[is_otherwise]
+        if found.refusal:
+            return None
+        gained += (
+            UniqueEntry(entry=each.entry, key=each.key, position=position_in(positions, each.position))
+            for each in found.gained
+        )
+        lost.update((each.entry, each.key) for each in found.lost)
+    return sorted(gained, key=lambda each: each.position), lost
+
+
+def position_in(positions: bytes, own_position: int) -> int:
+    """A refusal of the whole transaction has the position 0, also in a branch without operations."""
+    return positions[own_position] if own_position < len(positions) else 0

@@ -1,0 +1,202 @@
+"""Keeps the commands that would meet a lock out of the log, and appends them in the order of their arrival.
+
+Nothing here decides an outcome: replicas check the locks themselves. Without the queue, commands on a busy key would
+fill the log with the verdict LOCKED, and some would never get their turn. See docs/internals/transactions.md.
+"""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+
+from ...api.errors import Overloaded, Reason, RingholdError
+from ...api.limits import KIB
+from ..runtime.clock import Clock
+from ..statemachine.locks import LockName, Locks, Wanted, wanted_locks
+from ..statemachine.operations import DELETE_RANGE, ParsedCommand
+from ..statemachine.records import RecordStateMachine
+from ..statemachine.staged import StagedBatch
+from ..storage.checksums import Damaged
+from ..storage.engine import WriteBatch
+from .pending import WAIT_SHARE, AnchorOutOfRange, Applied, NotLeader, keys_locked
+from .replicas import ReplicaSet
+
+WAITING_KEYS_MAX = 8_192
+BYTES_PER_KEY = 2 * KIB
+"""For each group; so many bytes of a command count as another key. Each turn of the queue visits all keys (P8)."""
+
+
+@dataclass(slots=True, eq=False)
+class LockWaiter:
+    """A command with the locks that it needs. `propose` appends it, and `outcome` is what its caller awaits."""
+
+    command: ParsedCommand
+    wanted: Wanted
+    weight: int
+    propose: Callable[[], asyncio.Future[Applied]]
+    outcome: asyncio.Future[Applied]
+    until: float
+
+    @property
+    def attempt(self) -> bytes:
+        return b"" if self.command.step is None else self.command.step.attempt
+
+
+@dataclass(slots=True)
+class LockQueue:
+    """The waiters of a group, with all locks that they want, and its steps that are proposed and not applied yet.
+
+    `acquiring` has the locks of those prepares. `leaving` has the parts and attempts that the other steps unlock.
+    """
+
+    waiters: list[LockWaiter] = field(default_factory=list)
+    weight: int = 0
+    awaited: dict[LockName, bool] = field(default_factory=dict)
+    acquiring: Locks = field(default_factory=Locks)
+    leaving: set[bytes] = field(default_factory=set)
+
+    def add(self, waiter: LockWaiter) -> None:
+        self.waiters.append(waiter)
+        self.weight += waiter.weight
+        for name, writes in waiter.wanted.items():
+            self.awaited[name] = writes or self.awaited.get(name, False)
+
+    def blocks(self, waiter: LockWaiter, held: Locks) -> bool:
+        """Whether a command must wait for a lock, or behind a waiter."""
+        wanted, attempt = waiter.wanted, waiter.attempt
+        # The log has the step that unlocks first. A patch waits until that is applied, because it needs the new value.
+        leaving = () if waiter.command.has_patches else self.leaving
+        if held.conflicts(wanted, attempt, leaving) or self.acquiring.conflicts(wanted, attempt, leaving):
+            return True
+        # Waiters for a lock that its attempt holds would never let it pass.
+        return bool(self.awaited) and any(
+            name in self.awaited and (writes or self.awaited[name]) and not held.is_held_by(name, attempt)
+            for name, writes in wanted.items()
+        )
+
+
+class LockQueues:
+    """The queues of the groups that this node leads. `by_group` has only those with waiters or pending steps."""
+
+    def __init__(self, *, replica_set: ReplicaSet, clock: Clock) -> None:
+        self.by_group: dict[int, LockQueue] = {}
+        self.waits = 0
+        """The number of commands that have had to wait."""
+        self._replica_set = replica_set
+        self._clock = clock
+
+    def submit(
+        self,
+        group: int,
+        command: ParsedCommand,
+        size: int,
+        propose: Callable[[], asyncio.Future[Applied]],
+        timeout_s: float,
+    ) -> asyncio.Future[Applied]:
+        """Call `propose` when no lock is in the way, and return the outcome. `timeout_s` is that of the caller.
+
+        Raises what `propose` does, KeysLocked and Overloaded. So may the future, and then nothing was appended.
+        """
+        machine = self._led_machine(group)
+        if machine is None:
+            raise self._replica_set.not_leader(group)
+        queue, held, wanted = self.by_group.get(group) or LockQueue(), machine.parts.locks, wanted_locks(command)
+        if command.operations and command.operations[0][0] == DELETE_RANGE:
+            wanted = {key: True} if (key := held.first_key(*command.operations[0][1:])) else {}
+        outcome, until = asyncio.get_running_loop().create_future(), self._clock.now() + timeout_s * WAIT_SHARE
+        waiter = LockWaiter(command, wanted, len(wanted) + size // BYTES_PER_KEY, propose, outcome, until)
+        if not queue.blocks(waiter, held) or self._has_verdict(machine, command):
+            if command.step is None:
+                return propose()
+            self._start(group, queue, waiter)
+            if queue.waiters and not command.step.HasField("prepare"):
+                self._take_turns(group)
+        elif command.step is not None and not command.step.may_wait:
+            raise keys_locked()
+        elif queue.weight >= WAITING_KEYS_MAX:
+            raise Overloaded(Reason.OVERLOADED, "too many commands wait for locked keys", {"retry_after_ms": "100"})
+        else:
+            self.waits += 1
+            self.by_group.setdefault(group, queue).add(waiter)
+        return waiter.outcome
+
+    def tick(self) -> None:
+        """End the waits that are over, and notice locks that were released by no step of this leader."""
+        for group in list(self.by_group):
+            self._take_turns(group)
+
+    def _led_machine(self, group: int) -> RecordStateMachine | None:
+        machine = self._replica_set.state_machines.get(group)
+        return (
+            machine if isinstance(machine, RecordStateMachine) and self._replica_set.replicas[group].is_leader else None
+        )
+
+    def _has_verdict(self, machine: RecordStateMachine, command: ParsedCommand) -> bool:
+        """Whether the replicas will answer without looking at locks. Its sender may be keeping others waiting."""
+        rows, step = StagedBatch(self._replica_set.engine, WriteBatch()), command.step
+        try:
+            is_decision = step is not None and step.HasField("decide")
+            if (
+                step
+                and is_decision
+                and machine.transactions.has_ended(step.attempt, step.decide.attempt_anchor_ms, rows)
+            ):
+                return True
+            return rows.get(machine.dedupe.key(command, rows)) is not None
+        except Damaged:
+            return True  # applying it reports the damage
+
+    def _start(self, group: int, queue: LockQueue, waiter: LockWaiter) -> None:
+        """Propose a command. A step stays pending if its caller goes, so that the queue learns when it is applied."""
+        pending, command = waiter.propose(), waiter.command
+        pending.add_done_callback(partial(pass_on, waiter.outcome))
+        if command.step is None:
+            waiter.outcome.add_done_callback(lambda _: pending.cancel())
+            return
+        name = waiter.attempt if command.step.HasField("decide") else command.request_id
+        if command.step.HasField("prepare"):
+            queue.acquiring.acquire(name, waiter.wanted)
+            end = partial(queue.acquiring.release, name)
+        elif command.step.WhichOneof("kind") in ("decide", "finish"):
+            queue.leaving.add(name)
+            end = partial(queue.leaving.discard, name)
+        else:
+            return
+        self.by_group[group] = queue
+        pending.add_done_callback(partial(self._end_step, group, end))
+
+    def _end_step(self, group: int, end: Callable[[], None], _: asyncio.Future[Applied]) -> None:
+        end()
+        if group in self.by_group:
+            self._take_turns(group)
+
+    def _take_turns(self, group: int) -> None:
+        """Propose each waiter that nothing blocks any longer, in their order."""
+        queue, machine, now = self.by_group[group], self._led_machine(group), self._clock.now()
+        waiters, queue.waiters, queue.awaited, queue.weight = queue.waiters, [], {}, 0
+        for waiter in waiters:
+            if waiter.outcome.done():
+                continue
+            if machine is None:
+                waiter.outcome.set_exception(self._replica_set.not_leader(group))
+            elif not queue.blocks(waiter, machine.parts.locks):
+                try:
+                    self._start(group, queue, waiter)
+                except (NotLeader, AnchorOutOfRange, RingholdError) as error:
+                    waiter.outcome.set_exception(error)
+            elif now >= waiter.until:
+                waiter.outcome.set_exception(keys_locked())
+            else:
+                queue.add(waiter)
+        if not (queue.waiters or queue.acquiring or queue.leaving):
+            del self.by_group[group]
+
+
+def pass_on(target: asyncio.Future[Applied], source: asyncio.Future[Applied]) -> None:
+    if source.cancelled():
+        target.cancel()
+    elif (error := source.exception()) is not None:
+        if not target.done():
+            target.set_exception(error)
+    elif not target.done():
+        target.set_result(source.result())

@@ -1,0 +1,93 @@
+"""The steps of transactions over partitions, as commands carry them. See docs/internals/transactions.md."""
+
+from google.protobuf.message import DecodeError
+
+from ...api.commands import MUTATIONS_PER_COMMAND_MAX
+from ...api.proto.ringhold.storage.v1.records_pb2 import (
+    FATE_ABORT,
+    FATE_OTHERWISE,
+    FATE_THEN,
+    Branch,
+    CommittedPart,
+    TransactionStep,
+)
+from .contract import UnknownCommand
+from .encoding import is_refusal
+
+ATTEMPT_BYTES = 16
+PART_ID_BYTES = ATTEMPT_BYTES + 2
+
+COMMITTING = (FATE_THEN, FATE_OTHERWISE)
+SETTLING_KINDS = ("finish", "inquire", "forget")
+"""These steps can be repeated at any time, and are never rejected. Their commands are of the kind that resolves."""
+
+CLAIMS_PER_PART_MAX = 32
+PROBES_PER_PART_MAX = 16
+"""A prepare reads their rows without a pause (P12)."""
+
+GRANTS_MAX = 1_024
+CANDIDATES_MAX = 4
+"""The new entries of one command, and its keys that may compete for one. They bound attempts and claims."""
+
+KEYS_PER_PART_MAX = 2 * GRANTS_MAX
+PARTS_MAX = 2 * GRANTS_MAX
+FORGOTTEN_MAX = 256
+ANCHOR_MS_MAX = 2**62
+
+
+def part_id(attempt: bytes, number: int) -> bytes:
+    return attempt + number.to_bytes(PART_ID_BYTES - ATTEMPT_BYTES, "big")
+
+
+def parse_step(encoded: bytes, request_id: bytes, *, is_resolve: bool) -> TransactionStep:
+    """The step of a command with this request id. Raises UnknownCommand."""
+    try:
+        step = TransactionStep.FromString(encoded)
+    except DecodeError as error:
+        raise UnknownCommand(f"invalid step of a transaction: {error}") from error
+    step.DiscardUnknownFields()
+    match kind := step.WhichOneof("kind"):
+        case "prepare":
+            prepare = step.prepare
+            is_valid = (
+                0 < prepare.attempt_anchor_ms < ANCHOR_MS_MAX
+                and len(prepare.claims) <= CLAIMS_PER_PART_MAX
+                and len(prepare.probes) <= PROBES_PER_PART_MAX
+                and len(prepare.written_keys) + len(prepare.read_keys) <= KEYS_PER_PART_MAX
+            )
+        case "decide":
+            decide = step.decide
+            is_valid = (
+                decide.attempt_anchor_ms < ANCHOR_MS_MAX
+                and len(decide.fingerprint) in (0, 8)
+                and _is_valid_branch(decide.then, step.attempt)
+                and _is_valid_branch(decide.otherwise, step.attempt)
+            )
+        case _:
+            is_valid = kind is not None and (kind != "finish" or step.finish in (FATE_ABORT, *COMMITTING))
+    if (
+        not is_valid
+        or len(step.attempt) != ATTEMPT_BYTES
+        or len(step.finished) > FORGOTTEN_MAX
+        or is_resolve != (kind in SETTLING_KINDS)
+        or not (kind in ("decide", "forget") or _is_part_of(request_id, step.attempt))
+    ):
+        raise UnknownCommand("invalid step of a transaction")
+    return step
+
+
+def is_valid_committed(part: CommittedPart) -> bool:
+    return len(part.id) == PART_ID_BYTES and part.fate in COMMITTING
+
+
+def _is_valid_branch(branch: Branch, attempt: bytes) -> bool:
+    return (
+        len(branch.parts) <= PARTS_MAX
+        and branch.refused_at <= MUTATIONS_PER_COMMAND_MAX
+        and (not branch.refusal or is_refusal(branch.refusal))
+        and all(_is_part_of(part.id, attempt) and 0 < part.anchor_ms < ANCHOR_MS_MAX for part in branch.parts)
+    )
+
+
+def _is_part_of(name: bytes, attempt: bytes) -> bool:
+    return len(name) == PART_ID_BYTES and name.startswith(attempt)

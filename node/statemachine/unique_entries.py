@@ -1,0 +1,152 @@
+"""The entries of a partition's records in unique indexes, and the claims that it stores for all partitions (P16).
+
+A record may gain an entry only in a command whose attempt has locked its claim. See docs/internals/transactions.md.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TypeAlias
+
+from ...api.proto.ringhold.storage.v1.records_pb2 import Claim, Grant, GroupState, Report, UniqueEntry
+from ..storage.checksums import Damaged, add_checksum, decode_message
+from ..storage.keyspace import END, PREFIX_BYTES, Kind, escape, prefix
+from .catalog import MAINTAINED, load_catalog
+from .encoding import (
+    DUPLICATE,
+    NO_INDEXES,
+    NOT_INDEXABLE,
+    NUMBER_BYTES,
+    NotApplied,
+    Verdict,
+    encode_refusal,
+    split_valid_indexes,
+    with_derived,
+)
+from .operations import (
+    CONDITIONAL,
+    INDEX_RECORD,
+    PATCH,
+    REFUSE,
+    Operation,
+    record_content,
+    split_operation,
+)
+from .patches import computed_content
+from .staged import StagedBatch
+from .steps import CANDIDATES_MAX, GRANTS_MAX
+
+Grants: TypeAlias = Mapping[bytes, Grant]
+"""By entry."""
+
+TOO_MANY_CLAIMS = encode_refusal(
+    NOT_INDEXABLE,
+    b"the records before it have %d new values in unique indexes, or %d want the same one: write fewer at a time"
+    % (GRANTS_MAX, CANDIDATES_MAX),
+)
+
+
+def duplicate_refusal(entry: bytes, other_key: bytes) -> bytes:
+    """The effect of an operation whose entry another record has. It does not contain the value."""
+    return encode_refusal(DUPLICATE, entry[: entry.find(END) + len(END)] + other_key)
+
+
+class UniqueEntries:
+    """The unique indexes and the claims of one partition. Its methods raise Damaged."""
+
+    def __init__(self, group: int, state: GroupState) -> None:
+        self._group = group
+        self._state = state
+        self._index_prefix = prefix(Kind.INDEX, group)
+        self._claim_prefix = prefix(Kind.CLAIM, group)
+        self._cached_names: tuple[int, tuple[bytes, ...]] = (0, ())
+
+    def _names(self, staged: StagedBatch) -> tuple[bytes, ...]:
+        """The escaped names of the unique indexes that writes maintain."""
+        if self._cached_names[0] != self._state.catalogs_adopted:
+            indexes = load_catalog(staged, self._group).indexes
+            unique = [each.entry for each in indexes if each.entry.is_unique and each.state in MAINTAINED]
+            self._cached_names = self._state.catalogs_adopted, tuple(escape(each.name.encode()) for each in unique)
+        return self._cached_names[1]
+
+    def has(self, key: bytes, entry: bytes, staged: StagedBatch) -> bool:
+        """Whether a record has an entry in a unique index. It may have expired."""
+        return entry.startswith(self._names(staged)) and staged.get(self._index_prefix + entry + key) is not None
+
+    def changes(self, after: StagedBatch, before: StagedBatch) -> tuple[list[UniqueEntry], list[UniqueEntry]]:
+        """The entries that records gain and lose by the tentative changes in `after`."""
+        gained: list[UniqueEntry] = []
+        lost: list[UniqueEntry] = []
+        starts = tuple(self._index_prefix + name for name in self._names(before))
+        for stored_key, value in after.changes.items() if starts else ():
+            if stored_key.startswith(starts) and (value is None) != (before.get(stored_key) is None):
+                key_start = stored_key.find(END, stored_key.find(END, PREFIX_BYTES) + len(END)) + len(END)
+                changed = UniqueEntry(entry=stored_key[PREFIX_BYTES:key_start], key=stored_key[key_start:])
+                (lost if value is None else gained).append(changed)
+        return gained, lost
+
+    def check_transaction(self, after: StagedBatch, before: StagedBatch, grants: Iterable[Grant]) -> None:
+        """Raises NotApplied unless the gateway has claimed all that a branch gains. It rules out duplicates."""
+        granted = {(grant.entry, key) for grant in grants for key in grant.keys}
+        if any((each.entry, each.key) not in granted for each in self.changes(after, before)[0]):
+            raise NotApplied(Verdict.NEEDS_CLAIMS, Report().SerializeToString())
+
+    def check_operations(self, operations: Sequence[Operation], grants: Grants, staged: StagedBatch) -> None:
+        """Raises NotApplied, with the entries to claim, unless there is a grant for each that may be new.
+
+        It looks only at the operations and the index, because a command that may pause can't be undone.
+        """
+        names = self._names(staged)
+        written = {
+            (entry, key): None
+            for kind, key, rest in operations
+            for entry in split_valid_indexes(written_content(kind, rest) or NO_INDEXES)
+            if entry.startswith(names)
+        }
+        new = [(entry, key) for entry, key in written if not self.has(key, entry, staged)]
+        if all(entry in grants and is_settled(grants[entry], key) for entry, key in new):
+            return
+        contested = {entry for entry, _ in new}
+        gained = [UniqueEntry(entry=entry, key=key) for entry, key in written if entry in contested]
+        raise NotApplied(Verdict.NEEDS_CLAIMS, Report(then=Report.OfBranch(gained=gained)).SerializeToString())
+
+    def refusal(self, after: StagedBatch, before: StagedBatch, grants: Grants) -> bytes:
+        """The effect that refuses one operation for what it gains; empty if there is none.
+
+        An entry without a grant was the record's own when the command began, so its claim still names the record.
+        """
+        for gained in self.changes(after, before)[0]:
+            if (grant := grants.get(gained.entry)) is None:
+                continue
+            rivals = (key for key in grant.keys if key != gained.key and self.has(key, gained.entry, before))
+            if other_key := grant.holder or next(rivals, b""):
+                return duplicate_refusal(gained.entry, other_key)
+            if gained.key not in grant.keys:
+                return TOO_MANY_CLAIMS
+        return b""
+
+    def claim(self, entry: bytes, staged: StagedBatch) -> Claim:
+        """The stored claim; one without keys if there is none."""
+        stored = staged.get(self._claim_prefix + entry)
+        return Claim() if stored is None else decode_message(Claim, stored)
+
+    def store_claim(self, claim: Claim, staged: StagedBatch) -> None:
+        """One without keys is deleted."""
+        place = self._claim_prefix + claim.entry
+        count = self._state.claims + bool(claim.keys) - (staged.get(place) is not None)
+        if count < 0:
+            raise Damaged("the group has more claims than its state says")
+        self._state.claims = count
+        staged.changes[place] = add_checksum(Claim(keys=claim.keys).SerializeToString()) if claim.keys else None
+
+
+def is_settled(grant: Grant, key: bytes) -> bool:
+    """Whether a grant says if the key may gain its entry: it names the key or a holder, or has no room for it."""
+    return key in grant.keys or not 0 < len(grant.keys) < CANDIDATES_MAX
+
+
+def written_content(kind: int, rest: bytes) -> bytes:
+    """A content with the derived entries that an operation would give its record. Empty if it writes none."""
+    if kind & ~CONDITIONAL == PATCH:
+        return computed_content(split_operation(kind, rest)[2])
+    if kind & ~CONDITIONAL == INDEX_RECORD:
+        return with_derived(NO_INDEXES, split_operation(kind, rest)[2][NUMBER_BYTES:])
+    return b"" if kind == REFUSE else record_content(kind, rest)
