@@ -40,7 +40,14 @@ from .peers.sessions import peer_sessions
 from .peers.transport import Transport
 from .rebalance.rebalancing import Rebalancing
 from .rebalance.topology_changes import RunInThread, run_inline
-from .replication.events import GroupsEvent, LeaderChanged, ReplicaStatusChanged, SnapshotOffered, TransactionsPending
+from .replication.events import (
+    ClaimsStored,
+    GroupsEvent,
+    LeaderChanged,
+    ReplicaStatusChanged,
+    SnapshotOffered,
+    TransactionsPending,
+)
 from .replication.leadership_log import LeadershipLog
 from .replication.replication import GroupsConfig, NodeProcess, Replication
 from .runtime.clock import Clock
@@ -216,7 +223,9 @@ class RunningNode:
         self._catching_up = CatchingUp(
             context=context, replication=replication, is_alive=self.membership.gossip.is_reachable
         )
-        self.indexes = IndexService(context=context, replication=replication, router=router)
+        self.indexes = IndexService(
+            context=context, replication=replication, router=router, transactions=self.gateway.coordinator
+        )
         self.backups = BackupService(context=context, replication=replication, router=router)
         access = self.administration.access_commands
         self.topology_contact = TopologyContact(committed_epoch=access.committed_epoch, clock=context.clock)
@@ -376,7 +385,7 @@ class RunningNode:
                 return
             await self._clock.sleep(0.005)
 
-    def _handle_event(self, event: NodeEvent) -> None:  # noqa: C901 - one case for each event
+    def _handle_event(self, event: NodeEvent) -> None:  # noqa: C901, PLR0912 - one case for each event
         """Tell the other packages what they need to know of an event."""
         match event:
             case ReportChange(before, after):
@@ -397,6 +406,8 @@ class RunningNode:
                     self._log("link_changed", peer=peer, state=state.name, hold_down_s=hold_down_s)
             case TransactionsPending(group):
                 self.gateway.settler.wake(group)
+            case ClaimsStored():
+                self.indexes.claim_collector.wake()
             case SnapshotOffered(group, leader):
                 self.snapshots.installer.handle_offer(group, leader)
             case ReplicaStatusChanged(name, figures):

@@ -3,8 +3,6 @@
 A step is made from the leader's rows, which may be outdated: the replicas check its position and each record's version.
 """
 
-import asyncio
-
 from ...api.errors import Reason, RingholdError
 from ...api.index_derivation import NotIndexable, deriver_of
 from ...api.limits import KIB
@@ -12,7 +10,8 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep
 from ...ring.topology import partition_of_group
 from ..context import NodeContext
 from ..gateway.routing.failures import PEER_ERRORS
-from ..replication.pending import Applied, keys_locked
+from ..gateway.routing.router import Router
+from ..replication.pending import keys_locked
 from ..replication.replication import Replication
 from ..statemachine.catalog import BUILDING, definition_of, encode_index_command, load_catalog, next_unfinished
 from ..statemachine.encoding import DERIVED, ROW_HEAD_BYTES, decode_indexes, decode_row, encode_derived
@@ -20,6 +19,7 @@ from ..statemachine.records import RecordStateMachine
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Reader
+from .unique_steps import claim_entries
 
 STEP_RECORDS_MAX = 64
 STEP_BYTES_MAX = 64 * KIB
@@ -31,15 +31,19 @@ The second is for a node with more than BUSY_COMMANDS in progress. Lowering them
 BUSY_COMMANDS = 4
 PAUSE_S_MIN, PAUSE_S_MAX = 0.001, 0.25
 
+CLAIMING_S_MAX = 3.0
+"""How long a step of a unique index may wait for locks and other partitions, before the other builds get their turn."""
+
 
 class IndexBuilder:
     """Has a task only while there is work. `records` counts those that its steps have passed."""
 
-    def __init__(self, context: NodeContext, replication: Replication) -> None:
+    def __init__(self, context: NodeContext, replication: Replication, router: Router) -> None:
         self.records = 0
         self._context = context
         self._replication = replication
         self._groups = replication.groups
+        self._router = router
         self._unfinished: dict[int, None] = {}
         """The groups that may have work, in the order in which it is done."""
 
@@ -63,10 +67,9 @@ class IndexBuilder:
         while self._unfinished:
             group, began = next(iter(self._unfinished)), clock.now()
             try:
-                if (step := self._propose_step(group)) is None:
+                if not await self._take_step(group):
                     del self._unfinished[group]
                     continue
-                await step
             except PEER_ERRORS:  # a full disk, overload, a transaction or another leader: the stored position stays
                 self._unfinished[group] = self._unfinished.pop(group)  # it must not hold up the others
                 pause_s = PAUSE_S_MAX
@@ -75,29 +78,35 @@ class IndexBuilder:
                 pause_s = (clock.now() - began) * factor
             await clock.sleep(min(max(pause_s, PAUSE_S_MIN), PAUSE_S_MAX))
 
-    def _propose_step(self, group: int) -> "asyncio.Future[Applied] | None":
-        """None if there is nothing to do here."""
+    async def _take_step(self, group: int) -> bool:
+        """False if there is nothing to do here."""
         if not self._has_work(group):
-            return None
+            return False
         engine, machine = self._context.engine, self._groups.state_machine(group)
         assert isinstance(machine, RecordStateMachine)
         if machine.parts.predate(stamp := machine.state.catalog_stamp):  # they would write behind the step
             raise keys_locked()
         try:
             if (index := next_unfinished(load_catalog(engine, group))) is None:
-                return None
+                return False
             step = next_step(engine, group, stamp, index)
         except Damaged as error:
             if self._replication.replica_set.rebuild_from_peers(group, f"a row is damaged: {error}"):
-                return None
+                return False
             raise RingholdError(Reason.NO_HEALTHY_REPLICA, str(error)) from error  # the only copy; the scrub reports it
+        if index.entry.is_unique:
+            timeout_s = CLAIMING_S_MAX * self._context.settings.timeout_factor
+            await claim_entries(step, group, self._router, self._context.rng, timeout_s)
+            if not self._has_work(group):
+                return False
         command, now_ms = encode_index_command(IndexCommand(step=step)), self._groups.log_time_ms(group)
         applied = self._replication.proposals.propose(group, command, now_ms, max(1, len(step.records)))
         self.records += step.examined
         if not step.next:
             figures = {"partition": partition_of_group(group), "index": index.entry.name}
             self._context.log("index_pass_ending", **figures, records=index.records_done + step.examined)
-        return applied
+        await applied
+        return True
 
 
 def next_step(reader: Reader, group: int, stamp: int, index: LocalIndex) -> IndexStep:

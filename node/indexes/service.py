@@ -11,10 +11,12 @@ from ...ring.access import Permissions, Right, permissions_of
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..gateway.routing.router import Router
+from ..gateway.transactions.coordinator import Coordinator
 from ..replication.replication import Replication
 from ..statemachine.catalog import BUILDING, DROPPING, FAILED, NAME_TAKEN, definition_of
 from .builder import IndexBuilder
 from .catalogs import Catalogs
+from .claim_collector import ClaimCollector
 from .coordinator import CatalogCoordinator
 
 FAILURES_SHOWN_MAX = 10
@@ -25,11 +27,16 @@ LIST_WAIT_S_MAX = 2.0
 class IndexService:
     """Builds the parts of this package, and has the handlers. They raise RingholdError."""
 
-    def __init__(self, *, context: NodeContext, replication: Replication, router: Router) -> None:
+    def __init__(
+        self, *, context: NodeContext, replication: Replication, router: Router, transactions: Coordinator
+    ) -> None:
         self._context = context
-        self.builder = builder = IndexBuilder(context, replication)
+        self.builder = builder = IndexBuilder(context, replication, router)
         self.catalogs = Catalogs(context=context, router=router, replica_set=replication.replica_set, builder=builder)
         self.coordinator = CatalogCoordinator(context=context, groups=replication.groups, catalogs=self.catalogs)
+        self.claim_collector = ClaimCollector(
+            context=context, router=router, coordinator=transactions, replica_set=replication.replica_set
+        )
 
     async def create(
         self, request: pb2.CreateIndexRequest, deadline: float, author: Author | None = None
@@ -142,7 +149,12 @@ def describe(
         described.records_done += part.records_done
         described.records_total += max(total, part.records_done)
         described.records_failed += part.records_failed
-    failures = sorted((each.key, each.reason) for part in parts for each in part.failures)
-    readable = [(key, reason) for key, reason in failures if user is None or user.allows(Right.READ, key)]
-    described.failures.extend(pb2.IndexFailure(key=key, reason=reason) for key, reason in readable[:FAILURES_SHOWN_MAX])
+
+    def may_read(key: bytes) -> bool:
+        return user is None or user.allows(Right.READ, key)
+
+    readable = [each for part in parts for each in part.failures if may_read(each.key)]
+    for each in sorted(readable, key=lambda each: each.key)[:FAILURES_SHOWN_MAX]:
+        other_key = each.other_key if may_read(each.other_key) else b""
+        described.failures.add(key=each.key, reason=each.reason, other_key=other_key)
     return described

@@ -58,5 +58,12 @@ class TransactionsPending:
     group: int
 
 
-GroupsEvent: TypeAlias = TransactionsPending | LeaderChanged | SnapshotOffered | ReplicaStatusChanged | TopologyWritten
+@dataclass(frozen=True, slots=True)
+class ClaimsStored:
+    """Some group that this node leads has claims of unique values. It is repeated for as long as that is so."""
+
+
+GroupsEvent: TypeAlias = (
+    TransactionsPending | ClaimsStored | LeaderChanged | SnapshotOffered | ReplicaStatusChanged | TopologyWritten
+)
 WriteLoopEvent: TypeAlias = GroupsEvent | ApplyingFailed | ConfigurationApplied

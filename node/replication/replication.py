@@ -23,6 +23,7 @@ from .applier import Applier, ApplierConfig
 from .command_latency import CommandLatency
 from .events import (
     ApplyingFailed,
+    ClaimsStored,
     ConfigurationApplied,
     GroupsEvent,
     LeaderChanged,
@@ -260,6 +261,10 @@ class Replication:
         for group, machine in list(self._applier.state_machines.items()):
             if (machine.state.prepared_parts or machine.state.decisions) and self.groups.is_leader(group):
                 self._publish(TransactionsPending(group))
+        if any(
+            each.state.claims and self.groups.is_leader(group) for group, each in self._applier.state_machines.items()
+        ):
+            self._publish(ClaimsStored())
 
     async def transfer_leaderships(self) -> None:
         """Refuse leadership from now on, and return when no group is led here that another node could lead."""

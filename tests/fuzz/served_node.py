@@ -147,7 +147,9 @@ def dispatcher_for(cluster: SmallCluster, rules: AccessRules, errors: list[BaseE
     store = SimpleNamespace(current=None)  # feature level 1: requests are checked, and then rejected
     context: Any = SimpleNamespace(topology_store=store)
     replication: Any = SimpleNamespace(groups=None, replica_set=None)
-    indexes = IndexService(context=context, replication=replication, router=node.gateway.router)
+    indexes = IndexService(
+        context=context, replication=replication, router=node.gateway.router, transactions=node.gateway.coordinator
+    )
     backends = Backends(
         indexes=indexes,
         backups=cast("Any", Unused()),  # targets/backup_calls.py calls those of a whole node

@@ -41,7 +41,7 @@ def indexes_at_level_1(router: Any) -> IndexService:
     """Its requests are checked, and then rejected, so it needs no system group."""
     context: Any = SimpleNamespace(topology_store=SimpleNamespace(current=None))
     replication: Any = SimpleNamespace(groups=None, replica_set=None)
-    return IndexService(context=context, replication=replication, router=router)
+    return IndexService(context=context, replication=replication, router=router, transactions=cast("Any", Unused()))
 
 
 class RestNode:

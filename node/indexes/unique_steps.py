@@ -1,0 +1,42 @@
+"""Gives existing records their entries in a unique index, which only a command with claims may do (P16).
+
+See docs/internals/declared-indexes.md.
+"""
+
+import random
+from collections.abc import Sequence
+
+from ...api.errors import Overloaded, Reason
+from ...api.proto.ringhold.storage.v1.records_pb2 import IndexStep, StepRecord
+from ..gateway.outcomes import applied_outcome
+from ..gateway.routing.router import Router
+from ..statemachine.encoding import CONDITION_NOT_MET, DUPLICATE
+from ..statemachine.operations import Command, encode_index_record
+
+DUPLICATE_PROBLEM = "another record has the same value"
+
+
+async def claim_entries(step: IndexStep, group: int, router: Router, rng: random.Random, timeout_s: float) -> None:
+    """Add the entries of a step to their records, and leave in it only what adds none. Duplicates become its problems.
+
+    Raises RingholdError. Then the step must not be proposed; another one will skip the records that are done.
+    """
+    left = [record for record in step.records if not record.entries]
+    pending: Sequence[StepRecord] = [record for record in step.records if record.entries]
+    while pending:
+        operations = [encode_index_record(each.key, each.version, step.stamp, each.entries) for each in pending]
+        request_id = b"build/" + rng.randbytes(16)
+        command = Command(request_id, operations=b"".join(operations), operation_count=len(pending), owner=b"")
+        applied = await router.propose(group, command, router.clock.now() + timeout_s)
+        unsettled = []
+        for record, result in zip(pending, applied_outcome(applied, len(pending)).results, strict=True):
+            if result.refusal == DUPLICATE:
+                key, version, other_key = record.key, record.version, result.other_key
+                left.append(StepRecord(key=key, version=version, problem=DUPLICATE_PROBLEM, other_key=other_key))
+            elif result.refusal not in (0, CONDITION_NOT_MET):  # with another version, a write has done the work
+                unsettled.append(record)  # the records before it have used up the claims of one command
+        if len(unsettled) == len(pending):
+            raise Overloaded(Reason.OVERLOADED, "no record of the step has got its claims")
+        pending = unsettled
+    step.ClearField("records")
+    step.records.extend(sorted(left, key=lambda record: record.key))  # a step that ends early continues at a key

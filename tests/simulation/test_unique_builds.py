@@ -1,0 +1,138 @@
+"""Unique indexes on simulated nodes: their builds, and the collection of void claims (P16)."""
+
+import json
+
+import pytest
+from simulation.test_index_builds import damage_on, found, settled, soon
+from support.simulated_cluster import cluster
+from support.virtual_time import eventually, pass_time, virtual_time
+
+from ringhold.api.errors import DuplicateValue
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
+from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
+from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_FAILED, INDEX_STATE_READY
+from ringhold.node.indexes import builder, claim_collector
+from ringhold.node.indexes.service import describe
+from ringhold.node.statemachine.steps import CANDIDATES_MAX, GRANTS_MAX
+from ringhold.ring.access import Permissions, Right
+
+
+async def store(node, values, **others):
+    """Give each key its value in the field a, or delete it for None."""
+    operations = [
+        {"delete": {"key": key}}
+        if a is None
+        else {"set": {"key": key, "value": json.dumps({"a": a, **others}).encode()}}
+        for key, a in values.items()
+    ]
+    response = await node.gateway.batch(kv_pb2.BatchRequest(operations=operations), soon(node))
+    assert not any(each.HasField("error") for each in response.results)
+
+
+async def create(node, unique=True):
+    definition = {"name": "i", "fields": ["a"], "unique": unique}
+    await node.indexes.create(indexes_pb2.CreateIndexRequest(definition=definition), soon(node))
+
+
+async def built(node, unique=True):
+    await create(node, unique)
+    return (await settled(node))[0]
+
+
+async def holder_of(node, text):
+    with pytest.raises(DuplicateValue) as caught:
+        await node.gateway.mutate(kv_pb2.SetRequest(key=b"late", value=b'{"a": "%b"}' % text.encode()), soon(node))
+    return caught.value.other_key
+
+
+def claims_on(node):
+    return sum(node.groups.state_machine(group).state.claims for group in node.groups.group_ids)
+
+
+def numbered(count):
+    return {b"k%d" % number: f"v{number}" for number in range(count)}
+
+
+@virtual_time
+async def test_a_build_claims_every_value_although_a_leader_is_lost(monkeypatch):
+    """Afterwards no other record can take one."""
+    monkeypatch.setattr(builder, "STEP_RECORDS_MAX", 2)
+    async with cluster() as made:
+        await store(node := made.node(0), values := numbered(30))
+        await create(node)
+        await eventually(lambda: made.node(1).indexes.builder.records)
+        made.machines[1].crash(0.0, silently=True)
+        assert [each.state for each in await settled(node)] == [INDEX_STATE_READY]
+        assert [await holder_of(node, text) for text in values.values()] == list(values)
+        assert await damage_on(node) == []
+
+
+@virtual_time
+async def test_a_build_lists_duplicates_and_succeeds_after_their_correction():
+    """Of the records with one value, however many they are, exactly one has it."""
+    async with cluster(1) as made:
+        keys = [b"far", b"away", *(b"{near}%d" % number for number in range(CANDIDATES_MAX + 1))]
+        await store(node := made.node(0), dict.fromkeys(keys, "x"))
+        index = await built(node)
+        holder = await holder_of(node, "x")
+        assert (index.state, index.records_failed) == (INDEX_STATE_FAILED, len(keys) - 1)
+        assert [(each.key, each.other_key) for each in index.failures] == [
+            (key, holder) for key in sorted(keys) if key != holder
+        ]
+        assert await damage_on(node) == []
+        kept, *others = (key for key in keys if key != holder)
+        await store(node, {holder: None} | {key: key.decode() for key in others})
+        assert (await built(node)).state == INDEX_STATE_READY
+        assert (await holder_of(node, "x"), await found(node, b"x")) == (kept, 1)
+
+
+@virtual_time
+async def test_records_beyond_the_claims_of_one_command_are_indexed():
+    """They are neither skipped nor reported."""
+    async with cluster(1) as made:
+        count = GRANTS_MAX // 128 + 1
+        await store(node := made.node(0), {b"{p}%d" % n: [f"{n}/{each}" for each in range(128)] for n in range(count)})
+        assert (await built(node)).state == INDEX_STATE_READY
+        assert await holder_of(node, f"{count - 1}/127") == b"{p}%d" % (count - 1)
+
+
+def test_a_failure_names_the_other_key_only_to_who_may_read_it():
+    """The failure itself is still listed."""
+    entry = CatalogEntry(id=1, name="i", fields=["a"], is_unique=True)
+    failures = [{"key": b"own/1", "other_key": b"own/2"}, {"key": b"own/3", "other_key": b"foreign"}]
+    copy = GroupCatalog(indexes=[LocalIndex(entry=entry, state=LocalIndex.STATE_FAILED, failures=failures)])
+    index = describe(entry, [copy], Permissions("u", {Right.READ: (b"own/",)}))
+    assert [(each.key, each.other_key) for each in index.failures] == [(b"own/1", b"own/2"), (b"own/3", b"")]
+
+
+@virtual_time
+async def test_void_claims_are_collected_and_the_others_kept(monkeypatch):
+    """It goes on at once after a page of void claims, slowly after a clean one, and not at all without claims."""
+    monkeypatch.setattr(claim_collector, "PAGE_CLAIMS_MAX", 2)
+    async with cluster(1) as made:
+        await built(node := made.node(0))
+        collector = node.indexes.claim_collector
+        await store(node, values := numbered(200))
+        await store(node, {b"large": "l"}, padding="x" * claim_collector.READ_BYTES_MAX)
+        await pass_time(3)
+        assert 0 < collector.examined < 30
+        await store(node, dict.fromkeys(list(values)[1:]))
+        await eventually(lambda: claims_on(node) == 2, 15)
+        assert (await holder_of(node, "v0"), await holder_of(node, "l")) == (b"k0", b"large")
+        await store(node, {b"k0": None, b"large": None})
+        await eventually(lambda: not claims_on(node), 15)
+        await pass_time(1)
+        assert not collector._is_running
+
+
+@virtual_time
+async def test_the_claims_of_a_dropped_index_are_collected():
+    """Also if an index that is not unique has the same entries by then."""
+    async with cluster(1) as made:
+        await store(node := made.node(0), numbered(100))
+        await built(node)
+        await node.indexes.drop(indexes_pb2.DropIndexRequest(name="i"), soon(node))
+        await settled(node)
+        await built(node, unique=False)
+        assert claims_on(node)
+        await eventually(lambda: not claims_on(node), 15)
