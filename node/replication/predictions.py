@@ -4,7 +4,7 @@ Only commands that name a recently patched key are followed. See docs/internals/
 """
 
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from xxhash import xxh3_64_intdigest
@@ -12,6 +12,7 @@ from xxhash import xxh3_64_intdigest
 from ...api.limits import MIB
 from ..runtime.clock import Clock
 from ..statemachine.encoding import Verdict, split_expiry
+from ..statemachine.locks import Locks
 from ..statemachine.operations import PATCH_KINDS, Operation, is_transaction
 from ..statemachine.rehearsal import Rehearsal
 from ..storage.checksums import verify_checksum
@@ -80,25 +81,25 @@ class Predictions:
         while followed and (len(followed) > FOLLOWED_KEYS_MAX or next(iter(followed.values())) < now):
             followed.popitem(last=False)
 
-    def row(self, group: int, log_time_ms: int, key: bytes) -> bytes:
+    def row(self, group: int, log_time_ms: int, locks: Locks, key: bytes) -> bytes:
         """The expected row without its expiry; no bytes if there is none. Raises Damaged."""
         if group in self._groups and (predicted := self._groups[group].rows.get(key)) is not None:
             return predicted[0]
         stored = self._engine.get(row_key(group, key))
         row, expiry_ms = split_expiry(b"" if stored is None else verify_checksum(stored))
-        return b"" if 0 < expiry_ms <= log_time_ms else row
+        return b"" if 0 < expiry_ms <= log_time_ms and key not in locks.holders else row
 
-    def renew(self, group: int, log_time_ms: int, revision: int) -> None:
+    def renew(self, group: int, read: Callable[[bytes], bytes], revision: int) -> None:
         """Rehearse the pending commands again if one has failed, and with it those that built on it. Raises Damaged.
 
-        Otherwise their retries would build on them, too, and fail forever.
+        Otherwise their retries would build on them, too, and fail forever. `read` is `row` for the group.
         """
         prediction = self._groups.get(group)
         if prediction is None or not prediction.is_outdated:
             return
         prediction.rows.clear()
         for command_id, (operations, _) in prediction.commands.items():
-            rehearsal = Rehearsal(read=lambda key: self.row(group, log_time_ms, key), revision=revision)
+            rehearsal = Rehearsal(read=read, revision=revision)
             rehearsal.run(operations)
             prediction.rows.update((key, (row, command_id)) for key, row in rehearsal.changes.items())
         prediction.is_outdated = False

@@ -204,8 +204,8 @@ class Proposals:
             additions = additions_to(command.operations, deriver, declared)
         operations = with_additions(command.operations, additions)
         log_time_ms = self._replicas[group].log_time_ms(self._clock.now())
-        predictions.renew(group, log_time_ms, revision)
-        read = partial(predictions.row, group, log_time_ms)
+        read = partial(predictions.row, group, log_time_ms, machine.parts.locks)
+        predictions.renew(group, read, revision)
         if not command.has_patches:
             followed = predictions.followed_among(group, operations)
             rehearsal = Rehearsal(read=read, revision=revision, step=command.step)

@@ -169,6 +169,21 @@ async def test_a_locked_record_outlives_its_ttl() -> None:
 
 
 @virtual_time
+async def test_a_field_of_a_record_that_outlives_its_ttl_can_be_compared() -> None:
+    """The leader computes from the record as the replicas see it, so the comparison does not wait for the lock."""
+    async with small_cluster() as cluster:
+        one, other = await accounts(cluster)
+        await cluster.store(kv_pb2.SetRequest(key=other, value=b'{"n": 1}', ttl_ms=300))
+        lose(cluster, "decide", NOT_SENT)
+        when = [{"key": other, "relation": {"field": "n", "operator": "OPERATOR_EQUAL", "operand": "1"}}]
+        running = asyncio.create_task(transact(cluster, when=when, then=[{"delete": {"key": one}}]))
+        await cluster.clock.sleep(0.5)
+        assert (await transact(cluster, "b", within_s=0.5, when=when)).succeeded
+        lose(cluster, "decide", NOT_SENT, times=0)
+        await running
+
+
+@virtual_time
 async def test_a_range_delete_waits_for_a_record_that_a_transaction_creates() -> None:
     """The transaction is committed, but the partition has no row for the key yet."""
     async with small_cluster() as cluster:
