@@ -12,12 +12,14 @@ from functools import partial
 from ...api.errors import Overloaded, Reason, RingholdError
 from ...api.limits import KIB
 from ..runtime.clock import Clock
+from ..statemachine.encoding import split_expiry
 from ..statemachine.locks import LockName, Locks, Wanted, wanted_locks
 from ..statemachine.operations import DELETE_RANGE, ParsedCommand
 from ..statemachine.records import RecordStateMachine
 from ..statemachine.staged import StagedBatch
-from ..storage.checksums import Damaged
+from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import WriteBatch
+from ..storage.keyspace import row_key
 from .pending import WAIT_SHARE, AnchorOutOfRange, Applied, NotLeader, keys_locked
 from .replicas import ReplicaSet
 
@@ -103,6 +105,10 @@ class LockQueues:
         queue, held, wanted = self.by_group.get(group) or LockQueue(), machine.parts.locks, wanted_locks(command)
         if command.operations and command.operations[0][0] == DELETE_RANGE:
             wanted = {key: True} if (key := held.first_key(*command.operations[0][1:])) else {}
+        elif machine.state.expiring_keys and command.step is not None and command.step.HasField("prepare"):
+            # Shared locks that overlap would keep a record from expiring for as long as they are requested.
+            shared = [name for name, writes in wanted.items() if not writes and name in held.holders]
+            wanted.update((key, True) for key in shared if self._has_outlived_ttl(group, machine, key))
         outcome, until = asyncio.get_running_loop().create_future(), self._clock.now() + timeout_s * WAIT_SHARE
         waiter = LockWaiter(command, wanted, len(wanted) + size // BYTES_PER_KEY, propose, outcome, until)
         if not queue.blocks(waiter, held) or self._has_verdict(machine, command):
@@ -130,6 +136,13 @@ class LockQueues:
         return (
             machine if isinstance(machine, RecordStateMachine) and self._replica_set.replicas[group].is_leader else None
         )
+
+    def _has_outlived_ttl(self, group: int, machine: RecordStateMachine, key: LockName) -> bool:
+        stored = self._replica_set.engine.get(row_key(group, key)) if isinstance(key, bytes) else None
+        try:
+            return stored is not None and 0 < split_expiry(verify_checksum(stored))[1] <= machine.state.log_time_ms
+        except Damaged:
+            return False  # applying the command reports the damage
 
     def _has_verdict(self, machine: RecordStateMachine, command: ParsedCommand) -> bool:
         """Whether the replicas will answer without looking at locks. Its sender may be keeping others waiting."""

@@ -184,6 +184,24 @@ async def test_a_field_of_a_record_that_outlives_its_ttl_can_be_compared() -> No
 
 
 @virtual_time
+async def test_shared_locks_that_overlap_do_not_keep_a_record_alive() -> None:
+    """A lease expires although transactions that compare it follow each other without a gap."""
+    async with small_cluster() as cluster:
+        one, lease = await accounts(cluster)
+        await cluster.store(kv_pb2.SetRequest(key=lease, value=b"mine", ttl_ms=300))
+        lose(cluster, "decide", NOT_SENT)
+        running = []
+        for number in range(6):
+            key = cluster.key_in(partition_of(one, cluster.topology.partitions), number)
+            guarded = transact(cluster, when=[{"key": lease, "value": b"mine"}], then=[{"delete": {"key": key}}])
+            running.append(asyncio.create_task(guarded))
+            await cluster.clock.sleep(0.25)
+        lose(cluster, "decide", NOT_SENT, times=0)
+        held = [(await each).succeeded for each in running]
+        assert (held[0], held[-1]) == (True, False)
+
+
+@virtual_time
 async def test_a_range_delete_waits_for_a_record_that_a_transaction_creates() -> None:
     """The transaction is committed, but the partition has no row for the key yet."""
     async with small_cluster() as cluster:
