@@ -88,9 +88,9 @@ class Coordinator:
                 raise error_for(Reason.NO_QUORUM, "a partition did not answer in time; nothing was read") from error
             if not plan.is_read_only or not (outcome is None or any(each.row == b"" for each in outcome.results)):
                 break  # else a response was lost, and its rows were too large to be kept
-        if outcome is None:
-            message = "an earlier attempt has committed the transaction so long ago that its results are no longer kept"
-            raise error_for(Reason.REQUEST_EXPIRED, message, {"log_time_ms": str(applied.log_time_ms)})
+        if outcome is None:  # after any other error a client may send the request again with a new anchor
+            message = "the transaction is committed, but a partition no longer keeps its results"
+            raise in_doubt(message, command.request_id, command.anchor_ms, plan.keys[0])
         return outcome, applied.log_time_ms
 
     async def run_with_claims(self, group: int, command: Command, verdict: Applied, deadline: float) -> Applied:

@@ -12,6 +12,7 @@ from support.virtual_time import eventually, virtual_time
 from ringhold.api.errors import InDoubt, RingholdError, Unavailable
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.statemachine.dedupe import DedupeTable
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
@@ -148,6 +149,21 @@ async def test_the_error_says_whether_the_transaction_may_have_committed(step: s
             await transact(cluster, within_s=2, **transfer(one, other))
         assert not isinstance(caught.value, InDoubt) or caught.value.key == one
         assert await value(cluster, other) == (b"10" if step == "prepare" else b"11")
+
+
+@virtual_time
+async def test_a_committed_transaction_without_its_results_is_in_doubt(monkeypatch: pytest.MonkeyPatch) -> None:
+    """After REQUEST_EXPIRED a client would replace the anchor, and apply the transaction again."""
+    async with small_cluster() as cluster:
+        one, other = await accounts(cluster)
+        monkeypatch.setattr(DedupeTable, "record_unless_stored", lambda *_: None)  # as if its anchor were too old
+        lose(cluster, "finish", REPLY_LOST, times=1)
+        with pytest.raises(InDoubt, match="is committed") as caught:
+            await transact(cluster, **transfer(one, other))
+        error = caught.value
+        asked = kv_pb2.ResolveRequest(key=error.key, request_id=error.request_id, anchor=error.anchor)
+        resolved = await cluster.nodes["b"].gateway.resolve(asked, cluster.deadline)
+        assert (resolved.outcome, list(resolved.results)) == (kv_pb2.REQUEST_OUTCOME_APPLIED, [])
 
 
 @virtual_time
