@@ -58,8 +58,11 @@ POSITIONAL_CONSTRUCTORS = {
     "api/client/_core/calls.py: ReadCall",
     "api/client/_core/retry_state.py: MutationRetryState",
     "node/server/grpc/queue_call.py: QueueCall",
+    "testing/local_cluster.py: LocalCluster",
 }
-"""Programs write `Client("host:port")`. The others are created for each request, where names cost time."""
+"""Programs write `Client("host:port")` and `LocalCluster(3)`.
+
+The others are created for each request, where names cost time."""
 TEXT_SUFFIXES = {".py", ".md", ".proto", ".yaml", ".toml", ".cfg", ".txt", ""}
 
 
