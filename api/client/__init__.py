@@ -108,6 +108,7 @@ from .results import (
     UnhealthyReplica,
     UnreachableNode,
     ValueCount,
+    WaitingTransactions,
     WithPrevious,
 )
 
@@ -256,6 +257,7 @@ __all__ = [
     "ValueCount",
     "View",
     "ViewTransaction",
+    "WaitingTransactions",
     "Watch",
     "WithPrevious",
     "decode_index_value",

@@ -286,6 +286,26 @@ class OutcomeTables:
 
 
 @dataclass(frozen=True, slots=True)
+class WaitingTransactions:
+    """What transactions hold in the partitions that a node leads, and what waits for their locks.
+
+    `overdue_parts` are those of the `prepared_parts` that have locked their keys for five seconds. If there is a part,
+    the oldest is in `oldest_partition`, and the partition `oldest_home` decides it. `decisions` are those whose parts
+    are not known to be finished. `claims` counts the values of unique indexes.
+    """
+
+    prepared_parts: int = 0
+    overdue_parts: int = 0
+    oldest_age_s: float = 0.0
+    oldest_partition: int = 0
+    oldest_home: int = 0
+    waiting_commands: int = 0
+    waiting_reads: int = 0
+    decisions: int = 0
+    claims: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class NodeStatus:
     """The health and the load of a node. If it is not `reachable`, the other fields have no meaning.
 
@@ -294,8 +314,8 @@ class NodeStatus:
     scrub, None if there was none since the process started; `damage_found` counts the damaged records since then.
     `unreachable` has the nodes that this node is not connected to. `certificate_expires_in_s` is None without TLS;
     `insecure` is true if other machines can connect without TLS. `feature_level_max` is the highest feature level that
-    its release supports, 0 if the node that was asked does not report levels. `outcomes` is None if either node
-    has a release that does not report them.
+    its release supports, 0 if the node that was asked does not report levels. `outcomes` and `transactions` are
+    None if either node has a release that does not report them.
     """
 
     node: Node
@@ -316,6 +336,7 @@ class NodeStatus:
     insecure: bool = False
     feature_level_max: int = 0
     outcomes: OutcomeTables | None = None
+    transactions: WaitingTransactions | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -221,3 +221,17 @@ tests:
         expr: *firing
         exp_samples:
           - {labels: '{alertname="RingholdBackupOverdue"}', value: 1}
+
+  - name: parts of transactions are overdue, in one cluster only for a moment
+    interval: 5s
+    input_series:
+      - {series: 'ringhold_transaction_parts_overdue{job="db", instance="a"}', values: 0 2 0 0 0 0}
+      - {series: 'ringhold_transaction_parts_overdue{job="db", instance="b"}', values: 0 0 2 2 2 0}
+      - {series: 'ringhold_transaction_parts_overdue{job="other", instance="x"}', values: 0 1 1 0 0 0}
+    promql_expr_test:
+      - {eval_time: 10s, expr: *firing}
+      - eval_time: 15s
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdTransactionsStuck"}', value: 1}
+      - {eval_time: 25s, expr: *firing}

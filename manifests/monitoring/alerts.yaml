@@ -62,6 +62,14 @@ groups:
           summary: "{{ $labels.instance }} is down or not ready."
           runbook: docs/operate/alerts.md#ringholdnodedown
 
+      - alert: RingholdTransactionsStuck
+        expr: sum by (namespace, job) (ringhold_transaction_parts_overdue) > 0
+        for: 10s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} parts of transactions in {{ $labels.job }} keep their keys locked."
+          runbook: docs/operate/alerts.md#ringholdtransactionsstuck
+
       - alert: RingholdDiskFull
         expr: ringhold_disk_full == 1
         for: 10s

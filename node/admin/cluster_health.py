@@ -118,6 +118,7 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from partition_problems(report)
     yield from node_problems(report)
     yield from replica_problems(report)
+    yield from transaction_problems(report)
     if SYSTEM_GROUP not in report.led:
         yield DEGRADED, "NO_SYSTEM_LEADER", "the system group has no leader: the cluster can't be changed"
 
@@ -200,6 +201,15 @@ def replica_problems(report: ClusterReport) -> Iterator[Problem]:
     names = [f"{node.name} ({rebuilding[node.id]})" for node in report.topology.nodes if rebuilding[node.id]]
     if names:
         yield DEGRADED, "REBUILDING", f"{counted(names, 'node is', 'nodes are')} rebuilding replicas: {listed(names)}"
+
+
+def transaction_problems(report: ClusterReport) -> Iterator[Problem]:
+    stuck = [each.transactions for each in report.descriptions.values() if each.transactions.overdue_parts]
+    if stuck:
+        count, oldest = sum(each.overdue_parts for each in stuck), max(stuck, key=lambda each: each.oldest_age_ms)
+        keep = "1 part of a transaction keeps" if count == 1 else f"{count} parts of transactions keep"
+        waits = f"the oldest, in partition {oldest.oldest_partition}, waits for partition {oldest.oldest_home}"
+        yield DEGRADED, "TRANSACTIONS_STUCK", f"{keep} keys locked: {waits}"
 
 
 def missing_nodes(topology: Topology) -> Iterator[Problem]:

@@ -17,6 +17,7 @@ from ..replication.replication import Replication
 from ..scrub.scrubber import Scrubber
 from ..statemachine.records import RecordStateMachine
 from .status import find_unhealthy_replicas
+from .waiting_transactions import count_transactions
 
 USER_NAMED_FROM_RATIO = 0.25
 """Finding the user who holds most of a table of outcomes needs a scan, which is not worth it for an emptier one."""
@@ -90,6 +91,7 @@ def describe_node(
         fullest_outcomes_user=fullest.user,
         last_backup=backup.SerializeToString(),
         last_backup_index=backup_index,
+        transactions=count_transactions(replication, led, settings.timeout_factor),
     )
 
 

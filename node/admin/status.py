@@ -18,6 +18,7 @@ from ..rebalance.rebalancer import CollectedPlacements, PlacementCollector
 from ..runtime.clock import Clock
 from ..storage.replica_records import DAMAGED, GONE, HEALTHY, INSTALLING
 from .cluster_health import ClusterReport, judge_health
+from .waiting_transactions import encode_transactions
 
 DESCRIBE_S_MAX = 1.0
 """A node that does not answer within this time is reported as unreachable."""
@@ -205,6 +206,7 @@ def encode_node_status(
         ),
         insecure=described.insecure,
         outcomes=encode_outcome_tables(described) if described.feature_level_max else None,
+        transactions=encode_transactions(described.transactions) if described.HasField("transactions") else None,
     )
 
 

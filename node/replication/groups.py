@@ -54,6 +54,8 @@ class Groups:
         answer_bytes_max: int,
     ) -> None:
         self.node_id = node_id
+        self.waiting_reads = 0
+        """The reads that wait for locked keys now."""
         self._engine = engine
         self._clock = clock
         self._replicas = replica_set.replicas
@@ -163,12 +165,15 @@ class Groups:
 
         Newer locks are ignored, so that a busy key can be read. Their transactions were decided after the read began.
         """
+        self.waiting_reads += 1
         try:
             async with asyncio.timeout(timeout_s * WAIT_SHARE):
                 while self.is_leader(group) and any(map(self._locks(group).has_part, wait.parts)):
                     await self.next_applied()
         except TimeoutError:
             raise keys_locked() if self.is_leader(group) else self._replica_set.not_leader(group) from None
+        finally:
+            self.waiting_reads -= 1
         return self._read_as_leader(group, keys, bytes_max)
 
     def _locks(self, group: int) -> Locks:

@@ -16,7 +16,7 @@ from prometheus_client import ProcessCollector
 
 from ... import __version__
 from ...api.errors import Reason
-from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
+from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, TransactionCounts
 from ...gossip.core.member import MemberState
 from ..admin.replica_survey import ReplicaSurvey, survey_replicas
 from ..backups.last_backup import last_backup
@@ -74,6 +74,7 @@ class NodeCollector:
         sections = (
             (self._requests(), self._load(), self._durations(), self._release(), self._backups()),
             (self._partitions(survey), self._groups(described), self._gossip(), self._storage(described)),
+            (self._transactions(described.transactions),),
         )
         for section in sections:
             await asyncio.sleep(0)
@@ -198,6 +199,28 @@ class NodeCollector:
         yield from self._sessions()
         unsent = self._node.peering.raft.unsent_bytes
         yield gauge("ringhold_raft_send_queue_bytes", "Raft messages that wait to be sent.", unsent)
+
+    def _transactions(self, counts: TransactionCounts) -> Iterable[Family]:
+        coordinator, settler = self._node.gateway.coordinator, self._node.gateway.settler
+        prepared = "Parts of transactions that have locked keys in the partitions led."
+        yield gauge("ringhold_transaction_parts", prepared, counts.prepared_parts)
+        overdue = "Parts in the partitions led that have locked their keys for 5 s, or longer with distant nodes."
+        yield gauge("ringhold_transaction_parts_overdue", overdue, counts.overdue_parts)
+        oldest = "Age of the oldest part in the partitions led; 0 if there is none."
+        yield gauge("ringhold_transaction_part_age_max_seconds", oldest, counts.oldest_age_ms / 1000)
+        decided = "Decisions in the partitions led whose parts are not known to be finished."
+        yield gauge("ringhold_transaction_decisions", decided, counts.decisions)
+        attempts = {"decided": coordinator.decided, "repeated": coordinator.repeated}
+        ran = "Attempts of transactions over partitions, and of writes with claims, that this node has run."
+        yield counter("ringhold_transaction_attempts", ran, attempts, labels=["result"])
+        fates = {"committed": settler.committed, "aborted": settler.aborted}
+        settled = "Parts that this node has finished because their gateway did not."
+        yield counter("ringhold_transaction_parts_settled", settled, fates, labels=["fate"])
+        waiting = {"command": counts.waiting_commands, "read": counts.waiting_reads}
+        yield gauge("ringhold_lock_waiters", "Commands and reads that wait for locked keys.", waiting, labels=["kind"])
+        waits = self._node.replication.proposals.lock_queues.waits
+        yield counter("ringhold_lock_waits", "Commands that have had to wait for locked keys.", waits)
+        yield gauge("ringhold_unique_claims", "Claims of unique values in the partitions led.", counts.claims)
 
     def _sessions(self) -> Iterable[Family]:
         """Sessions with other nodes, by the stream that they carry."""

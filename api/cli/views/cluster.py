@@ -25,6 +25,7 @@ from ..output import (
 )
 from .health import HEALTH_STYLES, problem_lines
 from .moves import group_name, move_parts
+from .waiting_transactions import cluster_transactions, transactions_text
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -116,6 +117,8 @@ def notes(status: "ClusterStatus") -> "Iterator[Text]":
     yield from health_lines(status)
     yield from security_lines(status)
     yield from outcome_lines(status)
+    if (total := cluster_transactions(status)) and (text := transactions_text(total)):
+        yield styled(text, "dim")
     if (backup := status.last_backup) is not None:
         when = strftime("%Y-%m-%d %H:%M:%S UTC", gmtime(backup.completed_at_ms // 1000))
         yield styled(f"last backup {when}: {backup.name}, {count_text(backup.records, 'record')}", "dim")

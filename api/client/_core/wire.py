@@ -55,6 +55,7 @@ from ..results import (
     TransactionResult,
     UnhealthyReplica,
     UnreachableNode,
+    WaitingTransactions,
     WithPrevious,
 )
 from .cluster_operations import AddNodes, ClusterOperation, NodeOperation, RaiseFeatureLevel, SetReplicationFactor
@@ -463,6 +464,7 @@ NESTED: Mapping[str, type[Any]] = {
         SlowRequest,
         UnhealthyReplica,
         UnreachableNode,
+        WaitingTransactions,
     )
 }
 """The dataclasses of messages that others contain. They have the same names."""

@@ -20,6 +20,7 @@ HEALTH_ADVICE = {
     "REBUILDING": "Wait, and stop no other node.",
     "TOO_FEW_NODES": "Add nodes, or lower the replication factor with `ringhold cluster set rf=N`.",
     "SYNC_STUCK": "Check the device of its data directory.",
+    "TRANSACTIONS_STUCK": "Give the partition that they wait for a leader; then they finish by themselves.",
     "NAME_TAKEN": "Stop the new node, unless it is meant to replace the other.",
 }
 

@@ -7,7 +7,12 @@ import pytest
 from support.gossip import member
 from support.ring_nodes import node_record
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, UnhealthyReplica
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
+    DescribeReply,
+    LedGroup,
+    TransactionCounts,
+    UnhealthyReplica,
+)
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.gossip.core.member import Member, MemberState
 from ringhold.node.admin.cluster_health import ClusterReport, judge_health
@@ -209,6 +214,22 @@ def test_a_removed_node_is_no_problem() -> None:
         cluster_pb2.CLUSTER_HEALTH_HEALTHY,
         [],
     )
+
+
+def test_only_overdue_parts_are_a_problem() -> None:
+    """The message counts those of all nodes, and names the partitions of the oldest."""
+    report = report_of(Case(HEALTHY))
+    one, other = (report.descriptions[node].transactions for node in "ab")
+    one.prepared_parts = 9
+    assert judge_health(report)[1] == []
+    one.MergeFrom(TransactionCounts(overdue_parts=2, oldest_age_ms=6_000, oldest_partition=1, oldest_home=2))
+    other.MergeFrom(TransactionCounts(overdue_parts=1, oldest_age_ms=7_000, oldest_partition=3, oldest_home=4))
+    assert [(each.reason, each.message) for each in judge_health(report)[1]] == [
+        (
+            "TRANSACTIONS_STUCK",
+            "3 parts of transactions keep keys locked: the oldest, in partition 3, waits for partition 4",
+        )
+    ]
 
 
 def test_messages_have_a_limited_length() -> None:

@@ -133,7 +133,7 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class NodeStatus(_message.Message):
-    __slots__ = ("node", "reachable", "partitions_led", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "leadership_blockers", "unhealthy", "scrub_age_s", "damage_found", "unreachable", "certificate_expires_in_s", "insecure", "feature_level_max", "outcomes", "reluctant_for")
+    __slots__ = ("node", "reachable", "partitions_led", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "leadership_blockers", "unhealthy", "scrub_age_s", "damage_found", "unreachable", "certificate_expires_in_s", "insecure", "feature_level_max", "outcomes", "transactions", "reluctant_for")
     NODE_FIELD_NUMBER: _ClassVar[int]
     REACHABLE_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_LED_FIELD_NUMBER: _ClassVar[int]
@@ -152,6 +152,7 @@ class NodeStatus(_message.Message):
     INSECURE_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_MAX_FIELD_NUMBER: _ClassVar[int]
     OUTCOMES_FIELD_NUMBER: _ClassVar[int]
+    TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
     RELUCTANT_FOR_FIELD_NUMBER: _ClassVar[int]
     node: Node
     reachable: bool
@@ -171,8 +172,9 @@ class NodeStatus(_message.Message):
     insecure: bool
     feature_level_max: int
     outcomes: OutcomeTables
+    transactions: WaitingTransactions
     reluctant_for: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, node: _Optional[_Union[Node, _Mapping]] = ..., reachable: bool = ..., partitions_led: _Optional[int] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub_age_s: _Optional[float] = ..., damage_found: _Optional[int] = ..., unreachable: _Optional[_Iterable[_Union[UnreachableNode, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., outcomes: _Optional[_Union[OutcomeTables, _Mapping]] = ..., reluctant_for: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, node: _Optional[_Union[Node, _Mapping]] = ..., reachable: bool = ..., partitions_led: _Optional[int] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub_age_s: _Optional[float] = ..., damage_found: _Optional[int] = ..., unreachable: _Optional[_Iterable[_Union[UnreachableNode, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., outcomes: _Optional[_Union[OutcomeTables, _Mapping]] = ..., transactions: _Optional[_Union[WaitingTransactions, _Mapping]] = ..., reluctant_for: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class OutcomeTables(_message.Message):
     __slots__ = ("count", "bytes", "fullest_ratio", "fullest_partition", "largest_user")
@@ -187,6 +189,28 @@ class OutcomeTables(_message.Message):
     fullest_partition: int
     largest_user: str
     def __init__(self, count: _Optional[int] = ..., bytes: _Optional[int] = ..., fullest_ratio: _Optional[float] = ..., fullest_partition: _Optional[int] = ..., largest_user: _Optional[str] = ...) -> None: ...
+
+class WaitingTransactions(_message.Message):
+    __slots__ = ("prepared_parts", "overdue_parts", "oldest_age_s", "oldest_partition", "oldest_home", "waiting_commands", "waiting_reads", "decisions", "claims")
+    PREPARED_PARTS_FIELD_NUMBER: _ClassVar[int]
+    OVERDUE_PARTS_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_AGE_S_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_PARTITION_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_HOME_FIELD_NUMBER: _ClassVar[int]
+    WAITING_COMMANDS_FIELD_NUMBER: _ClassVar[int]
+    WAITING_READS_FIELD_NUMBER: _ClassVar[int]
+    DECISIONS_FIELD_NUMBER: _ClassVar[int]
+    CLAIMS_FIELD_NUMBER: _ClassVar[int]
+    prepared_parts: int
+    overdue_parts: int
+    oldest_age_s: float
+    oldest_partition: int
+    oldest_home: int
+    waiting_commands: int
+    waiting_reads: int
+    decisions: int
+    claims: int
+    def __init__(self, prepared_parts: _Optional[int] = ..., overdue_parts: _Optional[int] = ..., oldest_age_s: _Optional[float] = ..., oldest_partition: _Optional[int] = ..., oldest_home: _Optional[int] = ..., waiting_commands: _Optional[int] = ..., waiting_reads: _Optional[int] = ..., decisions: _Optional[int] = ..., claims: _Optional[int] = ...) -> None: ...
 
 class UnreachableNode(_message.Message):
     __slots__ = ("name", "address", "error")

@@ -10,10 +10,12 @@ from aiohttp import web
 
 from .....api.cli.views.cluster import natural_order, notes, sorted_by_name, version_lines
 from .....api.cli.views.health import HEALTH_STYLES
+from .....api.cli.views.waiting_transactions import cluster_transactions
 from .....api.client._core.wire import result_of
 from .....api.client.results import ClusterStatus, Move, PlannedMove
 from .....api.errors import Reason, error_for
 from .....api.proto.ringhold.v1 import cluster_pb2
+from ....statemachine.levels import TRANSACTIONS_LEVEL
 from ...rest.problems import malformed
 from ..ring_picture import SEGMENTS_MAX, Placements, arcs_of, labels
 from ..visit import PageRoute, RenderedPage, Visit, link, page
@@ -36,6 +38,7 @@ ADVICE: Final = {
     "REBUILDING": "Wait, and stop no other node.",
     "SYNC_STUCK": "Check the device. The node leads nothing until its syncs are fast again.",
     "TOO_FEW_NODES": "Add or uncordon nodes, or lower the factor with `ringhold cluster set rf=N`.",
+    "TRANSACTIONS_STUCK": "Give the partition that they wait for a leader; then they finish by themselves.",
     "UNDER_REPLICATED": "Stop no other node until the replicas are back.",
 }
 """What to do about each reason of a HealthProblem. Commands stand in backticks."""
@@ -83,6 +86,7 @@ async def overview(visit: Visit) -> RenderedPage | web.Response:
         "overview",
         cluster=cluster,
         advice=ADVICE,
+        transactions=cluster.status.feature_level >= TRANSACTIONS_LEVEL and cluster_transactions(cluster.status),
         notes=[line.plain.strip() for line in lines if line.style != "dim"],
         sample=await plotted_sample(visit),
     )

@@ -630,7 +630,7 @@ class LedGroup(_message.Message):
     def __init__(self, group: _Optional[int] = ..., term: _Optional[int] = ..., log_time_ms: _Optional[int] = ...) -> None: ...
 
 class DescribeReply(_message.Message):
-    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index")
+    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index", "transactions")
     LED_GROUPS_FIELD_NUMBER: _ClassVar[int]
     REPLICAS_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
@@ -653,6 +653,7 @@ class DescribeReply(_message.Message):
     FULLEST_OUTCOMES_USER_FIELD_NUMBER: _ClassVar[int]
     LAST_BACKUP_FIELD_NUMBER: _ClassVar[int]
     LAST_BACKUP_INDEX_FIELD_NUMBER: _ClassVar[int]
+    TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
     led_groups: _containers.RepeatedCompositeFieldContainer[LedGroup]
     replicas: int
     keys: int
@@ -675,7 +676,30 @@ class DescribeReply(_message.Message):
     fullest_outcomes_user: str
     last_backup: bytes
     last_backup_index: int
-    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ...) -> None: ...
+    transactions: TransactionCounts
+    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ...) -> None: ...
+
+class TransactionCounts(_message.Message):
+    __slots__ = ("prepared_parts", "overdue_parts", "oldest_age_ms", "oldest_partition", "oldest_home", "waiting_commands", "waiting_reads", "decisions", "claims")
+    PREPARED_PARTS_FIELD_NUMBER: _ClassVar[int]
+    OVERDUE_PARTS_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_AGE_MS_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_PARTITION_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_HOME_FIELD_NUMBER: _ClassVar[int]
+    WAITING_COMMANDS_FIELD_NUMBER: _ClassVar[int]
+    WAITING_READS_FIELD_NUMBER: _ClassVar[int]
+    DECISIONS_FIELD_NUMBER: _ClassVar[int]
+    CLAIMS_FIELD_NUMBER: _ClassVar[int]
+    prepared_parts: int
+    overdue_parts: int
+    oldest_age_ms: int
+    oldest_partition: int
+    oldest_home: int
+    waiting_commands: int
+    waiting_reads: int
+    decisions: int
+    claims: int
+    def __init__(self, prepared_parts: _Optional[int] = ..., overdue_parts: _Optional[int] = ..., oldest_age_ms: _Optional[int] = ..., oldest_partition: _Optional[int] = ..., oldest_home: _Optional[int] = ..., waiting_commands: _Optional[int] = ..., waiting_reads: _Optional[int] = ..., decisions: _Optional[int] = ..., claims: _Optional[int] = ...) -> None: ...
 
 class UnreachablePeer(_message.Message):
     __slots__ = ("node_id", "address", "error")
