@@ -5,9 +5,10 @@ writes do not disturb it, because a record and its index entries change in one b
 """
 
 from collections.abc import Callable, Generator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from enum import Enum, auto
+from functools import partial
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from google.protobuf.message import DecodeError
@@ -15,12 +16,28 @@ from google.protobuf.message import DecodeError
 from ...api.index_derivation import NotIndexable, deriver_of
 from ...api.keys import prefix_end
 from ...api.limits import KIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, GroupState, HardState, LogEntry, ReplicaRecord
-from ..statemachine.catalog import DROPPING, MAINTAINED, READY, decode_catalog, definitions_in, load_catalog
+from ...api.proto.ringhold.storage.v1.records_pb2 import (
+    Claim,
+    GroupCatalog,
+    GroupState,
+    HardState,
+    LogEntry,
+    ReplicaRecord,
+)
+from ..statemachine.catalog import (
+    DROPPING,
+    MAINTAINED,
+    READY,
+    decode_catalog,
+    definitions_in,
+    has_unique_index,
+    load_catalog,
+)
 from ..statemachine.dedupe import SHARES_MINUTE, decode_share, decode_stored_outcome
 from ..statemachine.encoding import DERIVED, ROW_HEAD_BYTES, IndexEntry, decode_indexes, decode_row, split_expiry
 from ..statemachine.history import decode_change
 from ..statemachine.instants import decode_preserved
+from ..statemachine.parts import decode_decision, decode_part
 from ..statemachine.records import record_bytes
 from ..storage import keyspace
 from ..storage.checksums import HEADER_BYTES, Damaged, decode_message, verify_checksum
@@ -86,6 +103,22 @@ class RecordCount:
     is_one_view: bool = True
 
 
+class CountedKind(NamedTuple):
+    """Rows that `GroupState` counts. `decode` takes the last part of a key and the value, or raises Damaged."""
+
+    name: str
+    decode: Callable[[bytes, bytes], object]
+    count_field: str
+    size_field: str = ""
+
+
+COUNTED_KINDS = {
+    Kind.PREPARED: CountedKind("prepared part", decode_part, "prepared_parts", "prepared_bytes"),
+    Kind.DECISION: CountedKind("decision", decode_decision, "decisions"),
+    Kind.CLAIM: CountedKind("claim", lambda _, stored: decode_message(Claim, stored), "claims"),
+}
+
+
 def check_group(open_view: OpenView, now: Now, group: int, counted: RecordCount) -> ScrubSteps:
     """Verify the rows of a healthy replica."""
     yield from check_records(open_view, now, group, counted)
@@ -99,9 +132,13 @@ def check_group(open_view: OpenView, now: Now, group: int, counted: RecordCount)
     check_changes = content_check(decode_change, DamagedPart.ROWS, lambda _: "a change in the history")
     yield from check_range(open_view, keyspace.kind_range(Kind.HISTORY, group), check_changes)
     check_catalog = content_check(decode_catalog, DamagedPart.ROWS, lambda _: "the catalog of indexes")
+    if findings := catalog_findings(open_view, group):
+        yield ScrubStep(0, 0, findings)
     yield from check_range(open_view, keyspace.kind_range(Kind.CATALOG, group), check_catalog)
     check_preserved = content_check(decode_preserved, DamagedPart.ROWS, lambda _: "a row of an instant")
     yield from check_range(open_view, keyspace.kind_range(Kind.PRESERVED, group), check_preserved)
+    for kind in COUNTED_KINDS:
+        yield from check_counted_rows(open_view, now, group, kind, counted)
 
 
 def check_log_and_vote(open_view: OpenView, group: int) -> ScrubSteps:
@@ -185,6 +222,59 @@ def check_records(open_view: OpenView, now: Now, group: int, counted: RecordCoun
     finally:
         view.close()
     yield ScrubStep(0, 0, count_findings(group, counted))
+
+
+def check_counted_rows(open_view: OpenView, now: Now, group: int, kind: Kind, counted: RecordCount) -> ScrubSteps:
+    """Verify the rows of transactions or unique indexes, and their counters if one view lasts for all of them."""
+    (start, end), of_kind = keyspace.kind_range(kind, group), COUNTED_KINDS[kind]
+    check, began, count, size = partial(check_rows_of_kind, of_kind), now(), 0, 0
+    with closing(open_view()) as view, suppress(ViewClosed):
+        state = readable_state(view, group)
+        while now() - began <= COUNT_S_MAX:
+            if not (rows := view.scan(start, end, limit=ROWS_PER_SLICE_MAX, bytes_max=BYTES_PER_SLICE_MAX)):
+                if state is not None and (problem := counter_problem(of_kind, state, count, size)):
+                    yield ScrubStep(0, 0, [ScrubFinding(DamagedPart.ROWS, problem, keyspace.state_key(group))])
+                return
+            start, count, size = rows[-1][0] + b"\x00", count + len(rows), size + sum(len(each) for _, each in rows)
+            yield check(view, rows)
+    counted.is_one_view = False
+    yield from check_range(open_view, Bounds(start, end), check)
+
+
+def check_rows_of_kind(kind: CountedKind, _: EngineView, rows: Sequence[Row]) -> ScrubStep:
+    """The findings name no row, because the key of a claim is the value of a record."""
+    findings = []
+    for stored_key, stored in rows:
+        try:
+            kind.decode(stored_key[keyspace.PREFIX_BYTES :], stored)
+        except Damaged as error:
+            findings.append(ScrubFinding(DamagedPart.ROWS, f"a {kind.name}: {error}", stored_key))
+    return ScrubStep(len(rows), size_of(rows), findings)
+
+
+def counter_problem(kind: CountedKind, state: GroupState, count: int, size: int) -> str:
+    """How the state contradicts the number and size of the rows. Empty if it does not."""
+    if (expected := getattr(state, kind.count_field)) != count:
+        return f"the group should have {expected} {kind.name}s but has {count}"
+    if kind.size_field and (expected := getattr(state, kind.size_field)) != size:
+        return f"the {kind.name}s should have {expected} bytes but have {size}"
+    return ""
+
+
+def catalog_findings(open_view: OpenView, group: int) -> list[ScrubFinding]:
+    """Verify that the state knows of the unique indexes. If it did not, writes would skip their claims."""
+    with closing(open_view()) as view, suppress(Damaged):  # `check_group` reports a catalog that can't be read
+        state = readable_state(view, group)
+        if state is not None and state.has_unique_index != has_unique_index(load_catalog(view, group)):
+            description = "the state and the catalog disagree on whether there is a unique index"
+            return [ScrubFinding(DamagedPart.ROWS, description, keyspace.state_key(group))]
+    return []
+
+
+def readable_state(view: EngineView, group: int) -> GroupState | None:
+    """None if it is damaged, which `check_records` reports."""
+    state = parse(view.get(keyspace.state_key(group)) or b"", GroupState.FromString)
+    return None if isinstance(state, str) else state
 
 
 def next_limit(limit: int, size: int) -> int:

@@ -41,6 +41,10 @@ def definitions_in(catalog: GroupCatalog, states: Container[int]) -> list[IndexD
     return [definition_of(index.entry) for index in catalog.indexes if index.state in states]
 
 
+def has_unique_index(catalog: GroupCatalog) -> bool:
+    return any(each.entry.is_unique and each.state in MAINTAINED for each in catalog.indexes)
+
+
 def next_unfinished(catalog: GroupCatalog) -> LocalIndex | None:
     """The index that a partition works on. Drops come first, because they free the space that a build may wait for."""
     return next((index for state in (DROPPING, BUILDING) for index in catalog.indexes if index.state == state), None)

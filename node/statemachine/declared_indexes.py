@@ -27,6 +27,7 @@ from .catalog import (
     NAME_TAKEN,
     READY,
     definitions_in,
+    has_unique_index,
     load_catalog,
     next_unfinished,
 )
@@ -81,7 +82,7 @@ class DeclaredIndexes:
         elif command.catalog.version >= stored.catalog.version:
             self._adopt(stored, command.catalog, staged)
         self._state.has_unfinished_index = next_unfinished(stored) is not None
-        self._state.has_unique_index = any(each.entry.is_unique and each.state in MAINTAINED for each in stored.indexes)
+        self._state.has_unique_index = has_unique_index(stored)
         staged.changes[keyspace.catalog_key(self._group)] = add_checksum(stored.SerializeToString())
 
     def add_entries(self, key: bytes, version: int, operand: bytes, staged: StagedBatch) -> None:

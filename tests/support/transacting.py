@@ -8,8 +8,9 @@ from support.virtual_time import eventually
 
 from ringhold.api.errors import KeyNotFound
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
-from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupState, IndexCommand
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.statemachine.catalog import encode_index_command
 from ringhold.node.statemachine.operations import parse_command
 from ringhold.ring.topology import group_of_partition
 
@@ -17,6 +18,15 @@ from ringhold.ring.topology import group_of_partition
 async def transact(cluster: SmallCluster, through: str = "a", within_s: float = 10, **fields: Any) -> Any:
     request = kv_pb2.TransactRequest(**fields)
     return await cluster.nodes[through].gateway.transact(request, cluster.clock.now() + within_s)
+
+
+async def declare(cluster: SmallCluster) -> None:
+    """Give every partition a unique index on the field e of all keys."""
+    entry = CatalogEntry(id=1, name="by_e", fields=["e"], is_unique=True)
+    command = encode_index_command(IndexCommand(catalog=Catalog(version=1, entries=[entry])))
+    for partition in range(PARTITIONS):
+        node, group = cluster.nodes[cluster.topology.targets[partition][0]], group_of_partition(partition)
+        await node.replication.proposals.propose(group, command, node.groups.log_time_ms(group))
 
 
 async def value(cluster: SmallCluster, key: bytes, through: str = "a") -> bytes | None:

@@ -5,25 +5,14 @@ from typing import Any
 
 import pytest
 from support.small_cluster import PARTITIONS, REQUEST_LOST, SmallCluster, small_cluster
-from support.transacting import abandon, lose, settled, states, transact, value
+from support.transacting import abandon, declare, lose, settled, states, transact, value
 from support.virtual_time import virtual_time
 
 from ringhold.api.errors import DuplicateValue
-from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, IndexCommand
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.statemachine.catalog import encode_index_command
 from ringhold.node.storage.keyspace import PREFIX_BYTES, Kind, kind_range
 from ringhold.ring.access import Permissions, Right
 from ringhold.ring.topology import group_of_partition
-
-
-async def declare(cluster: SmallCluster) -> None:
-    """Give every partition a unique index on the field e of all keys."""
-    entry = CatalogEntry(id=1, name="by_e", fields=["e"], is_unique=True)
-    command = encode_index_command(IndexCommand(catalog=Catalog(version=1, entries=[entry])))
-    for partition in range(PARTITIONS):
-        node, group = cluster.nodes[cluster.topology.targets[partition][0]], group_of_partition(partition)
-        await node.replication.proposals.propose(group, command, node.groups.log_time_ms(group))
 
 
 def record(key: bytes, text: str, **others: Any) -> dict[str, Any]:
