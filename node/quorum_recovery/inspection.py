@@ -1,7 +1,8 @@
 """Inspects the data folder of a stopped node, and reports the state of each of its replicas. Changes nothing."""
 
+from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -11,6 +12,8 @@ from ..datadir.folder import IDENTITY_FILE, DataFolder, Identity
 from ..datadir.verification import find_engine_loss, read_damage_note, read_folder_position
 from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
 from ..replication.raft_storage import RaftStateLost, load_replica
+from ..statemachine.catalog import load_catalog
+from ..statemachine.parts import Parts
 from ..statemachine.topology import load_topology
 from ..storage import keyspace
 from ..storage.checksums import Damaged, decode_message
@@ -20,7 +23,7 @@ from ..storage.keyspace import Kind
 from ..storage.opening import EngineUnavailable, open_engine
 from ..storage.replica_records import load_replica_record
 from ..storage.scanning import scan_all
-from .reports import NodeReport, ReplicaHealth, ReplicaReport
+from .reports import NodeReport, OpenTransactions, ReplicaHealth, ReplicaReport
 
 HEALTH = {
     stored.REPLICA_STATUS_HEALTHY: ReplicaHealth.HEALTHY,
@@ -130,7 +133,7 @@ def _read_system_topology(engine: Engine) -> Topology | None:
 
 
 def inspect_node(node: StoppedNode) -> NodeReport:
-    """Report about the node. Reads all votes, states and logs, but no rows: damaged rows are found later.
+    """Report about the node. Reads all votes, states, logs and open transactions. Damaged records are found later.
 
     Raises UnusableFolder if identity and engine belong to different clusters.
     """
@@ -175,6 +178,12 @@ def inspect_replica(engine: Engine, group: int) -> ReplicaReport:
     if health is ReplicaHealth.HEALTHY:
         state, reason = _read_state(engine, group)
         health = ReplicaHealth.DAMAGED if reason else health
+    transactions = OpenTransactions()
+    if health is ReplicaHealth.HEALTHY:
+        try:
+            transactions = _read_transactions(engine, group, state)
+        except Damaged as error:  # the node could not open the replica either
+            health, reason = ReplicaHealth.DAMAGED, f"its transactions are damaged: {error}"
     try:
         found = load_replica(engine, group, record, state)
     except RaftStateLost as error:
@@ -192,6 +201,21 @@ def inspect_replica(engine: Engine, group: int) -> ReplicaReport:
         term=found.hard_state.term,
         revision=state.revision,
         configuration=found.configurations[-1][1],
+        transactions=transactions,
+    )
+
+
+def _read_transactions(engine: Engine, group: int, state: stored.GroupState) -> OpenTransactions:
+    """Raises Damaged."""
+    parts, unique = Parts(group=group, state=state, reader=engine), []
+    with suppress(Damaged):  # the replica opens without its catalog, and the other groups have the names too
+        unique = [
+            each.name for each in load_catalog(engine, group).catalog.entries if each.is_unique and not each.is_dropped
+        ]
+    return OpenTransactions(
+        parts_by_home=dict(Counter(part.home for part in parts.prepared.values())),
+        committed_by_group=dict(Counter(part.group for each in parts.decisions.values() for part in each.parts)),
+        unique_indexes=tuple(unique),
     )
 
 

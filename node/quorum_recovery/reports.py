@@ -1,6 +1,7 @@
 """Reports about stopped nodes, from which a recovery is planned. documents.py has their file format."""
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Annotated, ClassVar, TypeAlias
 
@@ -30,6 +31,19 @@ class ReplicaHealth(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
+class OpenTransactions:
+    """What the applied rows of a replica say about other groups.
+
+    `parts_by_home` counts its prepared parts by the group that decides them, and `committed_by_group` the parts that
+    its decisions list by their group.
+    """
+
+    parts_by_home: Mapping[int, int] = field(default_factory=dict)
+    committed_by_group: Mapping[int, int] = field(default_factory=dict)
+    unique_indexes: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class ReplicaReport:
     """The replica of one group on one node. If it is GONE, only `replica_id` and `reason` may be known.
 
@@ -48,6 +62,7 @@ class ReplicaReport:
     revision: int = 0
     configuration: Configuration = NO_MEMBERS
     data_loss: str = ""
+    transactions: OpenTransactions = field(default_factory=OpenTransactions)
 
     @property
     def log_position(self) -> tuple[int, int]:
@@ -80,5 +95,6 @@ class NodeReport:
 
     @property
     def fingerprint(self) -> str:
-        """Changes whenever the node has run, or a recovery has changed it."""
-        return fingerprint(TypeAdapter(NodeReport).dump_python(self, mode="json"))
+        """Changes whenever the node has run, or a recovery has changed it. Earlier releases compute the same."""
+        later_fields = {"replicas": {"__all__": {"transactions"}}}
+        return fingerprint(TypeAdapter(NodeReport).dump_python(self, mode="json", exclude=later_fields))

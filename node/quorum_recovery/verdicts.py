@@ -1,8 +1,10 @@
 """Explains a recovery plan to the operator: what may be lost in each group, and why."""
 
 from collections import Counter
+from collections.abc import Iterator
 
 from ...ring.topology import SYSTEM_GROUP
+from ..statemachine.levels import TRANSACTIONS_LEVEL
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan
 from .reports import ReplicaHealth
 
@@ -93,8 +95,36 @@ def summarize(plan: RecoveryPlan) -> list[str]:
             f"The engine of {name} has lost data: {data_loss}. The node may have forgotten acknowledged writes and "
             "votes, so its copies are used only where no other copy is as recent. Its other copies are replaced."
         )
+    paragraphs += explain_transactions(plan)
     paragraphs.append(f"The surviving nodes form a new cluster with the same name and the id {plan.cluster_id}.")
     if plan.removed_nodes:
         removed = ", ".join(sorted(plan.removed_nodes))
         paragraphs.append(f"These nodes are removed from the cluster: {removed}. {RESTART_WARNING}")
     return paragraphs
+
+
+def explain_transactions(plan: RecoveryPlan) -> Iterator[str]:
+    """What a partition that loses writes does to the others. The counts are those of the applied rows."""
+    verdicts = {group.group: group.verdict for group in plan.groups if group.group != SYSTEM_GROUP}
+    losing = {group for group, verdict in verdicts.items() if verdict is not GroupVerdict.INTACT}
+    if not losing or plan.topology.feature_level < TRANSACTIONS_LEVEL:
+        return
+    best = [group.replicas[group.best_node].transactions for group in plan.groups if group.best_node]
+    waiting = sum((Counter(each.parts_by_home) for each in best), Counter[int]())
+    committed = sum(count for each in best for group, count in each.committed_by_group.items() if group in losing)
+    yield (
+        "A transaction over partitions may be left half applied if one of its partitions loses writes. Nothing shows "
+        "which of the finished ones are. Of the open ones, parts that wait for the decision of such a partition: "
+        f"{sum(waiting[group] for group in losing)} (aborted unless it survives); committed parts in such a partition: "
+        f"{committed} (lost unless they survive). Check what must agree across keys, such as the total of accounts."
+    )
+    if locked := sum(waiting[group] for group in losing if verdicts[group] is GroupVerdict.LOST):
+        yield (
+            f"Parts that wait for a partition without a copy: {locked}. Their keys stay locked until it restarts empty "
+            "(--restart-empty)."
+        )
+    if names := sorted({name for each in best for name in each.unique_indexes}):
+        yield (
+            f"These unique indexes may lose claims, and then accept duplicates: {', '.join(names)}. Drop each and "
+            "create it again before programs write. The build lists any duplicates."
+        )

@@ -42,6 +42,9 @@ NOT_SENT, REQUEST_LOST, REPLY_LOST = "not sent", "request lost", "reply lost"
 RequestFaults = Callable[[str, str, Request], str | None]
 """(source, target, request) → the fault to inject, or None."""
 
+Stopped = tuple[Topology, dict[str, MemoryEngine]]
+"""A cluster to start again, with the engine of each node."""
+
 
 def no_faults(source: str, target: str, request: Request) -> str | None:
     """Deliver every request."""
@@ -130,9 +133,19 @@ class SmallCluster:
     `request_faults` and `cut_off` affect requests, `network` carries the Raft messages.
     """
 
-    def __init__(self, node_ids: Sequence[str], limits: Limits, attempts: RetryConfig, replication_factor: int) -> None:
+    def __init__(
+        self,
+        node_ids: Sequence[str],
+        limits: Limits,
+        attempts: RetryConfig,
+        replication_factor: int,
+        stopped: Stopped | None = None,
+    ) -> None:
         nodes = [node_record(node_id) for node_id in node_ids]
-        self.topology: Topology = initial_topology("c", "c1", PARTITIONS, replication_factor, nodes)
+        self.topology, self._engines = stopped or (
+            initial_topology("c", "c1", PARTITIONS, replication_factor, nodes),
+            {},
+        )
         self.request_faults: RequestFaults = no_faults
         self.cut_off: set[str] = set()
         self.requests: list[tuple[str, str, Request]] = []
@@ -145,8 +158,9 @@ class SmallCluster:
             self.network.connect(node_id)
 
     def _node(self, node_id: str, limits: Limits, attempts: RetryConfig) -> SmallNode:
-        gate, rng = Gate(), Random(node_id)
-        engine = founded_engine(self.topology, node_id, gate)
+        # A node that is started again must not repeat its request ids.
+        gate, rng = Gate(), Random(node_id + self.topology.cluster_id if self._engines else node_id)
+        engine = self._engines.get(node_id) or founded_engine(self.topology, node_id, gate)
         replication = self._replication(node_id, engine, rng, lambda: gateway)
         gateway = Gateway(
             GatewayHost(
@@ -274,10 +288,11 @@ async def small_cluster(
     limits: Limits | None = None,
     attempts: RetryConfig | None = None,
     replication_factor: int = 1,
+    stopped: Stopped | None = None,
 ) -> AsyncIterator[SmallCluster]:
     """Run nodes ("a", "b" and "c" by default) whose groups are led by their preferred leaders."""
     ids = node_ids or ("a", "b", "c")
-    cluster = SmallCluster(ids, limits or Limits(), attempts or RetryConfig(), replication_factor)
+    cluster = SmallCluster(ids, limits or Limits(), attempts or RetryConfig(), replication_factor, stopped)
     await eventually(lambda: all(cluster.is_led(partition) for partition in range(PARTITIONS)))
     yield cluster
     await cluster.supervisor.stop()
