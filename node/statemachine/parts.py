@@ -17,7 +17,7 @@ from .encoding import NO_INDEXES, decode_indexes
 from .locks import Locks, wanted_locks
 from .operations import REFUSE, ParsedCommand, parse_command, record_content
 from .staged import StagedBatch
-from .steps import ANCHOR_MS_MAX, ATTEMPT_BYTES, COMMITTING, PART_ID_BYTES
+from .steps import ATTEMPT_BYTES, is_valid_decision
 
 PREPARED_PARTS_MAX = 1_024
 PREPARED_BYTES_MAX = 16 * MIB
@@ -149,15 +149,7 @@ def decode_part(part_id: bytes, stored: bytes) -> tuple[PreparedPart, ParsedComm
 def decode_decision(attempt: bytes, stored: bytes) -> Decision:
     """The row of a decision, with its checksum. Raises Damaged."""
     decision = decode_message(Decision, stored)
-    names_parts = all(
-        len(part.id) == PART_ID_BYTES and part.id.startswith(attempt) and 0 < part.anchor_ms < ANCHOR_MS_MAX
-        for part in decision.parts
-    )
-    if (
-        (decision.attempt, len(attempt)) != (attempt, ATTEMPT_BYTES)
-        or decision.fate not in COMMITTING
-        or not names_parts
-    ):
+    if decision.attempt != attempt or not is_valid_decision(decision):
         raise Damaged("a decision is not that of its attempt")
     return decision
 

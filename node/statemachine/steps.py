@@ -1,5 +1,7 @@
 """The steps of transactions over partitions, as commands carry them. See docs/internals/transactions.md."""
 
+from collections.abc import Iterable
+
 from google.protobuf.message import DecodeError
 
 from ...api.commands import MUTATIONS_PER_COMMAND_MAX
@@ -9,8 +11,12 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import (
     FATE_THEN,
     Branch,
     CommittedPart,
+    Decision,
+    PartName,
+    Report,
     TransactionStep,
 )
+from ..storage.keyspace import END
 from .contract import UnknownCommand
 from .encoding import is_refusal
 
@@ -80,13 +86,31 @@ def is_valid_committed(part: CommittedPart) -> bool:
     return len(part.id) == PART_ID_BYTES and part.fate in COMMITTING
 
 
+def is_valid_decision(decision: Decision) -> bool:
+    """Whether its parts can be finished."""
+    attempt = decision.attempt
+    return len(attempt) == ATTEMPT_BYTES and decision.fate in COMMITTING and _are_parts_of(decision.parts, attempt)
+
+
+def is_valid_report(report: Report) -> bool:
+    """Whether the steps that are made of it can be parsed."""
+    branches = (report.then, report.otherwise)
+    return all(not each.refusal or is_refusal(each.refusal) for each in branches) and all(
+        END in each.entry for branch in branches for each in branch.gained
+    )
+
+
 def _is_valid_branch(branch: Branch, attempt: bytes) -> bool:
     return (
         len(branch.parts) <= PARTS_MAX
         and branch.refused_at <= MUTATIONS_PER_COMMAND_MAX
         and (not branch.refusal or is_refusal(branch.refusal))
-        and all(_is_part_of(part.id, attempt) and 0 < part.anchor_ms < ANCHOR_MS_MAX for part in branch.parts)
+        and _are_parts_of(branch.parts, attempt)
     )
+
+
+def _are_parts_of(parts: Iterable[PartName], attempt: bytes) -> bool:
+    return all(_is_part_of(part.id, attempt) and 0 < part.anchor_ms < ANCHOR_MS_MAX for part in parts)
 
 
 def _is_part_of(name: bytes, attempt: bytes) -> bool:

@@ -21,7 +21,7 @@ from ...replication.pending import Applied, KeysLocked
 from ...runtime.supervisor import Supervisor
 from ...statemachine.encoding import OperationResult, Outcome, Verdict
 from ...statemachine.operations import Command
-from ...statemachine.steps import FORGOTTEN_MAX
+from ...statemachine.steps import FORGOTTEN_MAX, is_valid_decision
 from ..outcomes import applied_outcome, read_outcome
 from ..records import unreadable
 from ..routing.router import Router
@@ -199,6 +199,8 @@ class Coordinator:
             decision = Decision.FromString(outcome.details if outcome.verdict is Verdict.APPLIED else b"")
         except DecodeError as error:
             raise unreadable("the decision", ValueError(str(error))) from error
+        if decision.parts and not is_valid_decision(decision):
+            raise unreadable("the decision", ValueError("it lists parts of no attempt"))
         if not all(is_partition(part.group, self._topology()) for part in decision.parts):
             raise unreadable("the decision", ValueError("it names no partition of the cluster"))
         return decision

@@ -11,7 +11,7 @@ from ....api.proto.ringhold.storage.v1.records_pb2 import Fate, PartName, Report
 from ...replication.pending import Applied, KeysLocked
 from ...statemachine.encoding import Verdict
 from ...statemachine.operations import Command
-from ...statemachine.steps import ATTEMPT_BYTES, part_id
+from ...statemachine.steps import ATTEMPT_BYTES, is_valid_report, part_id
 from ..outcomes import read_outcome
 from ..records import unreadable
 from ..routing.router import Router
@@ -104,9 +104,12 @@ def report_in(applied: Applied, expected: Verdict = Verdict.PREPARED) -> Report:
     if outcome.verdict is not expected:
         raise given_up()
     try:
-        return Report.FromString(outcome.details)
+        report = Report.FromString(outcome.details)
     except DecodeError as error:
         raise unreadable("the report of a partition", ValueError(str(error))) from error
+    if not is_valid_report(report):
+        raise unreadable("the report of a partition", ValueError("it has a refusal or an entry that is none"))
+    return report
 
 
 def given_up() -> TryAgain:
