@@ -12,6 +12,8 @@ from functools import partial
 from typing import TypeAlias
 
 import pytest
+from fuzz.choices import Choices
+from fuzz.targets.transaction_steps import step_command
 from simulation.loop import simulate
 from support.groups_cluster import NODES, GroupsCluster, groups_cluster
 from support.raft_replica import initial_configuration
@@ -78,6 +80,12 @@ def wrong_entry_term(message: RaftMessage, _: random.Random) -> None:
     if message.entries:
         content = decode_entry(1, message.entries[-1]).content
         content.term += 1
+        message.entries[-1] = content.SerializeToString()
+
+
+def additional_step(message: RaftMessage, rng: random.Random) -> None:
+    if message.entries and (content := decode_entry(1, message.entries[-1]).content).commands:
+        content.commands.append(step_command(Choices(rng.randbytes(80)), content.log_time_ms).encode())
         message.entries[-1] = content.SerializeToString()
 
 
@@ -268,6 +276,12 @@ def test_a_faulty_member_stops_no_node(seeds: range) -> None:
     """Not even with false promises. All nodes can restart."""
     for seed in seeds:
         simulate(lost_writes(seed, bugs_of(seed), nothing))
+
+
+def test_steps_of_transactions_from_a_faulty_leader_stop_no_node() -> None:
+    """Its followers get parts, decisions and steps that nobody can parse, and keep them over restarts and snapshots."""
+    for seed in range(4):
+        simulate(lost_writes(seed, [additional_step], nothing))
 
 
 async def writes_lost_by_a_false_promise() -> set[bytes]:

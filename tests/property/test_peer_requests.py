@@ -3,6 +3,8 @@
 import asyncio
 from typing import Any
 
+from fuzz.choices import Choices
+from fuzz.targets.transaction_steps import step_command
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.rows import set_of
@@ -20,11 +22,16 @@ from ringhold.node.statemachine.operations import Command
 
 GROUPS = st.integers(0, 4) | st.just(2**32 - 1)
 LIMITS = st.sampled_from([0, 1, 1_000, 2**32 - 1])
-COMMANDS = st.binary(max_size=12) | st.builds(
-    lambda request_id, anchor_ms, key: Command(request_id, anchor_ms, set_of(key)).encode(),
-    st.binary(max_size=2),
-    st.sampled_from([0, 1, 1_000, 2**64 - 1]),
-    st.sampled_from([b"", b"k", bytes(5_000)]),
+STEPS = st.binary(max_size=60).map(lambda data: step_command(Choices(data), 1).encode())
+COMMANDS = (
+    STEPS
+    | st.binary(max_size=12)
+    | st.builds(
+        lambda request_id, anchor_ms, key: Command(request_id, anchor_ms, set_of(key)).encode(),
+        st.binary(max_size=2),
+        st.sampled_from([0, 1, 1_000, 2**64 - 1]),
+        st.sampled_from([b"", b"k", bytes(5_000)]),
+    )
 )
 BODIES: st.SearchStrategy[dict[str, Any]] = st.one_of(
     st.builds(ReadRequest, group=GROUPS, keys=st.lists(st.binary(max_size=4)), stale=st.booleans()).map(
@@ -48,6 +55,7 @@ BODIES: st.SearchStrategy[dict[str, Any]] = st.one_of(
         stale=st.booleans(),
         count_only=st.booleans(),
     ).map(lambda body: {"query": body}),
+    st.lists(st.binary(max_size=17)).map(lambda ids: {"attempts": {"ids": ids}}),
     st.just({}),
 )
 
