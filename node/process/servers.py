@@ -104,6 +104,7 @@ def access_control(node: RunningNode, config: NodeConfig) -> AccessControl:
         audit=event_log(get_logger("audit").info),
         needs_users=config.needs_users,
         clock=BootClock(),
+        feature_level=lambda: topology.feature_level if (topology := node.topology_store.current) else 1,
     )
 
 

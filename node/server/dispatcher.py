@@ -280,11 +280,18 @@ class Dispatcher:
         try:
             self.counters.unread_answers.check(caller.name)
         except Overloaded as error:
-            operations = request.operations if isinstance(request, kv_pb2.BatchRequest) else ()
-            if method.mutates or any(each.WhichOneof("kind") != "get" for each in operations):
+            if may_have_written(method, request):
                 # OVERLOADED would say that nothing was applied.
                 raise error_for(Reason.UNKNOWN, f"the request was processed, but {error}") from error
             raise
+
+
+def may_have_written(method: Method, request: object) -> bool:
+    if isinstance(request, kv_pb2.BatchRequest):
+        return any(not each.HasField("get") for each in request.operations)
+    if isinstance(request, kv_pb2.TransactRequest):
+        return any(not each.HasField("get") for each in (*request.then, *request.otherwise))
+    return method.mutates
 
 
 def size_of(message: bytes | Message) -> int:

@@ -136,7 +136,7 @@ METHODS: Final = {method.name: method for method in (
            check=anybody, operation_checks=OPERATION_CHECKS, takes_user=True, lane="batches",
            check_lists=check_batch, long_list_reason=Reason.BATCH_TOO_LARGE),
     mutation(f"{KV}/Transact", kv_pb2.TransactRequest, lambda node: node.gateway.transact,
-             check=rights.needs_for_transaction(OPERATION_CHECKS),
+             check=rights.needs_for_transaction(OPERATION_CHECKS), check_without_owners=rights.check_first_key,
              check_lists=check_transaction_size, long_list_reason=Reason.TRANSACTION_INVALID),
     Method(f"{KV}/Resolve", kv_pb2.ResolveRequest, lambda node: deprecated.resolve(node.gateway.resolve),
            check=WRITES, takes_user=True, lane="writes"),

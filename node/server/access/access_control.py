@@ -12,10 +12,12 @@ from ....api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ....api.proto.ringhold.v1 import auth_pb2, kv_pb2
 from ....api.status import to_operation_error
 from ....ring.access import AccessRules
+from ....ring.topology import FEATURE_LEVEL
 from ...peers.unauthenticated_callers import host_of
 from ...runtime.clock import Clock
 from ...runtime.events import EventLog
 from ...runtime.log_limit import LogRateLimit
+from ...statemachine.levels import OWNER_LEVEL
 from .authentication import Authentication, token_id
 from .caller import Caller
 from .rate_limits import RateLimits
@@ -55,7 +57,9 @@ class AccessControl:
         audit: EventLog,
         clock: Clock,
         needs_users: bool = False,
+        feature_level: Callable[[], int] = lambda: FEATURE_LEVEL,
     ) -> None:
+        self._feature_level = feature_level
         self._are_rules_current = are_rules_current
         self._rules = rules
         self.rate_limits = RateLimits(rules=rules, clock=clock)
@@ -93,6 +97,8 @@ class AccessControl:
         if (permissions := caller.permissions) is not None:
             try:
                 method.check(permissions, request)
+                if method.check_without_owners is not None and self._feature_level() < OWNER_LEVEL:
+                    method.check_without_owners(permissions, request)
             except AccessDenied as error:
                 self._log_refusal(method, permissions.user, caller, error)
                 raise

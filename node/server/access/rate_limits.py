@@ -12,6 +12,7 @@ from google.protobuf.message import Message
 
 from ....api.errors import RateLimited, Reason
 from ....api.proto.ringhold.v1 import kv_pb2
+from ....api.transactions import keys_of_transaction
 from ....ring.access import AccessRules, Permissions
 from ...runtime.clock import Clock
 from .rights import AccessPolicy
@@ -69,15 +70,16 @@ class RateLimits:
 def cost_of(method: AccessPolicy, request: Message) -> tuple[int, int]:
     """The number of requests that one counts as, and its written bytes.
 
-    Operations count one by one, because clients combine concurrent calls into batches.
+    Operations count one by one, because clients combine concurrent calls into batches. A transaction counts at least
+    once for each of its keys, because also one that is only compared may cost commands in its partition.
     """
     if isinstance(request, kv_pb2.BatchRequest):
-        operations = list(request.operations)
+        operations, keys = list(request.operations), 0
     elif isinstance(request, kv_pb2.TransactRequest):
-        operations = [*request.then, *request.otherwise]
+        operations, keys = [*request.then, *request.otherwise], len(set(keys_of_transaction(request)))
     else:
         return 1, request.ByteSize() if method.mutates else 0
-    return max(1, len(operations)), sum(each.ByteSize() for each in operations if not each.HasField("get"))
+    return max(1, keys, len(operations)), sum(each.ByteSize() for each in operations if not each.HasField("get"))
 
 
 def rate_limited(user: str, limit: str, rate: int, wait_s: float) -> RateLimited:

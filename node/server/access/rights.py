@@ -28,6 +28,8 @@ class AccessPolicy:
     name: str
     _: KW_ONLY
     check: Check
+    check_without_owners: Check | None = None
+    """A further check below the feature level at which stored outcomes have owners."""
     operation_checks: Mapping[str, Check] | None = None
     """The check of each kind of operation in a batch. See `AccessControl.run_batch`."""
     mutates: bool = False
@@ -125,11 +127,14 @@ def needs_for_transaction(checks: Mapping[str, Check]) -> Check:
         for operation in (*request.then, *request.otherwise):
             if error := denial_of(operation, permissions, checks):
                 raise error
-        # A transaction that only reads is logged and stored like any other.
-        for key in keys_of_transaction(request)[:1]:
-            require(permissions, Right.WRITE, key)
 
     return check
+
+
+def check_first_key(permissions: Permissions, request: kv_pb2.TransactRequest) -> None:
+    """One that only reads stores an outcome too. Without owners, that could take the ids and the room of writers."""
+    for key in keys_of_transaction(request)[:1]:
+        require(permissions, Right.WRITE, key)
 
 
 def denial_of(

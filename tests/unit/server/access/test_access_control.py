@@ -81,7 +81,11 @@ def ignore(_event: str, /, **_figures: object) -> None:
 
 
 def access_control(
-    rules: AccessRules, audit: Callable[..., None] = ignore, are_rules_current: bool = True, needs_users: bool = False
+    rules: AccessRules,
+    audit: Callable[..., None] = ignore,
+    are_rules_current: bool = True,
+    needs_users: bool = False,
+    level: int = 2,
 ) -> AccessControl:
     return AccessControl(
         rules=lambda: rules,
@@ -90,7 +94,19 @@ def access_control(
         audit=audit,
         needs_users=needs_users,
         clock=BootClock(),
+        feature_level=lambda: level,
     )
+
+
+def test_at_level_1_a_transaction_that_only_reads_needs_the_right_to_write() -> None:
+    """There, its outcome would take room from all users. The refusal is logged."""
+    events: list[str] = []
+    access = access_control(RULES, lambda event, **_: events.append(event), level=1)
+    transact, caller = "ringhold.v1.KV/Transact", plain_caller(SECRETS["shop"])
+    authorize(access, transact, kv_pb2.TransactRequest(then=[READ, WRITE]), caller)
+    with pytest.raises(AccessDenied, match="right write"):
+        authorize(access, transact, kv_pb2.TransactRequest(then=[READ]), caller)
+    assert events == ["request_refused"]
 
 
 @pytest.mark.parametrize(
@@ -113,7 +129,7 @@ def access_control(
         ("ringhold.v1.KV/Transact", kv_pb2.TransactRequest(when=[{"key": b"orders/1"}], then=[READ, WRITE]), True),
         ("ringhold.v1.KV/Transact", kv_pb2.TransactRequest(when=[{"key": b"log/1"}], then=[WRITE]), False),
         ("ringhold.v1.KV/Transact", kv_pb2.TransactRequest(then=[WRITE], otherwise=[{"get": {"key": b"x"}}]), False),
-        ("ringhold.v1.KV/Transact", kv_pb2.TransactRequest(then=[READ]), False),
+        ("ringhold.v1.KV/Transact", kv_pb2.TransactRequest(then=[READ]), True),
         ("ringhold.v1.KV/Resolve", kv_pb2.ResolveRequest(key=b"orders/1"), False),
         ("ringhold.v1.KV/GetByIndex", kv_pb2.GetByIndexRequest(index="city"), True),
         ("ringhold.v1.KV/GetByIndex", kv_pb2.GetByIndexRequest(index="age"), False),
