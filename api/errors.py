@@ -114,6 +114,8 @@ class Reason(StrEnum):
     """The TTL is not above 0, or is longer than 100 years; correct it, or give none."""
     TRANSACTION_INVALID = "TRANSACTION_INVALID"
     """The transaction is empty or too large, or an operation is empty, stale or has a request id; correct it."""
+    TRANSACTION_CONFLICT = "TRANSACTION_CONFLICT"
+    """Others changed what a transaction had read in all its `runs`, and it changed nothing; retry, or read less."""
     CROSS_PARTITION = "CROSS_PARTITION"
     """The keys of a transaction are in several partitions, at feature level 1; run `ringhold cluster upgrade`."""
     DUPLICATE_VALUE = "DUPLICATE_VALUE"
@@ -281,6 +283,10 @@ class DuplicateValue(Conflict):
     def other_key(self) -> bytes:
         """The key of the record that has the value. Empty if the user may not read it."""
         return bytes_in(self.details, "other_key")
+
+
+class TransactionConflict(Conflict):
+    """The function of a transaction has met a conflict in each run until its timeout. Nothing was changed."""
 
 
 class Compacted(RingholdError):
@@ -479,6 +485,7 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.CONDITION_INVALID: InvalidRequest,
     Reason.TTL_INVALID: InvalidRequest,
     Reason.TRANSACTION_INVALID: InvalidRequest,
+    Reason.TRANSACTION_CONFLICT: TransactionConflict,
     Reason.CROSS_PARTITION: InvalidRequest,
     Reason.DUPLICATE_VALUE: DuplicateValue,
     Reason.CONDITION_NOT_MET: ConditionNotMet,

@@ -132,8 +132,9 @@ REQUEST_BORDERS = (
 )
 """These pass every unexpected exception of a request to the supervisor, and answer the request."""
 
-CALLBACKS = ("api/client/_transport/tokens.py",)
-"""These call a function of the program, and make its exception the cause of the error of a call."""
+CALLBACKS = ("api/client/_transport/tokens.py", "_async/transactions.py", "_blocking/transactions.py")
+"""These call a function of the program. Its exception becomes the cause of the error of a call, or is raised again
+unless it comes from a conflict."""
 
 TASK_OWNERS = (
     *SUPERVISORS,

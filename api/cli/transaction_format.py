@@ -1,15 +1,20 @@
 """Parses the text of a transaction, which has the format of `etcdctl txn`. See docs/reference/cli.md."""
 
+import json
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any, NamedTuple
+from decimal import Decimal
+from typing import Any, NamedTuple, cast
 
-from ..client.operations import Compare, Operation
+from ..arguments import to_bytes
+from ..client.operations import Compare, CompareField, CompareNumber, Comparison, Operation
 from ..durations import NEVER, parse_ttl
 from ..errors import InvalidRequest
+from ..relations import check_relation
+from ..transactions import OPERATOR_SIGNS, Operator
 from .errors import CommandFailed, UsageError
 from .output import OutputView
 from .words import QUOTED, split_words, unquoted
@@ -21,7 +26,8 @@ HEADING = re.compile(r"(compares|success|failure)(?: requests(?: \([a-z, ]*\))?)
 """The prompts of `etcdctl txn --interactive`."""
 
 COMPARISON = re.compile(
-    rf"(?P<target>value|version|mod|create)\(\s*+(?P<key>{QUOTED})\s*+\)\s*+(?P<sign>==?+|!=|[<>]=?+)\s*+(?P<wanted>.+)"
+    rf"(?P<target>value|version|mod|create|number|field)\(\s*+(?P<key>{QUOTED})\s*+(?:,\s*+(?P<path>{QUOTED})\s*+)?+\)"
+    r"\s*+(?P<sign>==?+|!=|[<>]=?+)\s*+(?P<wanted>.+)"
 )
 NUMBER = re.compile(r"[-+]?[0-9]{1,20}")
 
@@ -57,7 +63,7 @@ class Verb(NamedTuple):
 class TransactionParts:
     """The arguments of `when`, `then` and `otherwise` of a transaction."""
 
-    when: list[Compare] = field(default_factory=list)
+    when: list[Comparison] = field(default_factory=list)
     then: list[Operation] = field(default_factory=list)
     otherwise: list[Operation] = field(default_factory=list)
 
@@ -93,11 +99,16 @@ def add_line(parts: TransactionParts, section: int, line: str, verbs: Mapping[st
         raise UsageError("an operation after the second empty line is never executed, because nothing is compared")
 
 
-def parse_comparison(line: str) -> Compare:
+def parse_comparison(line: str) -> Comparison:
     match = COMPARISON.fullmatch(line)
     if match is None:
         raise UsageError('expected a comparison such as value("KEY") = "VALUE", or an empty line before operations')
     key, sign = os.fsencode(unquoted(match["key"])), match["sign"].replace("==", "=")
+    path = unquoted(match["path"]) if match["path"] else ""
+    if (match["target"] == "field") != bool(path) or (match["path"] and not path):
+        raise UsageError('a field is compared like field("KEY", "PATH") >= 5, and only field takes a path')
+    if match["target"] in ("number", "field"):
+        return parse_relation(key, path, cast("Operator", "==" if sign == "=" else sign), match["wanted"])
     match match["target"], sign, split_words(match["wanted"]):
         case "value", "=", [value]:
             return Compare(key, value=os.fsencode(value))
@@ -106,7 +117,18 @@ def parse_comparison(line: str) -> Compare:
         case "version" | "mod", "=", [version]:
             return Compare(key, version=parse_number(version))
         case _:
-            raise UsageError("a comparison is one of value(KEY) = VALUE, version(KEY) = N and version(KEY) > 0")
+            raise UsageError(
+                "a comparison is one of value(KEY) = VALUE, version(KEY) = N and version(KEY) > 0, "
+                "or has any operator after number(KEY) or field(KEY, PATH)"
+            )
+
+
+def parse_relation(key: bytes, path: str, operator: Operator, text: str) -> CompareNumber | CompareField:
+    """The operand is JSON, so that "5" and 5 differ as they do in the record. Raises InvalidRequest."""
+    to_bytes("the path", path)
+    check_relation(path, OPERATOR_SIGNS[operator], os.fsencode(text))
+    operand = json.loads(text, parse_int=Decimal, parse_float=Decimal)
+    return CompareField(key, path, operator, operand) if path else CompareNumber(key, operator, operand)
 
 
 def parse_operation(words: Sequence[str], verbs: Mapping[str, Verb]) -> Operation:

@@ -14,6 +14,7 @@ from ..errors import (
     ConditionNotMet,
     Conflict,
     DataLoss,
+    DuplicateValue,
     Incomplete,
     InDoubt,
     InvalidRequest,
@@ -23,6 +24,7 @@ from ..errors import (
     Reason,
     RingholdError,
     TimedOut,
+    TransactionConflict,
     Unavailable,
     Unsupported,
 )
@@ -62,6 +64,8 @@ from .operations import (
     AnyOf,
     Between,
     Compare,
+    CompareField,
+    CompareNumber,
     Consistency,
     Delete,
     Get,
@@ -114,22 +118,27 @@ from .results import (
 
 if TYPE_CHECKING:
     from ._async.collection import AsyncCollection
+    from ._async.transactions import AsyncTransactionScope
     from ._blocking.collection import Collection
+    from ._blocking.transactions import TransactionScope
     from ._core.model_indexes import Index, RecordPage
     from ._core.models import ModelMismatch
     from .deprecated import *  # noqa: F403
 else:
 
     def __getattr__(name: str) -> type:
-        """Loads the code for models on first use: a program without them starts faster."""
+        """Loads the code for models and for `transaction` on first use: a program without them starts faster."""
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         from ._async.collection import AsyncCollection
+        from ._async.transactions import AsyncTransactionScope
         from ._blocking.collection import Collection
+        from ._blocking.transactions import TransactionScope
         from ._core.model_indexes import Index, RecordPage
         from ._core.models import ModelMismatch
 
-        loaded = {kind.__name__: kind for kind in (AsyncCollection, Collection, Index, ModelMismatch, RecordPage)}
+        kinds = AsyncCollection, AsyncTransactionScope, Collection, Index, ModelMismatch, RecordPage, TransactionScope
+        loaded = {kind.__name__: kind for kind in kinds}
         globals().update(loaded)
         return loaded[name]
 
@@ -151,6 +160,7 @@ __all__ = [
     "AsyncRateLimiter",
     "AsyncResults",
     "AsyncTransaction",
+    "AsyncTransactionScope",
     "AsyncView",
     "AsyncViewTransaction",
     "AsyncWatch",
@@ -171,6 +181,8 @@ __all__ = [
     "Collection",
     "Compacted",
     "Compare",
+    "CompareField",
+    "CompareNumber",
     "CompletedBackup",
     "ConditionNotMet",
     "Conflict",
@@ -185,6 +197,7 @@ __all__ = [
     "DeleteAllUsers",
     "DeleteRole",
     "DeleteUser",
+    "DuplicateValue",
     "Election",
     "Explanation",
     "Get",
@@ -247,7 +260,9 @@ __all__ = [
     "TokenDescription",
     "Touch",
     "Transaction",
+    "TransactionConflict",
     "TransactionResult",
+    "TransactionScope",
     "Unavailable",
     "UncordonNode",
     "UnhealthyReplica",

@@ -29,6 +29,7 @@ from ..errors import InvalidRequest, Reason
 from ..index_values import INDEX_VALUE, INDEX_VALUE_TYPES, CompoundValue, IndexValue, encode_index_value
 from ..json_values import encode_json
 from ..proto.ringhold.v1 import kv_pb2
+from ..transactions import OPERATOR_SIGNS, Operator
 
 Indexes: TypeAlias = Mapping[str, IndexValue | Iterable[IndexValue]]
 
@@ -188,11 +189,8 @@ class Patch(Conditional):
         if not isinstance(self.add, Mapping | None):
             raise wrong_type("add", 'a mapping like {"total": 5}', self.add)
         for path, number in (self.add or {}).items():
-            if isinstance(number, bool) or not isinstance(number, int | float | Decimal):
-                raise wrong_type(f"add[{path!r}]", "an int, a float or a Decimal", number)
-            # A float stands for its shortest digits, as in JSON.
-            exact = Decimal(float.__repr__(number) if isinstance(number, float) else number)
-            request.add[to_bytes("a path in add", check_str("a path in add", path)).decode()] = str(exact)
+            digits = digits_of(f"add[{path!r}]", number)
+            request.add[to_bytes("a path in add", check_str("a path in add", path)).decode()] = digits
         if self.ttl is not None:
             request.ttl_ms = to_ttl_ms(self.ttl)
 
@@ -207,6 +205,34 @@ class Compare(Generic[Written_co]):
     version: int | None = None
     value: Written_co | None = None
 
+
+@dataclass(frozen=True, slots=True)
+class CompareNumber:
+    """Expects that the value of a record is a number in this relation, as in `CompareNumber("stock", ">=", 5)`.
+
+    The digits are compared exactly. It does not hold, not even with "!=", without a record or for another value.
+    """
+
+    key: Text
+    operator: Operator
+    operand: int | float | Decimal
+
+
+@dataclass(frozen=True, slots=True)
+class CompareField:
+    """The same for the field at a dotted path of a JSON record, as in `CompareField("ann", "balance", ">=", 5)`.
+
+    It holds only if the field has the type of the operand, except that any field differs from None unless it is null.
+    Texts are ordered by their code points. True, False and None take only "==" and "!=".
+    """
+
+    key: Text
+    field: str
+    operator: Operator
+    operand: int | float | Decimal | str | bool | None
+
+
+Comparison: TypeAlias = Compare[Written_co] | CompareNumber | CompareField
 
 Mutation: TypeAlias = Set | Delete | Increment | Touch | Patch
 Operation: TypeAlias = Get | Mutation
@@ -258,10 +284,12 @@ def branch_of(operations: Iterable[Operation]) -> Iterable[kv_pb2.Operation]:
     return batch.operations
 
 
-def comparison_of(compare: Compare) -> kv_pb2.Comparison:
+def comparison_of(compare: Comparison) -> kv_pb2.Comparison:
     """Raises InvalidRequest unless it expects exactly one thing."""
+    if isinstance(compare, CompareNumber | CompareField):
+        return kv_pb2.Comparison(key=to_bytes("key", compare.key), relation=relation_of(compare))
     if not isinstance(compare, Compare):
-        raise wrong_type("a comparison", "a Compare", compare)
+        raise wrong_type("a comparison", "a Compare, CompareNumber or CompareField", compare)
     exists = None if compare.exists is None else check_bool("exists", compare.exists)
     if (exists, compare.version, compare.value).count(None) != 2:
         raise InvalidRequest(Reason.CONDITION_INVALID, "Compare takes exactly one of exists, version and value")
@@ -270,6 +298,33 @@ def comparison_of(compare: Compare) -> kv_pb2.Comparison:
         comparison.value = to_bytes("value", compare.value)
     fill_condition(comparison, exists is False, exists is True, compare.version)
     return comparison
+
+
+def relation_of(compare: CompareNumber | CompareField) -> kv_pb2.Relation:
+    """Raises InvalidRequest, as the node would."""
+    from ..relations import check_relation  # a program without relations starts faster
+
+    path, operand = "", compare.operand
+    if isinstance(compare, CompareField) and not (
+        path := to_bytes("field", check_str("field", compare.field)).decode()
+    ):
+        raise InvalidRequest(Reason.CONDITION_INVALID, "the field is empty: CompareNumber compares a whole value")
+    if path and isinstance(operand, str | bool | None):
+        text = encode_json(operand).decode()
+    elif path and not isinstance(operand, int | float | Decimal):
+        raise wrong_type("the operand", "a number, a str, a bool or None", operand)
+    else:
+        text = digits_of("the operand", operand)
+    operator = OPERATOR_SIGNS.get(check_str("operator", compare.operator), kv_pb2.OPERATOR_UNSPECIFIED)
+    check_relation(path, operator, text.encode())
+    return kv_pb2.Relation(field=path, operator=operator, operand=text)
+
+
+def digits_of(name: str, number: object) -> str:
+    """A float stands for its shortest digits, as in JSON."""
+    if isinstance(number, bool) or not isinstance(number, int | float | Decimal):
+        raise wrong_type(name, "an int, a float or a Decimal", number)
+    return str(Decimal(float.__repr__(number) if isinstance(number, float) else number))
 
 
 def fill_condition(
@@ -425,6 +480,12 @@ class ReadOptions(TypedDict, total=False):
 
     consistency: Consistency
     timeout: Duration | None
+
+
+class GetManyOptions(ReadOptions, total=False):
+    """The options of `Client.get_many`."""
+
+    consistent: bool
 
 
 class RangeOptions(TypedDict, total=False):

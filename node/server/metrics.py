@@ -36,7 +36,13 @@ from .metric_families import Family, counter, family, gauge, histogram
 
 STATUS_NAMES: Mapping[int, str] = {DAMAGED: "damaged", INSTALLING: "installing", GONE: "gone"}
 
-CLIENT_REASONS = (Reason.NO_ENDPOINT, Reason.NO_ANSWER, Reason.CONNECTION_LOST, Reason.LOCK_LOST)
+CLIENT_REASONS = (
+    Reason.NO_ENDPOINT,
+    Reason.NO_ANSWER,
+    Reason.CONNECTION_LOST,
+    Reason.LOCK_LOST,
+    Reason.TRANSACTION_CONFLICT,
+)
 """No node returns these."""
 
 ERROR_REASONS = tuple(reason.value for reason in Reason if reason not in CLIENT_REASONS)

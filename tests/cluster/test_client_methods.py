@@ -32,6 +32,7 @@ ROOT = Path(__file__).parents[2]
 GUIDES = (
     "start",
     "records",
+    "transactions",
     "declared-indexes",
     "queries",
     "models",

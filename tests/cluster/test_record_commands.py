@@ -141,6 +141,18 @@ def test_txn(ringhold: RunCommand, tmp_path: Path) -> None:
     assert ringhold("get", "{t}n", "-o", "plain").out == b"5"
 
 
+def test_a_transfer_and_a_consistent_read(ringhold: RunCommand) -> None:
+    """The keys need no hash tag."""
+    keys = [f"payee/{number}" for number in range(4)]
+    ringhold("set", "payer", "5")
+    text = "\n".join(['number("payer") >= 4', "", "incr payer -4", *(f"incr {key}" for key in keys)]).encode()
+    assert [ringhold("txn", stdin=text).code for _ in range(2)] == [0, 6]
+    assert [each["value"] for each in objects(ringhold("get", "payer", *keys, "--consistent", "-o", "json"))] == [
+        "1"
+    ] * 5
+    assert ringhold("get", *keys, "--consistent", "--stale").code == 2
+
+
 def test_a_watch_is_resumed_by_its_file_or_a_token(ringhold: RunCommand, tmp_path: Path) -> None:
     """It continues exactly after the last change that it has printed."""
     watch = ["watch", "--prefix", "{w}", "--resume-file", str(tmp_path / "position")]

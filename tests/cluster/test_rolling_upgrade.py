@@ -7,7 +7,7 @@ from support.changing_cluster import changing_cluster
 from support.nodes import node_processes, run_ringhold, running_nodes, wait_until
 from support.releases import FORMAT_2
 
-from ringhold import Client, Increment, Patch, Role, Set, Unsupported, __version__
+from ringhold import Client, CompareField, CompareNumber, Increment, Patch, Role, Set, Unsupported, __version__
 
 
 def ringhold(node, *arguments):
@@ -86,6 +86,8 @@ def test_the_earlier_release_ignores_no_option(tmp_path):
             lambda: client.patch("new", {}, upsert=True),
             lambda: client.patch("new", {}, upsert=True, return_record=True),
             *(client.transact().then(each).commit for each in operations),
+            client.transact().when(CompareNumber("k", ">", 0)).then(Set("k", "2")).otherwise(Set("k", "3")).commit,
+            client.transact().when(CompareField("k", "a", "==", None)).otherwise(Set("k", "3")).commit,
         ):
             with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
                 call()

@@ -142,25 +142,30 @@ def set_view(key: bytes, version: int) -> OutputView:
 @app.subcommand(
     "get",
     "ringhold get greeting",
-    "ringhold get user:7 user:8",
+    "ringhold get user:7 user:8 --consistent",
     "ringhold get photo -o plain > photo.jpg",
     "ringhold get user:7 -o json | jq -r .value",
     "ringhold get user:7 --stale",
     cls=RecordCommand,
 )
 def get_records(
-    options: ClientOptions, keys: Annotated[list[str], argument("KEY...", "One or more keys.")], stale: Stale = False
+    options: ClientOptions,
+    keys: Annotated[list[str], argument("KEY...", "One or more keys.")],
+    stale: Stale = False,
+    consistent: Annotated[bool, option("--consistent", "Read up to 96 keys at one instant.")] = False,
 ) -> None:
     """Show the records stored under one or more keys.
 
     With one key and `-o plain`, prints only the bytes of the value. The exit code is 3 if a key does not exist.
     """
+    if stale and consistent:
+        raise UsageError("give either --stale or --consistent: stale reads are not of one instant")
     names = list(map(as_bytes, keys))
     with options.connect() as client:
         if len(names) == 1:
             options.show(record_view(client.get(names[0], consistency=consistency_of(stale))))
             return
-        records = client.get_many(names, consistency=consistency_of(stale))
+        records = client.get_many(names, consistent=consistent, consistency=consistency_of(stale))
     found = [record for record in records if record is not None]
     if options.output is not OutputFormat.TABLE:
         for record in found:

@@ -74,12 +74,12 @@ def verbs() -> "dict[str, Verb]":
     "txn",
     "ringhold txn checkout.txn",
     "ringhold txn - <<'EOF'",
-    'value("cart/{ann}") = "2 books"',
+    'value("cart/ann") = "2 books"',
     "",
-    'set order/{ann}/1 "2 books"',
-    "delete cart/{ann}",
+    'set order/ann/1 "2 books"',
+    "delete cart/ann",
     "",
-    "get cart/{ann}",
+    "get cart/ann",
     "EOF",
 )
 def run_transaction(
@@ -88,9 +88,10 @@ def run_transaction(
     """Compare records and change them in one atomic step.
 
     The text has three sections, as for etcdctl: comparisons, the operations if all of them hold, and the operations if
-    not. An empty line ends each section. All keys must have the same hash tag, such as `{ann}`.
+    not. An empty line ends each section.
 
     Comparisons are `value("KEY") = "VALUE"`, `version("KEY") = N` (0: the key does not exist) and `version("KEY") > 0`.
+    `number("KEY") >= 5` and `field("KEY", "PATH") != "paid"` take any of <, <=, >, >=, = and !=, and a JSON value.
     Operations are `get`, `set`, `delete`, `incr`, `touch` and `patch`. The exit code is 6 if a comparison fails.
     """
     from ..transaction_format import parse_transaction

@@ -23,7 +23,7 @@ KEYS_MAX = 100
 """Keys that are offered at once."""
 
 KEY_RANGE_OPTIONS = ("--prefix", "--from", "--to")
-COMPARISON_STARTS = ('value("', 'version("')
+COMPARISON_STARTS = ('value("', 'version("', 'number("', 'field("')
 
 
 class ClusterNames:

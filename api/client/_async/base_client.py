@@ -50,7 +50,7 @@ from .._transport.contexts import URL_SCHEME, environment_settings, url_settings
 from .._transport.tls import ClientTls, Tls
 from .._transport.tokens import TokenSupply
 from ..operations import (
-    Compare,
+    Comparison,
     Consistency,
     Delete,
     DeleteOptions,
@@ -187,13 +187,25 @@ class AsyncBaseClient:
         return await self.get(key, default=None, consistency=consistency, timeout=timeout) is not None
 
     async def get_many(
-        self, keys: Iterable[Text], *, consistency: Consistency = "linearizable", timeout: Duration | None = None
+        self,
+        keys: Iterable[Text],
+        *,
+        consistent: bool = False,
+        consistency: Consistency = "linearizable",
+        timeout: Duration | None = None,
     ) -> list[Record | None]:
         """Returns the record of each key, in the order of the keys. It is None if the key does not exist.
 
         The keys are read in batches, each within `timeout`. Raises an error if one of the keys can't be read.
+        With `consistent` all records are of one instant, so they show all of a transaction or nothing of it. That is a
+        transaction itself: it reads at most 96 keys and 2 MiB.
         """
-        all_gets = [Get(to_bytes("a key", key), consistency) for key in check_keys(keys)]
+        whole_keys = [to_bytes("a key", key) for key in check_keys(keys)]
+        if check_bool("consistent", consistent) and (distinct := list(dict.fromkeys(whole_keys))):
+            done = await self._run(self._core.get_together(distinct, consistency, timeout))
+            found = {each.key: each for each in done.results if isinstance(each, Record)}
+            return [found.get(key) for key in whole_keys]
+        all_gets = [Get(key, consistency) for key in whole_keys]
         records: list[Record | None] = []
         for first in range(0, len(all_gets), GETS_IN_BATCH_MAX):
             gets = all_gets[first : first + GETS_IN_BATCH_MAX]
@@ -409,7 +421,7 @@ class AsyncBaseClient:
         return cast("int", await self._run(self._core.mutate(mutation, timeout)))
 
     def transact(self) -> "AsyncTransaction":
-        """Begins a transaction on keys with the same hash tag. Nothing is sent before its `commit`."""
+        """Begins a transaction of comparisons and operations on any keys. Nothing is sent before its `commit`."""
         self._connections.check_usable()
         return AsyncTransaction(self._core, self._run)
 
@@ -828,7 +840,7 @@ class AsyncTransaction:
         self._run = run
         self._parts = TransactRequest()
 
-    def when(self, *comparisons: Compare) -> Self:
+    def when(self, *comparisons: Comparison) -> Self:
         """Adds comparisons, all of which must hold for the operations of `then`."""
         self._parts.when.extend([comparison_of(each) for each in comparisons])
         return self
@@ -848,7 +860,7 @@ class AsyncTransaction:
     ) -> TransactionResult:
         """Executes the transaction. If an operation is refused, raises its error, and nothing changes.
 
-        Raises InvalidRequest (CROSS_PARTITION) for keys of several partitions. See `AsyncClient.set` for InDoubt.
+        Keys of several partitions need feature level 2. See `AsyncClient.set` for InDoubt.
         """
         return await self._run(self._core.transact(self._parts, request_id, anchor, timeout))
 

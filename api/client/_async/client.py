@@ -1,10 +1,12 @@
 """The client that programs create: the methods for records, with views, recipes and administration."""
 
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, overload
 
 from ...arguments import Duration, Text, to_bytes
 from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model
 from .admin import AsyncAdmin
+from .base_client import Result
 from .deprecated import AsyncOldAdminMethods
 from .indexes import AsyncIndexMethods
 from .recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
@@ -12,6 +14,7 @@ from .view import AsyncView
 
 if TYPE_CHECKING:
     from .collection import AsyncCollection
+    from .transactions import AsyncTransactionScope
 
 
 class AsyncClient(AsyncIndexMethods, AsyncOldAdminMethods):
@@ -45,6 +48,23 @@ class AsyncClient(AsyncIndexMethods, AsyncOldAdminMethods):
     @admin.deleter
     def admin(self) -> None:
         vars(self).pop("admin", None)
+
+    async def transaction(
+        self,
+        function: Callable[["AsyncTransactionScope[bytes]"], Awaitable[Result]],
+        *,
+        timeout: Duration | None = None,
+    ) -> Result:
+        """Runs `function`, which reads and writes through its argument, as one atomic step. Returns its result.
+
+        If somebody else changes a record that it has read, it runs again, so it should have no other effects. A run may
+        see records of different instants, but then neither its writes nor its result nor its exception count. If it
+        raises an exception, nothing is written. Queries, and other calls of the client, are no part of the transaction.
+
+        `timeout` holds for each request, and TransactionConflict is raised if there still are conflicts after it. After
+        InDoubt, use `resolve`: the writes were made if the outcome is APPLIED, `succeeded`, and no result has an error.
+        """
+        return await self.namespace(b"").transaction(function, timeout=timeout)
 
     def namespace(self, prefix: Text) -> AsyncView[bytes]:
         """Returns a view of the keys with a prefix, which it adds to arguments and removes from results."""

@@ -1,10 +1,10 @@
 """Records as objects of a model. See docs/guide/models.md."""
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Any, Generic, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
 
 from ...arguments import (
     Duration,
@@ -25,10 +25,13 @@ from .._core.model_patches import Amount, ModelPatch
 from .._core.models import ModelMismatch, check_storable, dump_model, is_model, load_model, suggestion
 from .._core.value_codecs import Codec, Model
 from .._transport.channels import now_s
-from ..operations import DeleteOptions, ReadOptions, SetOptions
+from ..operations import DeleteOptions, GetManyOptions, ReadOptions, SetOptions
 from ..results import Record
-from .base_client import AsyncResults
+from .base_client import AsyncResults, Result
 from .indexes import AsyncIndexMethods
+
+if TYPE_CHECKING:
+    from .transactions import AsyncTransactionScope
 
 Fallback = TypeVar("Fallback")
 
@@ -86,6 +89,11 @@ class AsyncCollection(Generic[Model]):
         """Returns `key` with the prefix of the collection, for methods that only the client has."""
         return self.prefix + to_bytes("key", key)
 
+    def decoded(self, record: Record[Any]) -> Record[Model]:
+        """Returns a record that the client has read under `key(…)` as the collection would."""
+        value = load_model(self.model, record.value, record.key)
+        return replace(record, key=record.key.removeprefix(self.prefix), value=value)
+
     @overload
     async def get(self, key: Text, **options: Unpack[ReadOptions]) -> Record[Model]: ...
 
@@ -97,12 +105,12 @@ class AsyncCollection(Generic[Model]):
     async def get(self, key: Text, *, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[ReadOptions]) -> Any:
         """Returns the record of `key` with its object. Without one, returns `default` or raises KeyNotFound."""
         found = await self.client.get(self.key(key), default=default, **options)
-        return default if found is default else self._record(found)
+        return default if found is default else self.decoded(found)
 
-    async def get_many(self, keys: Iterable[Text], **options: Unpack[ReadOptions]) -> list[Record[Model] | None]:
+    async def get_many(self, keys: Iterable[Text], **options: Unpack[GetManyOptions]) -> list[Record[Model] | None]:
         """Returns the record of each key, or None, in the order of the keys."""
         records = await self.client.get_many(map(self.key, check_keys(keys)), **options)
-        return [None if each is None else self._record(each) for each in records]
+        return [None if each is None else self.decoded(each) for each in records]
 
     async def put(self, key: Text, value: Model, **options: Unpack[SetOptions]) -> int:
         """Stores an object under `key`, and returns the new version. See `AsyncClient.set` for conditions and TTLs."""
@@ -151,6 +159,17 @@ class AsyncCollection(Generic[Model]):
         """Removes `key`. Returns the version of the removal, or 0 if the key did not exist."""
         return await self.client.delete(self.key(key), **options)
 
+    async def transaction(
+        self,
+        function: Callable[["AsyncTransactionScope[Model]"], Awaitable[Result]],
+        *,
+        timeout: Duration | None = None,
+    ) -> Result:
+        """Runs `function` like `AsyncClient.transaction`, with the keys and objects of the collection."""
+        from .transactions import run_transaction
+
+        return await run_transaction(self, function, timeout)
+
     def find(
         self,
         name: str,
@@ -182,7 +201,7 @@ class AsyncCollection(Generic[Model]):
         )
         matches.within(self.prefix, token, lambda match: match)
         matches.after_empty_page(partial(self._check_existence, {index, *conditions}, options.get("timeout")))
-        return matches.converted(lambda match: self._record(match.record))
+        return matches.converted(lambda match: self.decoded(match.record))
 
     async def page(
         self,
@@ -214,7 +233,3 @@ class AsyncCollection(Generic[Model]):
                 raise Conflict(Reason.INDEX_NOT_READY, f"index {name!r} does not exist: call ensure_indexes() first")
             self._check_definition(index, existing[name])
         self._known_to_exist |= indexes
-
-    def _record(self, record: Record[Any]) -> Record[Model]:
-        value = load_model(self.model, record.value, record.key)
-        return replace(record, key=record.key.removeprefix(self.prefix), value=value)

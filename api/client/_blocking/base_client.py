@@ -51,7 +51,7 @@ from .._transport.contexts import URL_SCHEME, environment_settings, url_settings
 from .._transport.tls import ClientTls, Tls
 from .._transport.tokens import TokenSupply
 from ..operations import (
-    Compare,
+    Comparison,
     Consistency,
     Delete,
     DeleteOptions,
@@ -186,13 +186,25 @@ class BaseClient:
         return self.get(key, default=None, consistency=consistency, timeout=timeout) is not None
 
     def get_many(
-        self, keys: Iterable[Text], *, consistency: Consistency = "linearizable", timeout: Duration | None = None
+        self,
+        keys: Iterable[Text],
+        *,
+        consistent: bool = False,
+        consistency: Consistency = "linearizable",
+        timeout: Duration | None = None,
     ) -> list[Record | None]:
         """Returns the record of each key, in the order of the keys. It is None if the key does not exist.
 
         The keys are read in batches, each within `timeout`. Raises an error if one of the keys can't be read.
+        With `consistent` all records are of one instant, so they show all of a transaction or nothing of it. That is a
+        transaction itself: it reads at most 96 keys and 2 MiB.
         """
-        all_gets = [Get(to_bytes("a key", key), consistency) for key in check_keys(keys)]
+        whole_keys = [to_bytes("a key", key) for key in check_keys(keys)]
+        if check_bool("consistent", consistent) and (distinct := list(dict.fromkeys(whole_keys))):
+            done = self._run(self._core.get_together(distinct, consistency, timeout))
+            found = {each.key: each for each in done.results if isinstance(each, Record)}
+            return [found.get(key) for key in whole_keys]
+        all_gets = [Get(key, consistency) for key in whole_keys]
         records: list[Record | None] = []
         for first in range(0, len(all_gets), GETS_IN_BATCH_MAX):
             gets = all_gets[first : first + GETS_IN_BATCH_MAX]
@@ -408,7 +420,7 @@ class BaseClient:
         return cast("int", self._run(self._core.mutate(mutation, timeout)))
 
     def transact(self) -> "Transaction":
-        """Begins a transaction on keys with the same hash tag. Nothing is sent before its `commit`."""
+        """Begins a transaction of comparisons and operations on any keys. Nothing is sent before its `commit`."""
         self._connections.check_usable()
         return Transaction(self._core, self._run)
 
@@ -827,7 +839,7 @@ class Transaction:
         self._run = run
         self._parts = TransactRequest()
 
-    def when(self, *comparisons: Compare) -> Self:
+    def when(self, *comparisons: Comparison) -> Self:
         """Adds comparisons, all of which must hold for the operations of `then`."""
         self._parts.when.extend([comparison_of(each) for each in comparisons])
         return self
@@ -847,7 +859,7 @@ class Transaction:
     ) -> TransactionResult:
         """Executes the transaction. If an operation is refused, raises its error, and nothing changes.
 
-        Raises InvalidRequest (CROSS_PARTITION) for keys of several partitions. See `Client.set` for InDoubt.
+        Keys of several partitions need feature level 2. See `Client.set` for InDoubt.
         """
         return self._run(self._core.transact(self._parts, request_id, anchor, timeout))
 

@@ -1,11 +1,13 @@
 # Written by `make client` from _async/client.py: change that module instead.
 """The client that programs create: the methods for records, with views, recipes and administration."""
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, overload
 
 from ...arguments import Duration, Text, to_bytes
 from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model
 from .admin import Admin
+from .base_client import Result
 from .deprecated import OldAdminMethods
 from .indexes import IndexMethods
 from .mapping import RecordMapping
@@ -14,6 +16,7 @@ from .view import View
 
 if TYPE_CHECKING:
     from .collection import Collection
+    from .transactions import TransactionScope
 
 
 class Client(IndexMethods, OldAdminMethods):
@@ -47,6 +50,23 @@ class Client(IndexMethods, OldAdminMethods):
     @admin.deleter
     def admin(self) -> None:
         vars(self).pop("admin", None)
+
+    def transaction(
+        self,
+        function: Callable[["TransactionScope[bytes]"], Result],
+        *,
+        timeout: Duration | None = None,
+    ) -> Result:
+        """Runs `function`, which reads and writes through its argument, as one atomic step. Returns its result.
+
+        If somebody else changes a record that it has read, it runs again, so it should have no other effects. A run may
+        see records of different instants, but then neither its writes nor its result nor its exception count. If it
+        raises an exception, nothing is written. Queries, and other calls of the client, are no part of the transaction.
+
+        `timeout` holds for each request, and TransactionConflict is raised if there still are conflicts after it. After
+        InDoubt, use `resolve`: the writes were made if the outcome is APPLIED, `succeeded`, and no result has an error.
+        """
+        return self.namespace(b"").transaction(function, timeout=timeout)
 
     def namespace(self, prefix: Text) -> View[bytes]:
         """Returns a view of the keys with a prefix, which it adds to arguments and removes from results."""

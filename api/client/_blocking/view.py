@@ -18,11 +18,15 @@ from ..operations import (
     Between,
     CommitOptions,
     Compare,
+    CompareField,
+    CompareNumber,
+    Comparison,
     Delete,
     DeleteOptions,
     Fields,
     FindOptions,
     Get,
+    GetManyOptions,
     Increment,
     IncrementOptions,
     Indexes,
@@ -48,6 +52,7 @@ from .watch import Watch
 
 if TYPE_CHECKING:
     from .collection import Collection
+    from .transactions import TransactionScope
 
 Other = TypeVar("Other")
 
@@ -90,6 +95,10 @@ class View(Generic[Decoded]):
         """Returns `key` with the prefix of the view, for methods that only the client has."""
         return self.prefix + to_bytes("key", key)
 
+    def decoded(self, record: Record[Any]) -> Record[Decoded]:
+        """Returns a record that the client has read under `key(…)` as the view would."""
+        return replace(record, key=record.key.removeprefix(self.prefix), value=self._decode(record.key, record.value))
+
     @overload
     def get(self, key: Text, **options: Unpack[ReadOptions]) -> Record[Decoded]: ...
 
@@ -99,7 +108,7 @@ class View(Generic[Decoded]):
     def get(self, key: Text, *, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[ReadOptions]) -> Any:
         """Returns the record of `key` with its decoded value. Without one, returns `default` or raises KeyNotFound."""
         found = self.client.get(self.key(key), default=default, **options)
-        return default if found is default else self._record(found)
+        return default if found is default else self.decoded(found)
 
     def create_index(
         self,
@@ -132,10 +141,10 @@ class View(Generic[Decoded]):
         """Returns whether `key` has a record in the view."""
         return self.client.exists(self.key(key), **options)
 
-    def get_many(self, keys: Iterable[Text], **options: Unpack[ReadOptions]) -> list[Record[Decoded] | None]:
+    def get_many(self, keys: Iterable[Text], **options: Unpack[GetManyOptions]) -> list[Record[Decoded] | None]:
         """Returns the record of each key with its decoded value, or None, in the order of the keys."""
         records = self.client.get_many(map(self.key, check_keys(keys)), **options)
-        return [None if each is None else self._record(each) for each in records]
+        return [None if each is None else self.decoded(each) for each in records]
 
     def set(self, key: Text, value: Decoded, indexes: Indexes | None = None, **options: Unpack[SetOptions]) -> int:
         """Stores the encoded `value` under `key`, and returns the new version. See `Client.set` for options."""
@@ -172,7 +181,7 @@ class View(Generic[Decoded]):
             return self.client.patch(self.key(key), merge, **options)
         record = self.client.patch(self.key(key), merge, return_record=True, **options)
         try:
-            return self._record(record)
+            return self.decoded(record)
         except ValueError as error:
             error.add_note(f"the patch has been applied, with version {record.version}")
             raise
@@ -243,20 +252,31 @@ class View(Generic[Decoded]):
         results: list[Record[Decoded] | int | RingholdError] = []
         for result in self.client.batch(whole, request_id=request_id, timeout=timeout):
             try:
-                results.append(self._record(result) if isinstance(result, Record) else result)
+                results.append(self.decoded(result) if isinstance(result, Record) else result)
             except ValueError as error:
                 message = f"the codec can't decode the value: {error}"
                 results.append(InvalidRequest(Reason.ARGUMENT_INVALID, message))
         return results
 
     def transact(self) -> "ViewTransaction[Decoded]":
-        """Begins a transaction on keys of the view. Their hash tag may be in the prefix, or in the keys."""
-        return ViewTransaction(self, self._record)
+        """Begins a transaction on keys of the view."""
+        return ViewTransaction(self, self.decoded)
+
+    def transaction(
+        self,
+        function: Callable[["TransactionScope[Decoded]"], Other],
+        *,
+        timeout: Duration | None = None,
+    ) -> Other:
+        """Runs `function` like `Client.transaction`, with the keys and values of the view."""
+        from .transactions import run_transaction
+
+        return run_transaction(self, function, timeout)
 
     def scan(self, **options: Unpack[ScanOptions]) -> Results[Record[Decoded]]:
         """Returns the records of the view in the order of their keys. See `Client.scan` for options."""
         self._select(options)
-        return self.client.scan(keys_only=False, **options).converted(self._record)
+        return self.client.scan(keys_only=False, **options).converted(self.decoded)
 
     def keys(self, **options: Unpack[ScanOptions]) -> Results[bytes]:
         """Returns the keys of the view in their order. It takes the options of `scan`."""
@@ -373,17 +393,14 @@ class View(Generic[Decoded]):
             error.add_note(f"in the value of {format_key(whole_key)}")
             raise
 
-    def _record(self, record: Record[Any]) -> Record[Decoded]:
-        return replace(record, key=record.key.removeprefix(self.prefix), value=self._decode(record.key, record.value))
-
     def _match(self, match: Match) -> Match[Record[Decoded]]:
-        record = self._record(match.record)
+        record = self.decoded(match.record)
         return Match(record.key, match.index_value, record, match.stale, match.behind_ms)
 
     def _change(self, change: Change[Any]) -> Change[Decoded] | None:
         if not change.key.startswith(self.prefix):
             return None
-        record, previous = (None if each is None else self._record(each) for each in (change.record, change.previous))
+        record, previous = (None if each is None else self.decoded(each) for each in (change.record, change.previous))
         return replace(change, key=change.key.removeprefix(self.prefix), record=record, previous=previous)
 
 
@@ -395,7 +412,7 @@ class ViewTransaction(Generic[Decoded]):
         self._decode = decode
         self._whole = view.client.transact()
 
-    def when(self, *comparisons: Compare[Any]) -> Self:
+    def when(self, *comparisons: Comparison[Any]) -> Self:
         """Adds comparisons. A value is compared as the bytes that the codec makes of it."""
         self._whole.when(*[whole_operation(self._view, each) for each in comparisons])
         return self
@@ -425,6 +442,6 @@ def whole_operation(view: View[Any], operation: Any) -> Any:
     """An operation or a comparison with its whole key and its encoded value. The client refuses any other object."""
     if isinstance(operation, Set) or (isinstance(operation, Compare) and operation.value is not None):
         return replace(operation, key=view.key(operation.key), value=view.codec.encode(operation.value))
-    if isinstance(operation, Get | Delete | Increment | Touch | Patch | Compare):
+    if isinstance(operation, Get | Delete | Increment | Touch | Patch | Compare | CompareNumber | CompareField):
         return replace(operation, key=view.key(operation.key))
     return operation

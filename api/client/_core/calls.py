@@ -50,7 +50,7 @@ ENDPOINT_FAILURES = frozenset(
 )
 """Reasons that another endpoint may not have: the call moves on to the next one."""
 
-TIMEOUTS = frozenset({Reason.NO_ANSWER, Reason.NO_QUORUM, Reason.IN_DOUBT, Reason.INCOMPLETE})
+TIMEOUTS = frozenset({Reason.NO_ANSWER, Reason.NO_QUORUM, Reason.IN_DOUBT, Reason.INCOMPLETE, Reason.LOCKED})
 """Reasons of attempts that were given up because their time had passed, by the client or by the node."""
 
 
@@ -314,7 +314,8 @@ class Call(ABC, Generic[Result]):
         self._has_other_failure = True
         if error.reason in TIMEOUTS:
             self._attempt_timeout_s *= 2
-        self._tried.add(self._address)
+        if error.reason != Reason.LOCKED:  # another gateway would meet the same lock, at a higher cost
+            self._tried.add(self._address)
         has_untried = self._context.routing.has_untried
         if error.reason in ENDPOINT_FAILURES and len(self._tried) < FAILOVERS_MAX and has_untried(self._tried):
             return self._next_step(now)

@@ -23,7 +23,7 @@ from ...arguments import (
     to_bytes,
     wrong_type,
 )
-from ...commands import REQUEST_ID_BYTES
+from ...commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ...system import asks_for_traces
@@ -145,6 +145,20 @@ class ClientCore:
         return MutationCall(
             self._context, keys[0], timeout_s, request, parse, self._request_id(request_id), check_anchor(anchor)
         )
+
+    def get_together(
+        self, keys: Sequence[bytes], consistency: Consistency, timeout: Duration | None
+    ) -> Call[TransactionResult]:
+        """A transaction that only reads. It has no request id, so each attempt reads again, and none is in doubt."""
+        if consistency_of(consistency) == kv_pb2.CONSISTENCY_STALE:
+            message = 'stale reads are not of one instant: give either consistent=True or consistency="stale"'
+            raise InvalidRequest(Reason.CONSISTENCY_INVALID, message)
+        if len(keys) > MUTATIONS_PER_COMMAND_MAX:
+            message = f"at most {MUTATIONS_PER_COMMAND_MAX} keys can be read at one instant, these are {len(keys)}"
+            raise InvalidRequest(Reason.TRANSACTION_INVALID, message, {"limit": str(MUTATIONS_PER_COMMAND_MAX)})
+        request = kv_pb2.TransactRequest(then=[kv_pb2.Operation(get=kv_pb2.GetRequest(key=key)) for key in keys])
+        parse = partial(wire.transaction_result_of, request)
+        return ReadCall(self._context, keys[0], self.call_timeout_s(timeout), request, parse)
 
     def resolve(self, request: kv_pb2.ResolveRequest, timeout: Duration | None) -> Call[Resolution]:
         return ResolveCall(self._context, request.key, self.call_timeout_s(timeout), request, wire.resolution_of)

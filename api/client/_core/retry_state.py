@@ -30,6 +30,7 @@ LOGGED_REFUSALS = frozenset(
         Reason.REQUEST_ID_REUSED,
         Reason.REQUEST_ABORTED,
         Reason.CONDITION_NOT_MET,
+        Reason.DUPLICATE_VALUE,
         Reason.NOT_A_NUMBER,
         Reason.RECORD_NOT_INDEXABLE,
         Reason.RECORD_NOT_PATCHABLE,

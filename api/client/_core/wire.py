@@ -86,8 +86,10 @@ def transaction_result_of(request: kv_pb2.TransactRequest, answer: kv_pb2.Transa
 
 
 def explained(error: RingholdError, request: OperationRequest | kv_pb2.TransactRequest) -> RingholdError:
-    """Names the cause if a node of an earlier release has refused `Condition.wrapped` or a patch. Returns others."""
-    if error.reason == Reason.CONDITION_INVALID and has_wrapped_condition(request):
+    """Names the cause if a node of an earlier release has refused a part that it lacks. Returns other errors."""
+    if error.reason == Reason.CONDITION_INVALID and any(it.HasField("relation") for it in getattr(request, "when", ())):
+        needing = "a comparison of a number or a field needs"  # the client has made the checks of a newer node
+    elif error.reason == Reason.CONDITION_INVALID and has_wrapped_condition(request):
         needing = "keep_ttl, update and the ttl of an increment need"
     elif is_unknown_patch(error, request):
         needing = "a patch needs"

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Annotated, Any, Final, Literal, TypeAlias
 
-from msgspec import UNSET, Meta, UnsetType, field
+from msgspec import UNSET, Meta, Raw, UnsetType, field
 
 from ....api.commands import MUTATIONS_PER_COMMAND_MAX
 from ....api.errors import InvalidRequest, Reason
@@ -11,11 +11,12 @@ from ....api.json_forms import json_bytes, parse_bytes
 from ....api.limits import KIB
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....api.status import from_operation_error
+from ....api.transactions import OPERATOR_SIGNS, Operator
 from ...runtime.event_loop import next_slice
 from .call import RestCall, Route
 from .models import INT64_MAX, AnswerModel, Bytes, RequestModel, Written, in_slices, keyed_record_json
 from .parameters import ANCHOR, REQUEST_ID, Parameters
-from .problems import problem_json
+from .problems import malformed, problem_json
 from .records import (
     AnyOperation,
     BatchParameters,
@@ -97,16 +98,26 @@ async def batch(call: RestCall, given: BatchParameters) -> ResultsJson:
 
 
 class ComparisonJson(RequestModel, kw_only=True):
-    """What a transaction expects of a record: exactly one of `exists`, `version` and `value`."""
+    """What a transaction expects of a record: exactly one of `exists`, `version`, `value` and `operator`.
+
+    `operator` compares the value, as a number, with `operand`. With `field`, a dotted path, it compares that field of a
+    JSON record, also with a text, true, false or null.
+    """
 
     key: Bytes
     exists: bool | None = None
     version: Version | None = None
     value: Bytes | None = None
+    operator: Operator | None = None
+    # Raw, so that no number passes a float.
+    operand: Annotated[Raw, Meta(extra_json_schema={"type": ["number", "string", "boolean", "null"]})] = field(
+        default_factory=Raw
+    )
+    path: Annotated[str, Meta(min_length=1)] | None = field(default=None, name="field")
 
 
 class TransactionJson(RequestModel, kw_only=True):
-    """If all of `when` hold, `then` is executed, else `otherwise`. All keys must be in one partition."""
+    """If all of `when` hold, `then` is executed, else `otherwise`."""
 
     when: Annotated[list[ComparisonJson], FIT_INTO_COMMAND] = field(default_factory=list)
     then: Annotated[list[AnyOperation], FIT_INTO_COMMAND] = field(default_factory=list)
@@ -121,7 +132,7 @@ class TransactionResultsJson(AnswerModel, kw_only=True):
 
 
 async def transact(call: RestCall, given: TransactionParameters) -> TransactionResultsJson:
-    """Compare records of one partition and change them, in one atomic step."""
+    """Compare records and change them, in one atomic step."""
     body = await json_body(call, TransactionJson)
     request = kv_pb2.TransactRequest(
         when=map(comparison_of, body.when),
@@ -143,10 +154,20 @@ def comparison_of(comparison: ComparisonJson) -> kv_pb2.Comparison:
         "present": exists or None,
         "version": comparison.version and int(comparison.version),
         "value": comparison.value,
+        "operator": comparison.operator,
     }
-    condition = only_one(choices, Reason.CONDITION_INVALID, "exists, version and value")
+    condition = only_one(choices, Reason.CONDITION_INVALID, "exists, version, value and operator")
     if not condition:
-        raise InvalidRequest(Reason.CONDITION_INVALID, "a comparison needs one of exists, version and value")
+        raise InvalidRequest(Reason.CONDITION_INVALID, "a comparison needs one of exists, version, value and operator")
+    if comparison.operator is not None and comparison.operand:
+        try:
+            operand = bytes(comparison.operand).decode()
+        except UnicodeDecodeError as error:
+            raise malformed("an operand has bytes that are not UTF-8") from error
+        relation = kv_pb2.Relation(field=comparison.path, operator=OPERATOR_SIGNS[comparison.operator], operand=operand)
+        return kv_pb2.Comparison(key=key, relation=relation)
+    if comparison.operator or comparison.operand or comparison.path:
+        raise InvalidRequest(Reason.CONDITION_INVALID, "a number or a field is compared with both operator and operand")
     if comparison.value is not None:
         return kv_pb2.Comparison(key=key, value=parse_bytes(comparison.value))
     return kv_pb2.Comparison(key=key, condition=condition)

@@ -40,6 +40,7 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
     "touch": {"key": "k", "ttl": 1},
     "patch": {"key": "k", "merge": {"a": 1}},
     "transact": {},
+    "transaction": {"function": print},
     "resolve": {"request_id": b"id", "anchor": 1, "key": "k"},
     "batch": {"operations": [Get("k")]},
     "find": {"name": "i"},
@@ -325,7 +326,7 @@ def test_invalid_ttls_and_transactions_are_not_sent(cluster: FakeCluster) -> Non
         for compare in (Compare("k"), Compare("k", exists=False, value="")):
             with pytest.raises(InvalidRequest, match="exactly one of"):
                 client.transact().when(compare)
-        with pytest.raises(TypeError, match="a comparison must be a Compare, not dict"):
+        with pytest.raises(TypeError, match="a comparison must be a Compare, CompareNumber or CompareField, not dict"):
             client.transact().when(WRONG)
         with pytest.raises(InvalidRequest, match="no comparison and no operation"):
             client.transact().commit()

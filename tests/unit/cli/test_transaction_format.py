@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringhold import Compare, Delete, Get, Increment, Set, Touch
+from ringhold import Compare, CompareField, CompareNumber, Delete, Get, Increment, Set, Touch
 from ringhold.api.cli.commands.transactions import verbs
 from ringhold.api.cli.errors import CommandFailed, ExitCode, shell_quote
 from ringhold.api.cli.transaction_format import TransactionParts, parse_operation, parse_transaction
@@ -48,6 +48,9 @@ def test_a_transaction_of_etcdctl() -> None:
         (b'mod("k") = "7"', Compare(b"k", version=7)),
         (b'create("k") = "0"', Compare(b"k", exists=False)),
         (b'version("k") != 0', Compare(b"k", exists=True)),
+        (b'number("k")>=0.10000000000000000001', CompareNumber(b"k", ">=", Decimal("0.10000000000000000001"))),
+        (b'field("k", "a.b") = "5 \\u00e4"', CompareField(b"k", "a.b", "==", "5 ä")),
+        (b"field('k','a') != null", CompareField(b"k", "a", "!=", None)),
     ],
 )
 def test_comparisons(line: bytes, comparison: Compare) -> None:
@@ -93,8 +96,16 @@ def test_operations() -> None:
         (b"\n\nset k v", "never executed"),
         (b'value("k") = 1\n\n\nsuccess:\nset k v', "this is the section `failure`"),
         (b'value("k") = 1\n\n\n\nset k v', "line 5 of the transaction: the transaction has ended"),
+        (b'number("k") > "5"', "line 1 of the transaction: a whole value is compared with a number"),
+        (b'field("k") > 5', 'like field("KEY", "PATH")'),
+        (b'field("k", "") > 5', 'like field("KEY", "PATH")'),
+        (b'value("k", "a") = 5', "only field takes a path"),
+        (b'field("k", "a") = paid', "a field is compared with a JSON text"),
+        (b'field("k", "a") = "\xff"', "a field is compared with a JSON text"),
+        (b'field("k", "\xff") = 1', "the path has a lone surrogate"),
+        (b'field("k", "a") < true', "have no order"),
     ],
-    ids=range(18),
+    ids=range(26),
 )
 def test_mistakes(text: bytes, problem: str) -> None:
     """The message names the line, and what was expected."""

@@ -12,6 +12,7 @@ ROOT = Path(__file__).resolve().parents[3]
 GUIDES = (
     "start",
     "records",
+    "transactions",
     "declared-indexes",
     "queries",
     "models",

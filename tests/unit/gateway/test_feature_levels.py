@@ -4,9 +4,10 @@ from dataclasses import replace
 
 import pytest
 from support.small_cluster import small_cluster
+from support.transacting import transact, transfer, value
 from support.virtual_time import virtual_time
 
-from ringhold.api.errors import KeyNotFound, Unsupported
+from ringhold.api.errors import InvalidRequest, KeyNotFound, Unsupported
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 
 
@@ -38,3 +39,19 @@ async def test_an_operation_above_the_level_changes_nothing(kind, request_type, 
         cluster.topology = raised
         version = (await mutate(request_type(**fields), deadline)).version
         assert (await gateway.get(kv_pb2.GetRequest(key=b"k"), deadline)).version == version
+
+
+@virtual_time
+async def test_a_transaction_at_level_1_has_one_partition_and_no_relations():
+    """Both errors name the command that enables it."""
+    async with small_cluster() as cluster:
+        cluster.topology = replace(cluster.topology, feature_level=1)
+        one, other = cluster.key_at("b"), cluster.key_at("c")
+        with pytest.raises(InvalidRequest, match="ringhold cluster upgrade") as caught:
+            await transact(cluster, then=transfer(one, other)["then"])
+        assert caught.value.reason == "CROSS_PARTITION"
+        for field in ("", "a"):
+            when = [{"key": one, "relation": {"field": field, "operator": "OPERATOR_LESS", "operand": "1"}}]
+            with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
+                await transact(cluster, when=when, otherwise=[{"increment": {"key": one, "delta": 1}}])
+        assert [await value(cluster, key) for key in (one, other)] == [None, None]

@@ -230,6 +230,21 @@ async def test_a_transaction_takes_one_branch(node: RestNode) -> None:
     assert (first["succeeded"], second["succeeded"], second["results"][0]["record"]["value"]) == (True, False, "2")
 
 
+async def test_a_transaction_compares_numbers_and_fields_of_any_keys(node: RestNode) -> None:
+    """No operand passes a float, and null is an operand."""
+    sets = [{"op": "set", "key": key, "value": '{"x": 0.1, "z": null}' if key == "a" else "7"} for key in "abcd"]
+    assert (await node.ask("POST /v1/txn", {"then": sets})).json["succeeded"]
+    for comparison, holds in (
+        (b'"key": "a", "field": "x", "operator": "<", "operand": 0.10000000000000000001', True),
+        (b'"key": "a", "field": "z", "operator": "==", "operand": null', True),
+        (b'"key": "a", "field": "x", "operator": "==", "operand": "0.1"', False),
+        (b'"key": "b", "operator": ">", "operand": 7', False),
+    ):
+        assert (await node.ask("POST /v1/txn", b'{"when": [{%b}]}' % comparison)).json["succeeded"] is holds
+    not_text = b'{"when": [{"key": "a", "field": "x", "operator": "<", "operand": "\xff"}]}'
+    assert (await node.ask("POST /v1/txn", not_text)).status == 400
+
+
 async def next_changes(client: HttpClient) -> tuple[str, list[Any]]:
     """The id and the data of the next event that has data."""
     while "data" not in (event := await client.event() or {"data": "the stream has ended"}):
@@ -304,7 +319,11 @@ async def test_wrong_input_changes_nothing(node: RestNode) -> None:
         ("POST /v1/batch", {"operations": [{"op": "get", "key": {"base64": "?"}}]}, [], 422, "not base64"),
         ("POST /v1/batch", {"operations": [{"op": "set", "key": "k", "value": ""}] * 1_001}, [], 413, "has 1001"),
         ("POST /v1/txn", {"when": [{"key": "k"}]}, [], 422, "needs one of"),
-        ("POST /v1/txn", {"then": [{"op": "set", "key": key, "value": ""} for key in "abcd"]}, [], 422, "hash tag"),
+        ("POST /v1/txn", {"when": [{"key": "k", "operator": "<"}]}, [], 422, "both operator and operand"),
+        ("POST /v1/txn", {"when": [{"key": "k", "field": "a", "value": "1"}]}, [], 422, "both operator and operand"),
+        ("POST /v1/txn", {"when": [{"key": "k", "operator": "<", "operand": 1, "exists": True}]}, [], 422, "only one"),
+        ("POST /v1/txn", {"when": [{"key": "k", "operator": "<", "operand": "1"}]}, [], 422, "name a field"),
+        ("POST /v1/txn", {"when": [{"key": "k", "operator": "=", "operand": 1}]}, [], 400, "operator"),
     ]
     for line, body, headers, status, text in cases:
         answer = await node.ask(line, body, headers)

@@ -1,0 +1,228 @@
+"""Transactions that are functions: they read, decide and write, and run again after a conflict.
+
+See docs/guide/transactions.md.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable
+from contextlib import closing
+from itertools import count
+from typing import Any, Generic, Protocol, TypeVar, cast, overload
+
+from ...arguments import Duration, NoDefault, Text, check_keys, check_seconds, wrong_type
+from ...errors import (
+    TRANSIENT_ERRORS,
+    InDoubt,
+    InvalidRequest,
+    KeyNotFound,
+    Reason,
+    TransactionConflict,
+    format_key,
+)
+from .._core.conflicts import transaction_pause_s
+from .._core.read_sets import ReadSet, Records
+from .._core.retry_state import without_doubt
+from .._core.value_codecs import Codec, Decoded
+from .._transport.channels import now_s
+from ..operations import Delete, Get, Indexes, Set
+from ..results import Record
+from .base_client import AsyncBaseClient
+
+Result = TypeVar("Result")
+Other = TypeVar("Other")
+
+KEYS_SHOWN_MAX = 4
+
+
+class AsyncKeySpace(Protocol[Decoded]):
+    """A view or a collection."""
+
+    codec: Codec[Decoded]
+
+    @property
+    def client(self) -> AsyncBaseClient: ...
+
+    def key(self, key: Text) -> bytes: ...
+
+    def decoded(self, record: Record) -> Record[Decoded]: ...
+
+
+class AsyncTransactionScope(Generic[Decoded]):
+    """The records as the function of `AsyncClient.transaction` sees them, with the keys and values of its caller.
+
+    A key is read once in a run, and later reads return the same record, or what the run has written. Writes send
+    nothing: they take effect together after the function has returned. Any later use raises ValueError.
+    """
+
+    def __init__(self, *, space: AsyncKeySpace[Decoded], reads: ReadSet, timeout: Duration | None) -> None:
+        self._space = space
+        self._reads = reads
+        self._timeout = timeout
+
+    def of(self, records: AsyncKeySpace[Other]) -> "AsyncTransactionScope[Other]":
+        """Returns the same transaction with the keys and values of a view or a collection of the same client."""
+        self._reads.check_open()
+        if not hasattr(records, "codec"):
+            raise wrong_type("records", "a view or a collection", records)
+        if records.client is not self._space.client:
+            raise ValueError("the view or the collection belongs to another client than the transaction")
+        return AsyncTransactionScope(space=records, reads=self._reads, timeout=self._timeout)
+
+    @overload
+    async def get(self, key: Text) -> Record[Decoded]: ...
+
+    @overload
+    async def get(self, key: Text, *, default: Other) -> Record[Decoded] | Other: ...
+
+    async def get(self, key: Text, *, default: Any = NoDefault.NO_DEFAULT) -> Any:
+        """Returns the record of `key`. Without one, returns `default` or raises KeyNotFound.
+
+        The versions of a record that the transaction has written are 0.
+        """
+        (record,) = await self.get_many([key])
+        if record is None and default is NoDefault.NO_DEFAULT:
+            raise KeyNotFound(Reason.KEY_NOT_FOUND, "there is no record under this key").with_key(self._space.key(key))
+        return record or default
+
+    async def exists(self, key: Text) -> bool:
+        """Returns whether `key` has a record."""
+        return await self._whole_records([key]) != [None]
+
+    async def get_many(self, keys: Iterable[Text]) -> list[Record[Decoded] | None]:
+        """Returns the record of each key, or None, in the order of the keys. They are fetched side by side."""
+        return [self._space.decoded(each) if each else None for each in await self._whole_records(check_keys(keys))]
+
+    @overload
+    def set(
+        self: "AsyncTransactionScope[bytes]",
+        key: Text,
+        value: Text,
+        indexes: Indexes | None = None,
+        *,
+        ttl: Duration | None = None,
+        keep_ttl: bool = False,
+    ) -> None: ...
+
+    @overload
+    def set(
+        self,
+        key: Text,
+        value: Decoded,
+        indexes: Indexes | None = None,
+        *,
+        ttl: Duration | None = None,
+        keep_ttl: bool = False,
+    ) -> None: ...
+
+    def set(
+        self,
+        key: Text,
+        value: Any,
+        indexes: Indexes | None = None,
+        *,
+        ttl: Duration | None = None,
+        keep_ttl: bool = False,
+    ) -> None:
+        """Stores `value` at the commit. Like `AsyncClient.set`, it replaces the explicit index entries and the TTL."""
+        whole_key, encoded = self._space.key(key), self._space.codec.encode(value)
+        entries = {} if indexes is None else indexes
+        self._reads.write(whole_key, Set(whole_key, encoded, entries, ttl=ttl, keep_ttl=keep_ttl))
+
+    def put(self, key: Text, value: Decoded, *, ttl: Duration | None = None, keep_ttl: bool = False) -> None:
+        """Is `set`, by the name that it has in a collection."""
+        self.set(key, value, ttl=ttl, keep_ttl=keep_ttl)
+
+    def delete(self, key: Text) -> None:
+        """Removes `key` at the commit, if it has a record."""
+        whole_key = self._space.key(key)
+        self._reads.write(whole_key, Delete(whole_key))
+
+    async def _whole_records(self, keys: Iterable[Text]) -> list[Record | None]:
+        client, reads, whole_keys = self._space.client, self._reads, [self._space.key(key) for key in keys]
+        if len(missing := reads.missing(whole_keys)) == 1:
+            reads.add(missing[0], await client.get(missing[0], default=None, timeout=self._timeout))
+        elif missing:
+            for key, record in zip(missing, await client.get_many(missing, timeout=self._timeout), strict=True):
+                reads.add(key, record)
+        return [reads.record(key) for key in whole_keys]
+
+
+async def run_transaction(
+    space: AsyncKeySpace[Decoded],
+    function: Callable[[AsyncTransactionScope[Decoded]], Awaitable[Result]],
+    timeout: Duration | None,
+) -> Result:
+    """See `AsyncClient.transaction`."""
+    if not callable(function):
+        raise wrong_type("function", "a function of the transaction", function)
+    client = space.client
+    timeout_s = client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
+    deadline = now_s() + timeout_s
+    newer: Records | None = None
+    for runs in count(1):
+        reads, started_at = ReadSet(newer or {}), now_s()
+        try:
+            with closing(reads):
+                result = await function(AsyncTransactionScope(space=space, reads=reads, timeout=timeout))
+        except (*TRANSIENT_ERRORS, InDoubt):  # these come from the cluster, and not from what was read
+            raise
+        except Exception:
+            if (newer := await validate(client, reads, timeout)) is None:
+                raise
+        else:
+            check_has_run(result)
+            # Only the second run follows without a pause, in which fetched records would grow old.
+            if (newer := await commit(client, reads, timeout, fetches=runs == 1)) is None:
+                return result
+        if (now := now_s()) >= deadline:
+            break
+        if runs > 1 or not newer:
+            await asyncio.sleep(transaction_pause_s(runs, now - started_at, deadline - now))
+    keys = ", ".join(map(format_key, list(reads.read)[:KEYS_SHOWN_MAX])) + ", …" * (len(reads.read) > KEYS_SHOWN_MAX)
+    raise TransactionConflict(
+        Reason.TRANSACTION_CONFLICT,
+        f"the transaction has changed nothing: in each of its {runs} runs within {timeout_s:g} s, "
+        f"somebody else changed a record that it had read ({keys})",
+        {"runs": str(runs)},
+    )
+
+
+def check_has_run(result: object) -> None:
+    if isinstance(result, Coroutine | Generator):
+        result.close()
+        raise TypeError(f"the function of the transaction has returned a {type(result).__name__} instead of running")
+
+
+async def commit(client: AsyncBaseClient, reads: ReadSet, timeout: Duration | None, *, fetches: bool) -> Records | None:
+    """Returns None if the comparisons held. Otherwise it returns the present records if it `fetches` them, or none."""
+    if not reads.writes:
+        return await validate(client, reads, timeout)
+    keys = list(reads.read) if fetches and reads.has_room_for_gets else []
+    transaction = client.transact().when(*reads.comparisons()).then(*reads.writes.values()).otherwise(*map(Get, keys))
+    try:
+        done = await transaction.commit(timeout=timeout)
+    except InvalidRequest as error:
+        if error.details.get("branch") != "otherwise":  # there, the records have grown too large to be fetched
+            raise
+        return {}
+    return None if done.succeeded else dict(zip(keys, cast("Iterable[Record | None]", done.results), strict=True))
+
+
+async def validate(client: AsyncBaseClient, reads: ReadSet, timeout: Duration | None) -> Records | None:
+    """Returns None if all that was read is of one instant. Otherwise it returns the present records, or none."""
+    if reads.is_of_one_instant:
+        return None
+    try:
+        if not reads.is_small:
+            return (
+                None if (await client.transact().when(*reads.comparisons()).commit(timeout=timeout)).succeeded else {}
+            )
+        records = await client.get_many(reads.read, consistent=True, timeout=timeout)
+    except InDoubt as error:
+        raise without_doubt(error) from error
+    except InvalidRequest as error:
+        if error.reason != Reason.ANSWER_TOO_LARGE:  # then the records have grown
+            raise
+        return {}
+    present = dict(zip(reads.read, records, strict=True))
+    return None if reads.agrees_with(present) else present

@@ -1,0 +1,288 @@
+"""Transactions over partitions through both clients, on a real node."""
+
+import asyncio
+from collections.abc import Iterator
+from dataclasses import dataclass
+from decimal import Decimal
+from random import Random
+
+import pytest
+from support.fronts import NodeFront, client_over
+from support.nodes import NodeProcess, node_processes, running_nodes
+
+from ringhold import (
+    AccessDenied,
+    AsyncClient,
+    Client,
+    CompareField,
+    CompareNumber,
+    Get,
+    Grant,
+    Increment,
+    InDoubt,
+    InvalidRequest,
+    KeyNotFound,
+    ModelMismatch,
+    Right,
+    Role,
+    Set,
+    TimedOut,
+    Transaction,
+    TransactionConflict,
+    Unavailable,
+)
+from ringhold.api.errors import in_doubt
+
+
+@dataclass
+class Account:
+    balance: int
+
+
+@pytest.fixture(scope="module")
+def node(front: NodeFront, tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    with running_nodes(node_processes(tmp_path_factory.mktemp(front), 1, ["--partitions", "8"])) as (node,):
+        yield node
+
+
+@pytest.fixture(scope="module")
+def token(node: NodeProcess) -> str:
+    with Client([node.grpc], timeout=60) as nobody:
+        return nobody.admin.create_user("root", roles=["admin"])
+
+
+@pytest.fixture(scope="module")
+def shared_client(front: NodeFront, node: NodeProcess, token: str) -> Iterator[Client]:
+    with client_over(front, node, token=token, timeout=60) as client:
+        assert client.admin.explain("a").partition != client.admin.explain("b").partition
+        yield client
+
+
+@pytest.fixture
+def client(shared_client: Client) -> Client:
+    """The keys a and b, which are in two partitions, have 10 each. There is no other record."""
+    shared_client.delete_range(prefix="")
+    shared_client.batch([Set("a", "10"), Set("b", "10")])
+    return shared_client
+
+
+def values(client: Client, *keys: str) -> list[bytes | None]:
+    return [each and each.value for each in client.get_many(keys, consistent=True)]
+
+
+def transfer(client: Client) -> None:
+    client.transact().then(Increment("a", -1), Increment("b", 1)).commit()
+
+
+def test_numbers_and_fields_are_compared_exactly(client: Client) -> None:
+    """No operand passes a float, and a float stands for its digits."""
+    view = client.namespace("v/")
+    view.batch([Set("n", str(2**70 + 1)), Set("j", '{"x": 0.1, "o": {"s": "ä\\"", "t": true, "z": null}}')])
+    cases = {
+        CompareNumber("n", ">", 2**70): True,
+        CompareNumber("n", "<=", 2**70): False,
+        CompareNumber("missing", "!=", 0): False,
+        CompareField("j", "x", "==", 0.1): True,
+        CompareField("j", "x", "<", Decimal("0.1000000000000000000001")): True,
+        CompareField("j", "x", "==", "0.1"): False,
+        CompareField("j", "o.s", ">=", 'ä"'): True,
+        CompareField("j", "o.t", "!=", False): True,
+        CompareField("j", "o.z", "==", None): True,
+    }
+    assert {each: view.transact().when(each).commit().succeeded for each in cases} == cases
+
+
+def test_a_consistent_read_has_a_result_for_each_key(client: Client) -> None:
+    """A repeated key counts once for the limit."""
+    assert values(client, "b", "missing", *["a"] * 100) == [b"10", None, *[b"10"] * 100]
+    assert values(client) == []
+    assert values(client, *map(str, range(96))) == [None] * 96
+    with pytest.raises(InvalidRequest, match="at most 96 keys can be read at one instant, these are 97"):
+        values(client, *map(str, range(97)))
+    with pytest.raises(InvalidRequest, match="stale reads are not of one instant"):
+        client.get_many(["a"], consistent=True, consistency="stale")
+
+
+def test_a_user_who_may_only_read_reads_at_one_instant(front: NodeFront, node: NodeProcess, client: Client) -> None:
+    """It can't write in either branch, or read other keys."""
+    client.admin.change_access(Role("reader", (Grant(Right.READ, b"a"), Grant(Right.READ, b"b"))))
+    with client_over(front, node, token=client.admin.create_user("eve", roles=["reader"]), timeout=60) as reader:
+        assert values(reader, "a", "b") == [b"10", b"10"]
+        assert reader.transaction(lambda txn: txn.get("a").value + txn.get("b").value) == b"1010"
+        for refused in (reader.transact().then(Get("a")).otherwise(Set("b", "")), reader.transact().then(Get("c"))):
+            with pytest.raises(AccessDenied):
+                refused.commit()
+
+
+def test_the_outcome_of_a_transaction_over_partitions_is_kept(client: Client) -> None:
+    """A repetition and `resolve` find it under the first key."""
+    anchor = max(1, client.admin.topology().partitions[client.admin.explain("a").partition].log_time_ms)
+    transaction = client.transact().then(Get("b"), Increment("a", -1), Increment("b"))
+    first, again = (transaction.commit(request_id=b"once", anchor=anchor) for _ in range(2))
+    resolution = client.resolve(request_id=b"once", anchor=anchor, key="a")
+    assert first.results[1:] == again.results[1:] == tuple(each.number for each in resolution.results[1:]) == (9, 11)
+
+
+def test_a_function_reads_its_writes_and_others_see_them_at_the_end(client: Client) -> None:
+    """Several writes of a key have the effect that they would have one by one."""
+    client.batch([Set("kept", "", ttl=900), Set("new", "", ttl=900)])
+
+    def function(txn):
+        txn.set("a", txn.get("b").value + b"0", {"tag": iter(["x"])}, ttl=500)
+        txn.set("a", txn.get("a").value + b"0", txn.get("a").indexes, keep_ttl=True)
+        txn.delete("b")
+        txn.set("kept", "1", keep_ttl=True)
+        txn.delete("new")
+        txn.set("new", "1", keep_ttl=True)
+        assert (txn.exists("b"), txn.get("b", default=7), txn.get("a").version) == (False, 7, 0)
+        assert values(client, "a", "b") == [b"10", b"10"]
+        return txn
+
+    ended = client.transaction(function)
+    a, b, kept, new = client.get_many(["a", "b", "kept", "new"])
+    assert (a.value, a.indexes, b, new.ttl_s) == (b"1000", {"tag": [b"x"]}, None, None)
+    assert 0 < a.ttl_s <= 500 < kept.ttl_s
+    for late in (lambda: ended.get("a"), lambda: ended.set("a", ""), lambda: ended.delete("c")):
+        with pytest.raises(ValueError, match="has ended"):
+            late()
+
+
+@pytest.mark.parametrize("key", ["a", "absent"])
+@pytest.mark.parametrize("size", [1, 800_000])
+def test_a_function_runs_again_if_what_it_has_read_changes(client: Client, key: str, size: int) -> None:
+    """Also a key without a record is protected, and the records may grow too large for one transaction."""
+    seen, keys = [], [key, "x", "y"]
+
+    def function(txn):
+        seen.append([each and len(each.value) for each in txn.get_many(keys)])
+        if len(seen) == 1:
+            client.batch([Set(each, bytes(size)) for each in keys])
+        txn.set("b", str(len(seen)))
+
+    client.transaction(function)
+    assert (seen[1:], values(client, "b")) == ([[size] * 3], [b"2"])
+
+
+@pytest.mark.parametrize("raises", [False, True])
+@pytest.mark.parametrize("size", [0, 500_000])
+def test_nothing_that_follows_from_records_of_two_instants_gets_out(client: Client, raises: bool, size: int) -> None:
+    """Neither a result nor an exception."""
+    client.set("large", bytes(size))
+    totals = []
+
+    def function(txn):
+        first = int(txn.get_many(["a", "large"])[0].value)
+        if not totals:
+            transfer(client)
+        totals.append(first + int(txn.get("b").value))
+        assert totals[-1] == 20 or not raises
+        return totals[-1]
+
+    assert (client.transaction(function), totals) == (20, [21, 20])
+
+
+def test_a_function_that_only_reads_ends_however_often_others_write(client: Client) -> None:
+    """Its second run has the records of one instant."""
+
+    def function(txn):
+        first = int(txn.get("a").value)
+        transfer(client)
+        return first, int(txn.get("b").value)
+
+    assert client.transaction(function) == (9, 11)
+
+
+def test_a_function_that_fails_writes_nothing(client: Client) -> None:
+    """Its exception reaches the caller, as does a mistake in its use."""
+
+    def failing(then):
+        return lambda txn: (txn.get_many(["a", "b"]), txn.set("a", "0"), then(txn))[-1]
+
+    async def never_run():
+        pass
+
+    with Client("127.0.0.1:1") as other:
+        for then, kind, message in (
+            (lambda txn: txn.get("missing"), KeyNotFound, "'missing'"),
+            (lambda txn: txn.set("b", "", ttl=-1), InvalidRequest, "ttl is -1"),
+            (lambda txn: txn.get_many(map(str, range(94))), InvalidRequest, "at most 96 reads and writes"),
+            (lambda txn: [txn.delete(str(each)) for each in range(94)], InvalidRequest, "would have 97"),
+            (lambda txn: txn.of("p/"), TypeError, "a view or a collection"),
+            (lambda txn: txn.of(other.namespace("p/")), ValueError, "another client"),
+            (lambda _: never_run(), TypeError, "returned a coroutine"),
+        ):
+            with pytest.raises(kind, match=message):
+                client.transaction(failing(then))
+    assert values(client, "a") == [b"10"]
+    client.transaction(failing(lambda txn: txn.get_many(map(str, range(93)))))
+    assert values(client, "a") == [b"0"]
+
+
+def test_a_function_that_always_loses_gives_up(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The error names what it has read."""
+    times = iter(range(0, 1_000, 10))
+    monkeypatch.setattr("ringhold.api.client._blocking.transactions.now_s", lambda: next(times))
+    monkeypatch.setattr("ringhold.api.client._blocking.transactions.transaction_pause_s", lambda *_: 0)
+    with pytest.raises(TransactionConflict, match=r"each of its 3 runs within 60 s.*\('a'\)"):
+        client.transaction(lambda txn: (txn.get("a"), transfer(client), txn.set("c", "")))
+    assert values(client, "c") == [None]
+
+
+def test_a_function_does_not_run_again_after_a_doubt(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It might take effect twice. Without writes, nothing is in doubt."""
+    runs, commit = [], Transaction.commit
+
+    def answer_lost(transaction, **options):
+        commit(transaction, **options)
+        raise in_doubt("no answer", b"id", 1, b"a")
+
+    client.set("large", bytes(500_000))
+    monkeypatch.setattr(Transaction, "commit", answer_lost)
+    with pytest.raises(InDoubt):
+        client.transaction(lambda txn: (runs.append(1), txn.set("a", txn.get("a").value + b"0")))
+    assert (runs, values(client, "a")) == ([1], [b"100"])
+    with pytest.raises(TimedOut) as caught:
+        client.transaction(lambda txn: txn.get_many(["a", "large"]))
+    assert isinstance(caught.value, Unavailable)
+
+
+def test_collections_and_views_share_a_transaction(client: Client) -> None:
+    """Each has its own keys and values. An object that is changed, but not put, is not stored."""
+    accounts, log = client.collection(Account, prefix="account/"), client.namespace("log/").with_codec("json")
+    accounts.put("ann", Account(5))
+
+    def function(txn):
+        txn.get("ann").value.balance = 0
+        txn.put("bob", txn.get("ann").value)
+        txn.of(log).set("1", {"copied": txn.get("bob").key.decode()})
+
+    accounts.transaction(function)
+    assert [each.value for each in accounts.get_many(["ann", "bob"], consistent=True)] == [Account(5)] * 2
+    assert log.transaction(lambda txn: txn.get("1").value) == {"copied": "bob"}
+    client.set("account/odd", "[]")
+    with pytest.raises(ModelMismatch) as caught:
+        accounts.transaction(lambda txn: txn.get("odd"))
+    assert caught.value.key == b"account/odd"
+
+
+@pytest.mark.usefixtures("client")
+async def test_concurrent_transfers_keep_the_total(node: NodeProcess, token: str) -> None:
+    """Every caller finishes, each transfer counts once, and every reader sees the total."""
+    rng, keys = Random(1), list("0123")
+    pairs = [rng.sample(keys, 2) for _ in range(16)]
+    async with AsyncClient([node.grpc], token=token, timeout=60) as client:
+        accounts = client.collection(Account, prefix="account/")
+        await asyncio.gather(*(accounts.put(key, Account(0)) for key in keys))
+
+        async def pay(source: str, target: str) -> int:
+            async def function(txn):
+                one, other = await asyncio.gather(txn.get(source), txn.get(target))
+                txn.put(source, Account(one.value.balance - 1))
+                txn.put(target, Account(other.value.balance + 1))
+
+            await accounts.transaction(function)
+            return sum(each.value.balance for each in await accounts.get_many(keys, consistent=True))
+
+        assert await asyncio.gather(*(pay(*pair) for pair in pairs)) == [0] * len(pairs)
+        expected = [sum((key == target) - (key == source) for source, target in pairs) for key in keys]
+        assert [each.value.balance for each in await accounts.get_many(keys)] == expected

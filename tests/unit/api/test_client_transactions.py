@@ -1,0 +1,64 @@
+"""The calls of transactions, and their comparisons, without a node."""
+
+from decimal import Decimal
+
+import pytest
+from support.client_core import core_with_topology, error, fail_attempts, header, key_led_by, next_send
+
+from ringhold import CompareField, CompareNumber, InvalidRequest, Set, TimedOut
+from ringhold.api.client._core.calls import AttemptFailed, ResponseReceived
+from ringhold.api.client.operations import comparison_of
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+
+ONE, OTHER = key_led_by("a:1"), key_led_by("b:1")
+
+
+@pytest.mark.parametrize(
+    ("comparison", "kind", "message"),
+    [
+        (CompareNumber("k", "=", 1), InvalidRequest, "one of the operators <, <="),
+        (CompareNumber("k", "<", "1"), TypeError, "an int, a float or a Decimal, not str"),
+        (CompareNumber("k", "<", True), TypeError, "not bool"),
+        (CompareNumber("k", "<", float("nan")), InvalidRequest, "compared with a number"),
+        (CompareNumber("k", "<", 10**5_000), InvalidRequest, "100 digits"),
+        (CompareField("k", "a", "<", Decimal("Infinity")), InvalidRequest, "a field is compared with"),
+        (CompareField("k", "", "<", 1), InvalidRequest, "the field is empty"),
+        (CompareField("k", "a..b", "<", 1), InvalidRequest, "is not a path"),
+        (CompareField("k", "a", "<", None), InvalidRequest, "have no order"),
+        (CompareField("k", "a", "==", b"x"), TypeError, "a number, a str, a bool or None, not bytes"),
+    ],
+    ids=range(10),
+)
+def test_a_wrong_relation_is_not_sent(comparison, kind, message):
+    """The message says what would be right."""
+    with pytest.raises(kind, match=message):
+        comparison_of(comparison)
+
+
+def test_a_lock_is_no_overload():
+    """The call stays with the leader and waits for longer, and the budget for retries is not used."""
+    core = core_with_topology()
+    call = core.mutate(Set(ONE, "v"))
+    first = call.start(0.0)
+    second = next_send(call, call.handle(AttemptFailed(error("LOCKED", retry_after_ms="50")), 1.0), 1.1)
+    assert (second.address, second.timeout_s) == (first.address, 2 * first.timeout_s)
+    assert vars(core._context.retry_budget) == vars(core_with_topology()._context.retry_budget)
+    assert fail_attempts(call, second, error("LOCKED"), 1.1)[1].error.reason == "LOCKED"
+
+
+def test_a_consistent_read_is_never_in_doubt():
+    """It has no request id, under which a node would answer a retry with older records."""
+    call = core_with_topology().get_together([ONE, OTHER], "linearizable", None)
+    sent, ended = fail_attempts(call, call.start(0.0), error("CONNECTION_LOST"))
+    assert isinstance(ended.error, TimedOut)
+    assert {each.request.request_id for each in sent} == {b""}
+
+
+def test_a_transaction_gives_an_anchor_only_to_the_partition_of_its_first_key():
+    """The headers of its results have the log time of that partition, also for other keys."""
+    core, home = core_with_topology(log_time_ms=7_000), header(ONE, log_time_ms=900_000)
+    call = core.transact(kv_pb2.TransactRequest(then=[{"set": {"key": key}} for key in (ONE, OTHER)]), None, None, None)
+    call.start(0.0)
+    response = kv_pb2.TransactResponse(succeeded=True, header=home, results=[{"set": {"header": home}}] * 2)
+    call.handle(ResponseReceived(response), 0.0)
+    assert [core.mutate(Set(key, "")).start(0.0).request.anchor for key in (ONE, OTHER)] == [900_000, 7_000]
