@@ -26,7 +26,8 @@ from .errors import BenchmarkFailed
 
 NODES = 3
 HOST = "127.0.0.1"
-READY_TIMEOUT_S = 60.0
+READY_TIMEOUT_S = 300.0
+"""etcd reads all its keys when it starts, which takes more than a minute with millions of them."""
 STOP_TIMEOUT_S = 10.0
 POLL_INTERVAL_S = 0.01
 BLOCK_BYTES = 512

@@ -76,11 +76,12 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
         empty = [each for each in contestants if not (each.servers.folder / "loaded").exists()]
         if empty:
             report.rows.append(load(empty, stored, plan.pace.rounds, progress))
+        for each in empty:  # first, so that a system that fails to reopen does not cost the load of the others
+            (each.servers.folder / "loaded").touch()
         for each in empty:
             progress(f"reopening {each.name}")
             with each.turn():
                 each.reopen()
-            (each.servers.folder / "loaded").touch()
         rows = [*client_rows(contestants, plan, stored), *h2load_rows(contestants, plan, stack)]
         report.rows += measure_rounds([row for row in rows if row.cases], plan.pace, progress)
     report.figures += figures_of(report.rows)
@@ -117,7 +118,8 @@ def load(contestants: Sequence[Contestant], stored: int, rounds: int, progress: 
         progress(f"loading records {task.first:,} to {task.end:,}")
         for each in contestants if number % 2 == 0 else reversed(contestants):
             with each.turn():
-                runs[each.name].append(each.run(task))
+                runs[each.name].append(run := each.run(task))
+            progress(f"{each.name} has loaded {rate(run):,.0f} records per second")
     return Row("load", f"Load of {stored:,} records with two indexes", runs)
 
 
