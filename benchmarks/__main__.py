@@ -29,10 +29,10 @@ from . import (
 from .errors import BenchmarkFailed, InvalidRun
 from .load import require_h2load
 from .machine import describe_machine
-from .plan import Plan, Progress, quick
+from .plan import Plan, Progress, clone, quick
 from .report import Report, progress_printer, wide_console
 from .rounds import Pace
-from .versus import comparison, declared
+from .versus import comparison, declared, transactions
 from .versus.records import PER_CITY
 
 RESULTS = Path(__file__).with_name("results")
@@ -50,6 +50,7 @@ TABLES: Mapping[str, RunTable] = {
     "openloop": openloop.run_table,
     "comparison": comparison.run_table,
     "declared": declared.run_table,
+    "transactions": transactions.run_table,
     "fairness": fairness.run_table,
     "revocation": revocation.run_table,
     "lifecycle": lifecycle.run_table,
@@ -83,12 +84,6 @@ def record_count(text: str) -> int:
     return int(text)
 
 
-def clone(text: str) -> Path:
-    if not Path(text, "node").is_dir():
-        raise argparse.ArgumentTypeError(f"{text} is not a clone of Ringhold")
-    return Path(text)
-
-
 def with_shared_options(plan: Plan, found: argparse.Namespace) -> Plan:
     pace = Pace(found.rounds or plan.pace.rounds, found.seconds or plan.pace.run_s)
     systems, stored = tuple(found.system or plan.systems), found.records or plan.stored
@@ -104,7 +99,10 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     )
     parser.add_argument("--ringhold-only", action="store_true", help="do not measure etcd, MongoDB and Redis")
     parser.add_argument(
-        "--row", action="append", default=[], help="measure only this row (unary, openloop, comparison), e.g. get_32"
+        "--row",
+        action="append",
+        default=[],
+        help="measure only this row (unary, openloop, comparison, transactions), e.g. get_32",
     )
     add_shared_options(parser)
     found = parser.parse_args(arguments)

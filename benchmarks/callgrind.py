@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from .errors import BenchmarkFailed
+from .servers import create_package_folder
 
 MARKING = "getsid"
 """A libc function that nothing else calls. At each call callgrind writes its counts to a file and resets them."""
@@ -59,20 +60,22 @@ def mark() -> None:
 
 
 def counted_sections(
-    command: Sequence[str], folder: Path, sections: int, *, skips_start: bool = False
+    command: Sequence[str], folder: Path, sections: int, *, skips_start: bool = False, source: Path | None = None
 ) -> tuple[list[Counter[str]], str]:
     """The instructions by shared object for each section, and the program's standard output.
 
     The first section ends at the first mark. With `skips_start` it is not counted, and the program must call `mark`.
+    With `source`, the program runs in that clone, and imports it as `ringhold`.
     callgrind writes its files to `folder`. Raises BenchmarkFailed if the program fails or sets another number of marks.
     """
     require_valgrind()
     output = folder / OUTPUT
     options = ["--tool=callgrind", f"--dump-before={MARKING}", f"--callgrind-out-file={output}"]
+    path = {"PYTHONPATH": str(create_package_folder(source, folder))} if source else {}
     ended = subprocess.run(
         ["valgrind", "-q", *options, f"--instr-atstart={'no' if skips_start else 'yes'}", *command],
-        cwd=Path(__file__).parents[1],
-        env={**os.environ, "PYTHONHASHSEED": "0", WAITING: "1" if skips_start else ""},
+        cwd=source or Path(__file__).parents[1],
+        env={**os.environ, **path, "PYTHONHASHSEED": "0", WAITING: "1" if skips_start else ""},
         check=False,
         capture_output=True,
         text=True,

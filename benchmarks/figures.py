@@ -44,6 +44,9 @@ class Run:
     is_lower_bound: bool = False
     """True if the load generator was the bottleneck. The servers could then have done more."""
 
+    slowest_s: float = 0.0
+    """The duration of the slowest call. Only the Python clients report it."""
+
     @property
     def rate(self) -> float:
         """Operations per second."""

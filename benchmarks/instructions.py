@@ -12,7 +12,9 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass
+from functools import partial
 from pathlib import Path
 from statistics import mean
 from typing import Any
@@ -27,6 +29,7 @@ from .counted_program import OPERATIONS, Traffic
 from .errors import BenchmarkFailed
 from .in_process import MEMORY, ClusterSize
 from .machine import describe_machine
+from .plan import clone
 from .report import wide_console
 
 RESULTS = Path(__file__).with_name("results")
@@ -83,26 +86,28 @@ class OperationCost:
         }
 
 
-def count_instructions(engine: str, size: ClusterSize, counts: Mapping[str, int], runs: int) -> list[OperationCost]:
-    """Count each operation in `runs` consecutive processes. Raises BenchmarkFailed."""
+def count_instructions(
+    engine: str, size: ClusterSize, counts: Mapping[str, int], runs: int, source: Path | None = None
+) -> list[OperationCost]:
+    """Count each operation in `runs` consecutive processes, of this clone or of `source`. Raises BenchmarkFailed."""
     found: dict[str, list[dict[str, float]]] = {name: [] for name in counts}
     traffic: dict[str, Traffic] = {}
     for _ in range(runs):
-        for name, instructions, carried in one_run(engine, size, counts):
+        for name, instructions, carried in one_run(engine, size, counts, source):
             found[name].append(instructions)
             traffic[name] = carried
     return [OperationCost(name, engine, count, found[name], traffic[name]) for name, count in counts.items()]
 
 
 def one_run(
-    engine: str, size: ClusterSize, counts: Mapping[str, int]
+    engine: str, size: ClusterSize, counts: Mapping[str, int], source: Path | None
 ) -> Iterator[tuple[str, dict[str, float], Traffic]]:
     """For each operation its name, its instructions by shared object, and the frames and engine writes."""
     with tempfile.TemporaryDirectory(prefix="run-", dir=RESULTS) as folder:
         sizes = map(json.dumps, (asdict(size), counts))
         command = [sys.executable, "-m", "benchmarks.counted_program", engine, folder, *sizes]
         marks = SECTIONS_PER_OPERATION * len(counts)
-        sections, output = counted_sections(command, Path(folder), marks, skips_start=True)
+        sections, output = counted_sections(command, Path(folder), marks, skips_start=True, source=source)
     traffic_of = {line.pop("name"): Traffic(**line) for line in map(json.loads, output.splitlines())}
     for (name, count), (once, twice) in zip(counts.items(), runs_of(sections), strict=True):
         yield name, difference(once, twice, count * OPERATIONS[name].per_run), traffic_of[name]
@@ -134,6 +139,17 @@ def cost_table(costs: Sequence[OperationCost]) -> Table:
     return table
 
 
+def ratio_table(costs: Sequence[OperationCost], baseline: Sequence[OperationCost]) -> Table:
+    table = Table("", "engine", box=SIMPLE_HEAD, collapse_padding=True, pad_edge=False)
+    for column in ("instructions", "baseline", "÷ baseline"):
+        table.add_column(column, justify="right", no_wrap=True)
+    for found, other in zip(costs, baseline, strict=True):
+        both = (f"{each.instructions:,.0f}" for each in (found, other))
+        ratio = found.instructions / other.instructions
+        table.add_row(OPERATIONS[found.name].title, found.engine, *both, f"{ratio:.4f}")
+    return table
+
+
 def counts_on(engine: str, first: str, names: Sequence[str], share: int) -> dict[str, int]:
     """The number of runs of each operation, divided by `share`.
 
@@ -155,6 +171,7 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--nodes", type=int, default=ClusterSize().nodes, help="(default: %(default)s)")
     parser.add_argument("--partitions", type=int, default=ClusterSize().partitions, help="(default: %(default)s)")
     parser.add_argument("--runs", type=int, default=RUNS, help="runs of the whole program (default: %(default)s)")
+    parser.add_argument("--baseline", type=clone, metavar="CLONE", help="also count another clone, at the same time")
     parser.add_argument("--quick", action="store_true", help="count a quarter of the operations, in one run")
     return parser.parse_args(arguments)
 
@@ -168,12 +185,17 @@ def main(arguments: Sequence[str]) -> int:
     runs, share = (1, QUICK_SHARE) if found.quick else (found.runs, 1)
     console = wide_console()
     costs: list[OperationCost] = []
+    baseline: list[OperationCost] = []
     RESULTS.mkdir(exist_ok=True)
     try:
         require_valgrind()
         for engine in engines:
             console.print(f"{time.strftime('%H:%M:%S')} instructions: {engine}", style="dim", highlight=False)
-            costs += count_instructions(engine, size, counts_on(engine, engines[0], names, share), runs)
+            count = partial(count_instructions, engine, size, counts_on(engine, engines[0], names, share), runs)
+            with ThreadPoolExecutor(1) as thread:
+                other = thread.submit(count, found.baseline) if found.baseline else None
+                costs += count()
+                baseline += other.result() if other else ()
     except BenchmarkFailed as error:
         print(f"instructions: {error}", file=sys.stderr)
         return 2 if isinstance(error, ValgrindMissing) else 1
@@ -181,8 +203,11 @@ def main(arguments: Sequence[str]) -> int:
     machine = describe_machine(RESULTS)
     console.print(f"\n$ {command}", highlight=False)
     console.print(cost_table(costs))
+    if baseline:
+        console.print(ratio_table(costs, baseline))
     path = RESULTS / f"{time.strftime('%Y%m%d-%H%M%S')}-instructions.json"
     report = {"command": command, "machine": machine, "operations": [each.in_json() for each in costs]}
+    report["baseline"] = [each.in_json() for each in baseline]
     path.write_text(json.dumps(report, indent=2) + "\n")
     console.print(f"written to {path}", highlight=False)
     return 0

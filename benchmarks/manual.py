@@ -103,9 +103,14 @@ def secured(rows: Sequence[Row]) -> str:
     return table(["CPU with TLS and a token ÷ without", "nodes", "nodes and client"], lines) if lines else ""
 
 
-def declared(report: Report) -> str:
+def figures_and_facts(report: Report, heading: str) -> str:
     figures = [[each.title, f"{each.value:.2f} {each.unit}"] for each in report.figures]
-    return table(["", "rocksdb"], [*figures, *report.facts.items()])
+    return table(["", heading], [*figures, *report.facts.items()])
+
+
+def transactions(report: Report) -> str:
+    transfers = [row for row in report.rows if OURS in row.runs]
+    return f"{comparison(transfers, (OURS, ETCD, MONGODB), (OURS,))}\n\n{figures_and_facts(report, '')}"
 
 
 def figure_rows(report: Report, titles: Mapping[str, str]) -> Iterator[list[str]]:
@@ -223,7 +228,12 @@ def large_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 
 
 def declared_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    write(PAGE, {"declared": declared(measure("declared", plan, machine))}, origin(machine))
+    write(PAGE, {"declared": figures_and_facts(measure("declared", plan, machine), "rocksdb")}, origin(machine))
+
+
+def transactions_stage(plan: Plan, machine: Mapping[str, str]) -> None:
+    report = measure("transactions", plan, machine)
+    write(PAGE, {"transactions": transactions(report)}, origin(machine, [report]))
 
 
 def rates_stage(plan: Plan, machine: Mapping[str, str]) -> None:
@@ -265,6 +275,7 @@ def backup_memory_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 STAGES: Mapping[str, tuple[Callable[[Plan, Mapping[str, str]], None], set[str]]] = {
     "comparison": (comparison_stage, {"h2load", "rocksdict", "etcd", "aetcd", "mongod", "pymongo"}),
     "declared": (declared_stage, {"rocksdict"}),
+    "transactions": (transactions_stage, {"rocksdict", "etcd", "aetcd", "mongod", "pymongo"}),
     "large": (large_stage, {"rocksdict"}),
     "backup": (backup_stage, {"rocksdict"}),
     "backup-memory": (backup_memory_stage, {"rocksdict"}),

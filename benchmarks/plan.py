@@ -1,5 +1,6 @@
 """What one run of the benchmarks measures: which systems and rows, for how long, and with how much data."""
 
+import argparse
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -57,3 +58,9 @@ def quick(plan: Plan) -> Plan:
     """The plan with fewer, shorter rounds and less data. The figures are not reliable."""
     pace = Pace(rounds=2, run_s=0.7)
     return replace(plan, pace=pace, stored=20_000, records=5_000, matches=10_000, idle_s=5.0, starts=2, kills=3)
+
+
+def clone(text: str) -> Path:
+    if not Path(text, "node").is_dir():
+        raise argparse.ArgumentTypeError(f"{text} is not a clone of Ringhold")
+    return Path(text)

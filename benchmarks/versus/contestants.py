@@ -83,7 +83,8 @@ class Contestant:
         before_s = self.servers.cpu_s()
         done = json.loads(self._next_line(task))
         cpu_s, operations = self.servers.cpu_s() - before_s, task.end - task.first or done["calls"]
-        return Run(operations, done["seconds"], cpu_s, Percentiles(**done["latency"]), client_cpu_s=done["cpu_s"])
+        latency = Percentiles(**done["latency"])
+        return Run(operations, done["seconds"], cpu_s, latency, client_cpu_s=done["cpu_s"], slowest_s=done["slowest_s"])
 
     def _next_line(self, task: Task) -> str:
         if line := self._program.stdout.readline():

@@ -1,18 +1,20 @@
 """The operations in each system's usual Python client. They import it when they start, because it may be missing.
 
 A blocking driver has `close`, and one for asyncio `open` and `close`. Each operation takes one argument.
+A transfer returns whether its source had the amount.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Generator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ringhold import AsyncClient, Client, Set, Tls
+from ringhold import AsyncClient, Client, Increment, Set, Tls
 from ringhold.api.channels import open_channel
 
-from .records import NEWEST, PAGE, Person
+from .records import ACCOUNT_PREFIX, NEWEST, PAGE, Person, Transfer
 
 TIMEOUT_S = 60.0
+ACCOUNTS_PER_REQUEST = 500
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +27,14 @@ class Access:
 
     def for_ringhold(self) -> dict[str, Any]:
         return {"tls": Tls(self.ca_file) if self.ca_file else False, "token": self.token, "timeout": TIMEOUT_S}
+
+
+def transaction_of(client: Client | AsyncClient, transfer: Transfer) -> Any:
+    from ringhold import CompareNumber  # the client of a baseline may lack it
+
+    source, target, amount = transfer
+    has_amount = CompareNumber(source, ">=", amount)
+    return client.transact().when(has_amount).then(Increment(source, -amount), Increment(target, amount))
 
 
 class Ringhold:
@@ -48,6 +58,28 @@ class Ringhold:
     def newest(self, customer: str) -> list[bytes]:
         return [match.record.key for match in self._client.find("by_customer", customer, descending=True, limit=NEWEST)]
 
+    def open_accounts(self, keys: Sequence[bytes], balance: int) -> None:
+        for first in range(0, len(keys), ACCOUNTS_PER_REQUEST):
+            raise_errors(self._client.batch(Set(key, b"%d" % balance) for key in keys[first:][:ACCOUNTS_PER_REQUEST]))
+
+    def balances(self) -> list[int]:
+        return [int(record.value) for record in self._client.scan(prefix=ACCOUNT_PREFIX)]
+
+    def transfer(self, transfer: Transfer) -> bool:
+        return transaction_of(self._client, transfer).commit().succeeded
+
+    def transfer_by_function(self, transfer: Transfer) -> bool:
+        source, target, amount = transfer
+
+        def move(transaction: Any) -> bool:
+            had, has = (int(record.value) for record in transaction.get_many([source, target]))
+            if had >= amount:
+                transaction.set(source, b"%d" % (had - amount))
+                transaction.set(target, b"%d" % (has + amount))
+            return had >= amount
+
+        return self._client.transaction(move)
+
 
 class AsyncRinghold:
     async def open(self, access: Access) -> None:
@@ -62,9 +94,44 @@ class AsyncRinghold:
 
     async def load(self, people: Sequence[Person]) -> None:
         sets = [Set(key, value, {"city": city, "age": age}) for key, value, city, age in people]
-        for result in await self._client.batch(sets):
-            if isinstance(result, Exception):
-                raise result
+        raise_errors(await self._client.batch(sets))
+
+    async def transfer(self, transfer: Transfer) -> bool:
+        return (await transaction_of(self._client, transfer).commit()).succeeded
+
+    async def transfer_by_function(self, transfer: Transfer) -> bool:
+        source, target, amount = transfer
+
+        async def move(transaction: Any) -> bool:
+            had, has = (int(record.value) for record in await transaction.get_many([source, target]))
+            if had >= amount:
+                transaction.set(source, b"%d" % (had - amount))
+                transaction.set(target, b"%d" % (has + amount))
+            return had >= amount
+
+        return await self._client.transaction(move)
+
+
+def raise_errors(results: Sequence[object]) -> None:
+    for result in results:
+        if isinstance(result, Exception):
+            raise result
+
+
+def etcd_transfer(rpc: Any, transfer: Transfer) -> Generator[Any, Any, bool]:
+    """Yields each transaction, and takes its response. One whose comparisons fail reads the accounts again."""
+    reads = [rpc.RequestOp(request_range=rpc.RangeRequest(key=key)) for key in transfer[:2]]
+    response = yield rpc.TxnRequest(success=reads)
+    while True:
+        source, target = (each.response_range.kvs[0] for each in response.responses)
+        if int(source.value) < transfer.amount:
+            return False
+        swap = rpc.TxnRequest(failure=reads)
+        for account, change in ((source, -transfer.amount), (target, transfer.amount)):
+            swap.compare.add(key=account.key, target=rpc.Compare.MOD, mod_revision=account.mod_revision)
+            swap.success.add(request_put=rpc.PutRequest(key=account.key, value=b"%d" % (int(account.value) + change)))
+        if (response := (yield swap)).succeeded:
+            return True
 
 
 class Etcd:
@@ -95,6 +162,23 @@ class Etcd:
     def count(self, city: bytes) -> int:
         return self._entries(city, count_only=True).count
 
+    def open_accounts(self, keys: Sequence[bytes], balance: int) -> None:
+        puts = [self._rpc.RequestOp(request_put=self._rpc.PutRequest(key=key, value=b"%d" % balance)) for key in keys]
+        for first in range(0, len(puts), ACCOUNTS_PER_REQUEST):
+            self._kv.Txn(self._rpc.TxnRequest(success=puts[first:][:ACCOUNTS_PER_REQUEST]))
+
+    def balances(self) -> list[int]:
+        request = self._rpc.RangeRequest(key=ACCOUNT_PREFIX, range_end=ACCOUNT_PREFIX + b"\xff")
+        return [int(account.value) for account in self._kv.Range(request).kvs]
+
+    def transfer(self, transfer: Transfer) -> bool:
+        requests, response = etcd_transfer(self._rpc, transfer), None
+        try:
+            while True:
+                response = self._kv.Txn(requests.send(response))
+        except StopIteration as end:
+            return end.value
+
     def _entries(self, city: bytes, **options: int) -> Any:
         return self._kv.Range(self._rpc.RangeRequest(key=b"city/%s/" % city, range_end=b"city/%s0" % city, **options))
 
@@ -104,7 +188,7 @@ class AsyncEtcd:
         import aetcd
 
         host, _, port = access.addresses[0].rpartition(":")
-        self._client, self._transaction = aetcd.Client(host, int(port)), aetcd.rpc.TxnRequest
+        self._client, self._rpc = aetcd.Client(host, int(port)), aetcd.rpc
         self.close = self._client.close
         await self._client.connect()
 
@@ -116,7 +200,7 @@ class AsyncEtcd:
 
     async def load(self, people: Sequence[Person]) -> None:
         """Only inserts entries. A real index would also look for those of an earlier value, and remove them."""
-        request = self._transaction()
+        request = self._rpc.TxnRequest()
         add = request.success.add
         for key, value, city, age in people:
             put = add().request_put
@@ -125,9 +209,24 @@ class AsyncEtcd:
             add().request_put.key = b"age/%s/%s" % (age, key)
         await self._client.kvstub.Txn(request)
 
+    async def transfer(self, transfer: Transfer) -> bool:
+        requests, response = etcd_transfer(self._rpc, transfer), None
+        try:
+            while True:
+                response = await self._client.kvstub.Txn(requests.send(response))
+        except StopIteration as end:
+            return end.value
+
 
 MONGODB_OPTIONS = {"replicaSet": "bench", "w": "majority", "journal": True, "readConcernLevel": "majority"}
 """Writes are as durable as those of the others. Reads are weaker: a deposed primary may answer with an old value."""
+
+
+def mongodb_updates(transfer: Transfer) -> tuple[tuple[dict[str, Any], dict[str, Any]], ...]:
+    """The filter and the update of the source, and those of the target."""
+    source, target, amount = transfer
+    debit = {"_id": source, "balance": {"$gte": amount}}, {"$inc": {"balance": -amount}}
+    return debit, ({"_id": target}, {"$inc": {"balance": amount}})
 
 
 class MongoDb:
@@ -135,7 +234,8 @@ class MongoDb:
         from pymongo import MongoClient
 
         client = MongoClient(list(access.addresses), **MONGODB_OPTIONS)
-        self._people, self.close = client.bench.people, client.close
+        self._people, self._accounts, self.close = client.bench.people, client.bench.accounts, client.close
+        self._start_session = client.start_session
 
     def create_indexes(self) -> None:
         """Like Ringhold's: ordered by value and then by key, and without entries for records that lack the field."""
@@ -155,13 +255,30 @@ class MongoDb:
     def count(self, city: bytes) -> int:
         return self._people.count_documents({"city": city})
 
+    def open_accounts(self, keys: Sequence[bytes], balance: int) -> None:
+        self._accounts.insert_many({"_id": key, "balance": balance} for key in keys)
+
+    def balances(self) -> list[int]:
+        return [account["balance"] for account in self._accounts.find()]
+
+    def transfer(self, transfer: Transfer) -> bool:
+        """`with_transaction` repeats it after a conflict, and commits with the client's write concern."""
+        updates = mongodb_updates(transfer)
+
+        def move(session: Any) -> bool:
+            return all(self._accounts.update_one(*each, session=session).modified_count for each in updates)
+
+        with self._start_session() as session:
+            return session.with_transaction(move)
+
 
 class AsyncMongoDb:
     async def open(self, access: Access) -> None:
         from pymongo import AsyncMongoClient
 
         client = AsyncMongoClient(list(access.addresses), maxConnecting=64, **MONGODB_OPTIONS)
-        self._people, self.close = client.bench.people, client.close
+        self._people, self._accounts, self.close = client.bench.people, client.bench.accounts, client.close
+        self._start_session = client.start_session
         await client.admin.command("ping")
 
     async def get(self, key: bytes) -> bytes:
@@ -173,6 +290,16 @@ class AsyncMongoDb:
     async def load(self, people: Sequence[Person]) -> None:
         documents = [{"_id": key, "value": value, "city": city, "age": age} for key, value, city, age in people]
         await self._people.insert_many(documents, ordered=False)
+
+    async def transfer(self, transfer: Transfer) -> bool:
+        async def move(session: Any) -> bool:
+            for each in mongodb_updates(transfer):
+                if not (await self._accounts.update_one(*each, session=session)).modified_count:
+                    return False
+            return True
+
+        async with self._start_session() as session:
+            return await session.with_transaction(move)
 
 
 DRIVERS: Mapping[str, tuple[type, type]] = {

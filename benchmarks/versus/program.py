@@ -17,6 +17,9 @@ from itertools import count
 from random import Random
 from typing import Any, TypeAlias
 
+from ringhold.node.config import PARTITIONS_DEFAULT
+from ringhold.ring.hashing import partition_of
+
 from ..errors import BenchmarkFailed
 from ..figures import percentiles
 from . import records
@@ -91,6 +94,23 @@ def newest(task: Task, rng: Random) -> Calls:
         yield records.customer_of(customer, task.stored), records.newest_keys(customer, task.stored)
 
 
+def transfers(task: Task, rng: Random) -> Calls:
+    """Between two of the first `stored` accounts that Ringhold keeps in different partitions."""
+    while True:
+        source, target = (records.account_of(int(rng.random() * task.stored)) for _ in range(2))
+        if partition_of(source, PARTITIONS_DEFAULT) != partition_of(target, PARTITIONS_DEFAULT):
+            yield records.Transfer(source, target, 1 + int(rng.random() * 100)), True
+
+
+def sign_ups(prefix: bytes) -> Callable[[Task, Random], Calls]:
+    def calls(_: Task, rng: Random) -> Calls:
+        while True:
+            name = b"%016x" % rng.getrandbits(64)
+            yield (prefix + name, b'{"email": "%s@example.com"}' % name), None
+
+    return calls
+
+
 WORKLOADS = {
     "get": ("get", gets),
     "set": ("set", sets),
@@ -100,6 +120,10 @@ WORKLOADS = {
     "set_explicit": ("set", orders(b"explicit/", with_entries=True)),
     "set_declared": ("set", orders(b"declared/", with_entries=False)),
     "newest": ("newest", newest),
+    "transfer": ("transfer", transfers),
+    "function": ("transfer_by_function", transfers),
+    "set_unique": ("set", sign_ups(b"unique/")),
+    "set_common": ("set", sign_ups(b"common/")),
 }
 """The operation of a driver, and its calls."""
 
@@ -150,7 +174,8 @@ def start_measurement() -> Callable[[list[float]], None]:
     def report(latencies_s: list[float]) -> None:
         spent = {"seconds": time.perf_counter() - began, "cpu_s": time.process_time() - cpu_began_s}
         latency = percentiles([1e6 * each for each in latencies_s])
-        print(json.dumps({"calls": len(latencies_s), "latency": asdict(latency), **spent}), flush=True)
+        calls = {"calls": len(latencies_s), "latency": asdict(latency), "slowest_s": max(latencies_s)}
+        print(json.dumps(calls | spent), flush=True)
 
     return report
 

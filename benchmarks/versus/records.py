@@ -8,6 +8,9 @@ PER_CITY = 2_000
 PER_CUSTOMER = 1_000
 NEWEST = 10
 VALUE_BYTES = 100
+ACCOUNT_PREFIX = b"account/"
+OPENING_BALANCE = 10**9
+"""No run empties an account, so each transfer must succeed."""
 
 
 class Person(NamedTuple):
@@ -17,6 +20,16 @@ class Person(NamedTuple):
     value: bytes
     city: bytes
     age: bytes
+
+
+class Transfer(NamedTuple):
+    source: bytes
+    target: bytes
+    amount: int
+
+
+def account_of(number: int) -> bytes:
+    return b"%s%08d" % (ACCOUNT_PREFIX, number)
 
 
 def scrambled(number: int) -> int:

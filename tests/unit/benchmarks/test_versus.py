@@ -2,6 +2,7 @@
 
 import json
 from collections import Counter
+from itertools import islice
 from random import Random
 
 import pytest
@@ -10,8 +11,11 @@ from benchmarks import manual
 from benchmarks.__main__ import parse_arguments
 from benchmarks.errors import BenchmarkFailed
 from benchmarks.figures import Percentiles, Row, Run
-from benchmarks.versus import comparison, records
-from benchmarks.versus.program import Task, call_at_once, call_in_turn, counts, loads
+from benchmarks.report import Report
+from benchmarks.versus import comparison, records, transactions
+from benchmarks.versus.program import Task, call_at_once, call_in_turn, counts, loads, transfers
+from ringhold.node.config import PARTITIONS_DEFAULT
+from ringhold.ring.hashing import partition_of
 
 STORED = 3 * records.PER_CITY
 
@@ -58,9 +62,38 @@ def test_tables_have_what_was_measured() -> None:
     assert [(each.name, each.is_reached) for each in comparison.figures_of(rows)] == [("get_1_of_etcd_rocksdb", False)]
 
 
+def test_transfers_cross_partitions() -> None:
+    """Also among few accounts no transfer stays in one partition, and each account takes part."""
+    made = [transfer for transfer, _ in islice(transfers(Task("transfer", 1, transactions.FEW), Random(0)), 200)]
+    assert all(len({partition_of(key, PARTITIONS_DEFAULT) for key in each[:2]}) == 2 for each in made)
+    assert len({each.source for each in made}) == transactions.FEW
+
+
+def test_a_wrong_total_fails_the_run() -> None:
+    """A transfer that has taken an amount and not given it is noticed."""
+    balances = [records.OPENING_BALANCE] * transactions.ACCOUNTS
+    transactions.check_total("etcd", balances)
+    with pytest.raises(BenchmarkFailed, match="wrong by -5"):
+        transactions.check_total("etcd", [balances[0] - 5, *balances[1:]])
+
+
+def test_transfers_are_judged_by_other_rows() -> None:
+    """A transfer is divided by a Set with the client's CPU, and few accounts by many."""
+    runs = {"set_1": (600, 1), "transfer_1": (100, 3), "transfer_64": (1_000, 9), "transfer_hot": (300, 9)}
+    report = Report("transactions", "", {})
+    for name, (calls, latency) in runs.items():
+        run = Run(calls, 1.0, 1.0, Percentiles(latency, 9, 9), client_cpu_s=0.5, slowest_s=0.7)
+        report.rows.append(Row(name, name, {manual.OURS: [run]}))
+    report.figures += transactions.figures_of(report.rows)
+    report.facts |= transactions.facts_of(report.rows)
+    assert [(round(each.value, 2), each.is_reached) for each in report.figures] == [(3, True), (6, False), (0.3, True)]
+    assert "the slowest call takes 0.70 s" in manual.transactions(report)
+
+
 def test_pages_have_the_sections_of_the_stages() -> None:
     """No stage measures for minutes and then finds no place for its table."""
     names = ("comparison", "secured", "large", "declared", "rates", "failover", "memory", "overload", "instructions")
+    names += ("transactions",)
     assert manual.with_sections(manual.PAGE.read_text(), dict.fromkeys(names, "@new")).count("@new") == len(names)
     assert "@new" in manual.with_sections(manual.README.read_text(), {"headline": "@new"})
 

@@ -1,0 +1,144 @@
+"""`python -m benchmarks transactions`: transfers between accounts in Ringhold, etcd and MongoDB, and unique indexes.
+
+The accounts of a transfer are in different partitions of Ringhold. Their total is checked after each run.
+"""
+
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from ..errors import BenchmarkFailed
+from ..figures import Figure, Measure, Row, Run, p50, rate, ratio_within_rounds
+from ..plan import Plan, Progress
+from ..report import Report
+from ..rounds import Comparison, measure_rounds
+from ..systems import name_of
+from .comparison import SECURED, starters, total_cpu
+from .contestants import ClientCase, Contestant
+from .drivers import DRIVERS
+from .program import Task
+from .records import OPENING_BALANCE, account_of
+
+ACCOUNTS = 4_000
+FEW = 10
+CALLERS = 64
+OURS = name_of("rocksdb")
+FUNCTION = "by `client.transaction`"
+ROWS = {
+    "set_1": ("Set, 1 caller", Task("set", 1, ACCOUNTS)),
+    "transfer_1": ("Transfer, 1 caller", Task("transfer", 1, ACCOUNTS)),
+    "transfer_64": (f"Transfer, {CALLERS} callers on {ACCOUNTS:,} accounts", Task("transfer", CALLERS, ACCOUNTS)),
+    "transfer_hot": (f"Transfer, {CALLERS} callers on {FEW} accounts", Task("transfer", CALLERS, FEW)),
+    "function_1": (f"Transfer {FUNCTION}, 1 caller", Task("function", 1, ACCOUNTS)),
+    "function_64": (
+        f"Transfer {FUNCTION}, {CALLERS} callers on {ACCOUNTS:,} accounts",
+        Task("function", CALLERS, ACCOUNTS),
+    ),
+    "function_hot": (f"Transfer {FUNCTION}, {CALLERS} callers on {FEW} accounts", Task("function", CALLERS, FEW)),
+}
+INDEX_ROWS = {
+    "unique_1": ("Set of a new indexed value, 1 caller", 1),
+    "unique_64": (f"Set of a new indexed value, {CALLERS} callers", CALLERS),
+}
+UNIQUE, PLAIN = "unique index", "plain index"
+
+
+@dataclass(frozen=True, slots=True)
+class TransferCase:
+    """A workload of a contestant's client, after which the accounts must have their total."""
+
+    system: str
+    contestant: Contestant
+    task: Task
+
+    def run(self, number: int, seconds: float) -> Run:
+        """Raises BenchmarkFailed."""
+        with self.contestant.turn():
+            run = self.contestant.run(replace(self.task, seconds=seconds))
+            with closing(DRIVERS[self.contestant.kind][0](self.contestant.access)) as driver:
+                check_total(self.system, driver.balances())
+        return run
+
+
+def check_total(system: str, balances: Sequence[int]) -> None:
+    """Raises BenchmarkFailed."""
+    if (len(balances), sum(balances)) != (ACCOUNTS, ACCOUNTS * OPENING_BALANCE):
+        excess = sum(balances) - ACCOUNTS * OPENING_BALANCE
+        raise BenchmarkFailed(f"{system} has {len(balances):,} accounts, and their total is wrong by {excess:,}")
+
+
+def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> None:
+    """Raises BenchmarkFailed, InvalidRun."""
+    if unknown := plan.rows - {*ROWS, *INDEX_ROWS}:
+        known = ", ".join((*ROWS, *INDEX_ROWS))
+        raise BenchmarkFailed(f"no such row: {', '.join(sorted(unknown))}; the rows are {known}")
+    with ExitStack() as stack:
+        contestants = []
+        for name, start in starters(replace(plan, engines=("rocksdb",)), progress).items():
+            if name != SECURED or plan.systems:
+                progress(f"starting {name}")
+                contestants.append(each := start(name, folder / name.replace(", ", "-"), stack))
+                with each.turn(), closing(DRIVERS[each.kind][0](each.access)) as driver:
+                    driver.open_accounts([account_of(number) for number in range(ACCOUNTS)], OPENING_BALANCE)
+        if rows := [row for row in transfer_rows(contestants, plan) if row.cases]:
+            report.rows += measure_rounds(rows, plan.pace, progress)
+        ours = [each for each in contestants if each.name == OURS]
+        if ours and any(map(plan.includes, INDEX_ROWS)):  # last, because definitions add to the cost of other writes
+            report.rows += measure_rounds(index_rows(ours[0], plan), plan.pace, progress)
+    report.figures += figures_of(report.rows)
+    report.facts |= facts_of(report.rows)
+
+
+def transfer_rows(contestants: Sequence[Contestant], plan: Plan) -> Iterator[Comparison]:
+    for name, (title, task) in ROWS.items():
+        if plan.includes(name):
+            case = ClientCase if task.workload == "set" else TransferCase
+            measured = [each for each in contestants if task.workload != "function" or each.kind == "ringhold"]
+            yield Comparison(name, title, [case(each.name, each, task) for each in measured])
+
+
+def index_rows(ours: Contestant, plan: Plan) -> list[Comparison]:
+    """Declares both indexes in one cluster, so that its store and its leaders are the same."""
+    with ours.turn(), ours.client() as client:
+        client.create_index("UNIQUE", prefix="unique/", fields=["email"], unique=True)
+        client.create_index("COMMON", prefix="common/", fields=["email"])
+    workloads = {UNIQUE: "set_unique", PLAIN: "set_common"}
+    return [
+        Comparison(name, title, [ClientCase(kind, ours, Task(each, callers, 0)) for kind, each in workloads.items()])
+        for name, (title, callers) in INDEX_ROWS.items()
+        if plan.includes(name)
+    ]
+
+
+def ratio_of_rows(rows: Sequence[Row], system: str, name: str, reference: str, measure: Measure) -> float | None:
+    """One row of a system divided by another. None unless both were measured."""
+    runs = {row.name: row.runs[system] for row in rows if system in row.runs}
+    return ratio_within_rounds(runs[name], runs[reference], measure) if {name, reference} <= runs.keys() else None
+
+
+def figures_of(rows: Sequence[Row]) -> Iterator[Figure]:
+    """Yield the figures that have targets, from the measured rows."""
+    for name, reference, measure, unit, target in (
+        ("transfer_1", "set_1", p50, "of the latency of a Set", 4.0),
+        ("transfer_1", "set_1", total_cpu, "of the CPU of a Set", 5.0),
+        ("transfer_hot", "transfer_64", rate, f"of the rate on {ACCOUNTS:,}", 0.25),
+    ):
+        if (value := ratio_of_rows(rows, OURS, name, reference, measure)) is not None:
+            yield Figure(f"{name}_{measure.__name__}", ROWS[name][0], value, unit, target, is_at_least=measure is rate)
+
+
+def facts_of(rows: Sequence[Row]) -> dict[str, str]:
+    """The ratios that have no target, and the slowest calls under contention."""
+    facts = {}
+    for row in rows:
+        if row.name in INDEX_ROWS:
+            ratios = (row.ratio(UNIQUE, PLAIN, measure) for measure in (p50, total_cpu))
+            facts[f"{row.title}: unique ÷ plain index"] = "latency {:.2f}, CPU {:.2f}".format(*ratios)
+        elif row.name.endswith("_hot"):
+            for system, runs in row.runs.items():
+                text = f"all callers finish; the slowest call takes {max(run.slowest_s for run in runs):.2f} s"
+                share = ratio_of_rows(rows, system, row.name, row.name.replace("_hot", "_64"), rate)
+                of_rate = "" if share is None else f"{share:.2f} of the rate on {ACCOUNTS:,}; "
+                facts[f"{row.title}: {system}"] = of_rate + text
+    return facts
