@@ -123,6 +123,11 @@ def test_other_sites_cannot_send_forms(served: Served) -> None:
     assert browser.ask("POST", "/console/record/edit", form, Origin=f"http://{served.node.http}").status == 303
 
 
+def test_the_overview_counts_transactions(served: Served) -> None:
+    """Also while there are none."""
+    assert "Prepared parts 0 Oldest \N{EN DASH} Waiting commands 0" in served.browser().get("").text
+
+
 def test_markup_and_controls_stay_text(served: Served) -> None:
     """In keys, values, index entries, descriptions and every field that a page repeats."""
     browser, hostile = served.browser(), f"{MARKUP}\u202e"
