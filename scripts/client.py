@@ -53,6 +53,7 @@ CLASSES = (
     "Run",
     "Transaction",
     "TransactionScope",
+    "Turn",
     "View",
     "ViewTransaction",
     "Waiter",

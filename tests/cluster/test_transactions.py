@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from decimal import Decimal
 from random import Random
@@ -267,15 +268,16 @@ def test_collections_and_views_share_a_transaction(client: Client) -> None:
 
 @pytest.mark.usefixtures("client")
 async def test_concurrent_transfers_keep_the_total(node: NodeProcess, token: str) -> None:
-    """Every caller finishes, each transfer counts once, and every reader sees the total."""
-    rng, keys = Random(1), list("0123")
-    pairs = [rng.sample(keys, 2) for _ in range(16)]
+    """Every caller finishes with two runs at most, each transfer counts once, and every reader sees the total."""
+    rng, keys, runs = Random(1), list("0123456789"), []
+    pairs = [rng.sample(keys, 2) for _ in range(64)]
     async with AsyncClient([node.grpc], token=token, timeout=60) as client:
         accounts = client.collection(Account, prefix="account/")
         await asyncio.gather(*(accounts.put(key, Account(0)) for key in keys))
 
         async def pay(source: str, target: str) -> int:
             async def function(txn):
+                runs.append(source)
                 one, other = await asyncio.gather(txn.get(source), txn.get(target))
                 txn.put(source, Account(one.value.balance - 1))
                 txn.put(target, Account(other.value.balance + 1))
@@ -286,3 +288,23 @@ async def test_concurrent_transfers_keep_the_total(node: NodeProcess, token: str
         assert await asyncio.gather(*(pay(*pair) for pair in pairs)) == [0] * len(pairs)
         expected = [sum((key == target) - (key == source) for source, target in pairs) for key in keys]
         assert [each.value.balance for each in await accounts.get_many(keys)] == expected
+        assert len(runs) <= 2 * len(pairs)
+        assert not client.transaction_turns
+
+
+def test_threads_take_turns(client: Client) -> None:
+    """None needs a third run, in whichever order it names the keys."""
+    runs = []
+
+    def pay(keys: str) -> None:
+        def function(txn):
+            runs.append(keys)
+            for key in keys:
+                txn.set(key, str(int(txn.get(key).value) + 1))
+
+        client.transaction(function)
+
+    with ThreadPoolExecutor(8) as threads:
+        list(threads.map(pay, ["ab", "ba"] * 4))
+    assert values(client, "a", "b") == [b"18", b"18"]
+    assert len(runs) <= 16

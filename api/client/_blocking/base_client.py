@@ -124,6 +124,8 @@ class BaseClient:
             config=self._core.config, routing=self._core.routing, tls=ClientTls.load(tls), tokens=tokens
         )
         self._tracer = find_tracer()
+        self.transaction_turns: dict[Any, None] = {}
+        """Not for programs: the queue of turns.py, which the views of a client share."""
 
     def __repr__(self) -> str:
         return f"<Client of {', '.join(self._core.endpoints)}: {self._connections}>"

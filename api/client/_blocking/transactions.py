@@ -28,6 +28,7 @@ from .._transport.channels import now_s
 from ..operations import Delete, Get, Indexes, Set
 from ..results import Record
 from .base_client import BaseClient
+from .turns import Turn
 
 Result = TypeVar("Result")
 Other = TypeVar("Other")
@@ -160,30 +161,30 @@ def run_transaction(
     timeout_s = client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
     deadline = now_s() + timeout_s
     newer: Records | None = None
-    for runs in count(1):
-        reads, started_at = ReadSet(newer or {}), now_s()
-        try:
-            with closing(reads):
-                result = function(TransactionScope(space=space, reads=reads, timeout=timeout))
-        except (*TRANSIENT_ERRORS, InDoubt):  # these come from the cluster, and not from what was read
-            raise
-        except Exception:
-            if (newer := validate(client, reads, timeout)) is None:
+    with closing(Turn(client.transaction_turns, deadline)) as turn:
+        for runs in count(1):
+            reads, started_at = ReadSet(newer or {}), now_s()
+            try:
+                with closing(reads):
+                    result = function(TransactionScope(space=space, reads=reads, timeout=timeout))
+            except (*TRANSIENT_ERRORS, InDoubt):  # these come from the cluster, and not from what was read
                 raise
-        else:
-            check_has_run(result)
-            # Only the second run follows without a pause, in which fetched records would grow old.
-            if (newer := commit(client, reads, timeout, fetches=runs == 1)) is None:
-                return result
-        if (now := now_s()) >= deadline:
-            break
-        if runs > 1 or not newer:
-            time.sleep(transaction_pause_s(runs, now - started_at, deadline - now))
+            except Exception:
+                if (newer := validate(client, reads, timeout)) is None:
+                    raise
+            else:
+                check_has_run(result)
+                if (newer := commit(client, reads, timeout, turn if runs == 1 else None)) is None:
+                    return result
+            if (now := now_s()) >= deadline:
+                break
+            if runs > 1:  # the second run follows at once, with its turn or with fetched records
+                time.sleep(transaction_pause_s(runs, now - started_at, deadline - now))
     keys = ", ".join(map(format_key, list(reads.read)[:KEYS_SHOWN_MAX])) + ", …" * (len(reads.read) > KEYS_SHOWN_MAX)
     raise TransactionConflict(
         Reason.TRANSACTION_CONFLICT,
         f"the transaction has changed nothing: in each of its {runs} runs within {timeout_s:g} s, "
-        f"somebody else changed a record that it had read ({keys})",
+        f"somebody else was changing a record that it had read ({keys})",
         {"runs": str(runs)},
     )
 
@@ -194,11 +195,16 @@ def check_has_run(result: object) -> None:
         raise TypeError(f"the function of the transaction has returned a {type(result).__name__} instead of running")
 
 
-def commit(client: BaseClient, reads: ReadSet, timeout: Duration | None, *, fetches: bool) -> Records | None:
-    """Returns None if the comparisons held. Otherwise it returns the present records if it `fetches` them, or none."""
+def commit(client: BaseClient, reads: ReadSet, timeout: Duration | None, turn: Turn | None) -> Records | None:
+    """Returns None if the comparisons held. Otherwise it returns the present records, or none.
+
+    Only the first run has a `turn` to take, and fetches records: they would grow old in the pause after a later one.
+    """
     if not reads.writes:
         return validate(client, reads, timeout)
-    keys = list(reads.read) if fetches and reads.has_room_for_gets else []
+    if turn is not None and turn.take(reads.read.keys() & reads.writes.keys()):
+        return {}
+    keys = list(reads.read) if turn is not None and reads.has_room_for_gets else []
     transaction = client.transact().when(*reads.comparisons()).then(*reads.writes.values()).otherwise(*map(Get, keys))
     try:
         done = transaction.commit(timeout=timeout)
