@@ -55,7 +55,9 @@ def test_only_the_refusal_of_a_transaction_ends_a_doubt_by_its_size() -> None:
         assert final.reason == reason
 
 
-@pytest.mark.parametrize("reason", ["RECORD_NOT_INDEXABLE", "RECORD_NOT_PATCHABLE", "PATCHES_TOO_LARGE"])
+@pytest.mark.parametrize(
+    "reason", ["RECORD_NOT_INDEXABLE", "RECORD_NOT_PATCHABLE", "PATCHES_TOO_LARGE", "DUPLICATE_VALUE"]
+)
 def test_a_refusal_from_the_log_ends_the_doubt(reason: str) -> None:
     """It is the stored outcome, so the attempt without an answer has changed nothing either."""
     state, refusal = MutationRetryState(b"id", b"k", 1), error_for(reason, "")
