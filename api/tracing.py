@@ -16,7 +16,7 @@ FLUSH_S_MAX = 1.0
 
 HEADERS = ("traceparent", "tracestate")
 PROPAGATOR = TraceContextTextMapPropagator()
-SUCCESSES = ("OK", Reason.KEY_NOT_FOUND, Reason.CONDITION_NOT_MET)
+SUCCESSES = ("OK", Reason.KEY_NOT_FOUND, Reason.CONDITION_NOT_MET, Reason.DUPLICATE_VALUE)
 
 
 @cache

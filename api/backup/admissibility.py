@@ -7,6 +7,7 @@ from ..index_derivation import Deriver, NotIndexable
 from ..proto.ringhold.v1.backups_pb2 import RestoreRecordsRequest
 from .contents import ArchivedRecord
 from .errors import RestoreRefused
+from .seen_values import SeenValues
 
 
 def add_record(request: RestoreRecordsRequest, record: ArchivedRecord, clock_ms: int) -> int:
@@ -31,9 +32,14 @@ class Admissibility:
         self._client = client
         declared = [each for each in client.index_definitions() if each.state != "DROPPING"]
         self._declared_names = {each.name for each in declared}
+        self._unique_names = {each.name for each in declared if each.unique}
+        self._seen = SeenValues()
         self._deriver = Deriver(IndexDefinition.parse(each.name, each.prefix, each.fields) for each in declared)
         self._key = self._value = self._entries = self._entry_name = self._entry_value = self._size = self._ttl = 0
         self._largest: dict[str, tuple[ArchivedRecord, int]] = {}
+
+    def close(self) -> None:
+        self._seen.close()
 
     def observe(self, record: ArchivedRecord, clock_ms: int) -> None:
         key, value, entries, largest = len(record.key), len(record.value), len(record.entries), self._largest
@@ -62,7 +68,9 @@ class Admissibility:
             for name, _ in record.entries:
                 if name in self._declared_names:
                     raise NotIndexable(f"index {name!r} is declared, so it takes no explicit entries")
-            self._deriver.entries(record.key, record.value)
+            for name, value in self._deriver.entries(record.key, record.value):
+                if name in self._unique_names and not self._seen.add(name, value):
+                    raise NotIndexable(f"index {name!r} is unique, and another record of the backup has the same value")
         except NotIndexable as error:
             raise RestoreRefused(
                 f"the cluster would reject {format_key(record.key)}: {error}. Remove the index with "

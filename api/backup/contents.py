@@ -79,15 +79,16 @@ class BackupSegment(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     revision: Amount = 0
 
 
-class ArchivedIndex(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class ArchivedIndex(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The definition of a declared index."""
 
     name: str
     prefix: bytes
     fields: tuple[str, ...]
+    unique: bool = False
 
     def __post_init__(self) -> None:
-        IndexDefinition.parse(self.name, self.prefix, self.fields)
+        IndexDefinition.parse(self.name, self.prefix, self.fields, self.unique)
 
 
 class BackupInventory(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

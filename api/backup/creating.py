@@ -206,7 +206,9 @@ def first_inventory(manifest: BackupManifest, begun: BeginInstantResponse) -> Ba
     """The inventory without its counts."""
     return BackupInventory(
         manifest=manifest,
-        indexes=tuple(ArchivedIndex(each.name, each.prefix, tuple(each.fields)) for each in begun.definitions),
+        indexes=tuple(
+            ArchivedIndex(each.name, each.prefix, tuple(each.fields), each.unique) for each in begun.definitions
+        ),
         access=AccessRules().changed(map(operation_of, ChangeAccessRequest.FromString(begun.access).operations)),
         segments=tuple(BackupSegment(clock_ms=each.log_time_ms, revision=each.revision) for each in begun.partitions),
     )

@@ -1,5 +1,6 @@
 """Checks a backup and the cluster that shall get it, and says what a restore would do. It changes nothing."""
 
+from contextlib import closing
 from dataclasses import dataclass
 from hashlib import sha256
 
@@ -96,8 +97,8 @@ def plan_restore(
     new_indexes = missing_indexes(client, indexes)
     access = missing_access(client, chain.inventory.access, caller) if options.with_users and not prefix else []
     if saved is None:
-        admissibility = Admissibility(client)
-        records = chain.verify(prefix, events, admissibility.observe)
+        with closing(Admissibility(client)) as admissibility:
+            records = chain.verify(prefix, events, admissibility.observe)
         admissibility.check_limits()
     else:  # it was admitted at its start, and the indexes that it has created since may still give way to its records
         records = chain.verify(prefix, events)
@@ -149,7 +150,7 @@ def missing_indexes(client: Client, indexes: list[ArchivedIndex]) -> list[str]:
     present = {each.name: each for each in client.index_definitions()}
     for index in indexes:
         other = present.get(index.name)
-        if other is not None and (other.prefix, other.fields) != (index.prefix, index.fields):
+        if other is not None and ArchivedIndex(other.name, other.prefix, other.fields, other.unique) != index:
             raise RestoreRefused(
                 f"the cluster has another index {index.name} than the backup: remove it with `ringhold index drop`"
             )

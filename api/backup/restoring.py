@@ -19,7 +19,7 @@ from ..errors import Conflict, InvalidRequest, Reason, RingholdError, format_key
 from ..limits import MIB
 from ..proto.ringhold.v1.backups_pb2 import BackupRecord, RestoreRecordsRequest, RestoreRecordsResponse
 from .admissibility import add_record
-from .contents import BackupManifest
+from .contents import ArchivedIndex, BackupManifest
 from .errors import BackupError, BackupInterrupted, BackupStopped
 from .restore_plans import RestorePlan, position_key
 from .workers import BackupEvents, SegmentWorkers
@@ -122,13 +122,16 @@ class BackupRestorer:
             if position.indexes_last:
                 self._client.drop_index(index.name)
             else:
-                self._client.create_index(index.name, prefix=index.prefix, fields=index.fields, wait=False)
+                self._create(index, wait=False)
         workers = SegmentWorkers(self._plan.options.bytes_per_s_max)
         try:
             workers.run(lambda segment: self._write_segment(segment, workers), self._segments(), self._tick)
         except KeyboardInterrupt:
             self._save_position()
             raise
+
+    def _create(self, index: ArchivedIndex, *, wait: bool) -> None:
+        self._client.create_index(index.name, prefix=index.prefix, fields=index.fields, unique=index.unique, wait=wait)
 
     def _segments(self) -> Iterator[int]:
         position, count = self._position, len(self._plan.chain.inventory.segments)
@@ -206,7 +209,7 @@ class BackupRestorer:
         for index in self._plan.indexes:
             self._events.progress("indexing", self._position.records, self._plan.records)
             try:
-                self._client.create_index(index.name, prefix=index.prefix, fields=index.fields)
+                self._create(index, wait=True)
             except Conflict as error:
                 if error.reason != Reason.INDEX_NOT_READY:
                     raise

@@ -17,11 +17,13 @@ class ImportStopped(BulkError):
     """An import has ended early: by the client's `error`, on request, or because of the content of the file.
 
     This call has `stored` records. Of the lines that it has read, those in `not_stored` were not stored, and those in
-    `unknown` may be. It is safe to repeat the import.
+    `unknown` may be. It is safe to repeat the import. `is_for_duplicates`: it has reached its limit of bad lines, and
+    a unique index has refused each of them.
     """
 
     error: RingholdError | None = None
     is_requested = False
+    is_for_duplicates = False
     stored = 0
     not_stored: Sequence[int] = ()
     unknown: Sequence[int] = ()

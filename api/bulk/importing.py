@@ -55,9 +55,11 @@ class BadLines:
     rejected_keys: list[bytes] = field(default_factory=list)
     fields: tuple[str, ...] = ()
     fatal: str = ""
+    duplicates: int = 0
 
     def report(self, row: BadRow) -> None:
         self.lines.append(row.line)
+        self.duplicates += row.is_duplicate
         if row.key is not None:
             self.rejected_keys.append(row.key)
         self.fields = self.fields or row.fields
@@ -252,6 +254,8 @@ class ImportRun:
             result = "nothing was stored"
         stopped = ImportStopped(f"{reason}; {result}")
         stopped.error, stopped.is_requested, stopped.stored = loader.error, is_requested, loader.stored
+        is_for_lines = not (loader.error or is_requested or self._bad.fatal)
+        stopped.is_for_duplicates = is_for_lines and self._bad.duplicates == len(self._bad.lines)
         stopped.not_stored, stopped.unknown = sorted(loader.not_stored), sorted(loader.unknown)
         return stopped
 

@@ -17,7 +17,7 @@ from ...ring.hashing import partition_of
 from ..client import Client, Set
 from ..client import OperationResult as Result
 from ..commands import MUTATIONS_PER_COMMAND_MAX
-from ..errors import InDoubt, InvalidRequest, RingholdError
+from ..errors import DuplicateValue, InDoubt, InvalidRequest, RingholdError
 from ..limits import MIB
 from .rows import BadRow, NewRecord
 
@@ -74,8 +74,8 @@ class Loader:
     """Stores records concurrently. The last of several records with the same key wins.
 
     `leaders` are the leaders of all partitions. `on_rejected` is called for each record that the
-    cluster rejects as invalid. `on_complete` is called with a line and a number of records, when all records up to that
-    line are stored or rejected. `error` is the first error with another cause; after it nothing more is sent. When
+    cluster rejects as invalid or as a duplicate. `on_complete` is called with a line and a number of records, when all
+    up to that line are stored or rejected. `error` is the first with another cause; after it nothing more is sent. When
     `is_aborted` returns True, the loader stops waiting for answers. After `wait_for_answers`, each line was either
     counted in `stored`, rejected, or is listed in `not_stored` or (if its outcome is unknown) in `unknown`.
     """
@@ -191,9 +191,10 @@ class Loader:
             self._on_complete(windows.popleft().last_line, self._stored_in_complete_windows)
 
     def _record_failure(self, window: ImportWindow, record: NewRecord, error: RingholdError) -> None:
-        if isinstance(error, InvalidRequest):
+        if isinstance(error, InvalidRequest | DuplicateValue):
+            is_duplicate = isinstance(error, DuplicateValue)
             window.rejected += 1
-            self._on_rejected(BadRow(record.line, error.message, key=record.key))
+            self._on_rejected(BadRow(record.line, error.message, key=record.key, is_duplicate=is_duplicate))
         else:
             self.error = self.error or error
             (self.unknown if isinstance(error, InDoubt) else self.not_stored).append(record.line)

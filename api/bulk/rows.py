@@ -33,13 +33,14 @@ class Row:
 class BadRow:
     """An invalid line. If its key is missing, `fields` are the fields that it has.
 
-    It has a `key` if the cluster has rejected its record.
+    It has a `key` if the cluster has rejected its record, and `is_duplicate` if a unique index has.
     """
 
     line: int
     problem: str
     fields: tuple[str, ...] = ()
     key: bytes | None = None
+    is_duplicate: bool = False
 
 
 @dataclass(slots=True)

@@ -6,6 +6,7 @@ from enum import IntEnum
 
 from ..errors import (
     ConditionNotMet,
+    DuplicateValue,
     Incomplete,
     InDoubt,
     InvalidRequest,
@@ -63,7 +64,7 @@ def exit_code_of(error: RingholdError) -> ExitCode:
     match error:
         case KeyNotFound():
             return ExitCode.NOT_FOUND
-        case ConditionNotMet():
+        case ConditionNotMet() | DuplicateValue():
             return ExitCode.CONDITION_NOT_MET
         case TimedOut() | InDoubt():
             return ExitCode.IN_DOUBT

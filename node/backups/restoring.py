@@ -7,14 +7,16 @@ from ...api.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES
 from ...api.errors import InvalidRequest, Reason, RingholdError, format_key
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1.backups_pb2 import BackupRecord, RestoreRecordsRequest, RestoreRecordsResponse
+from ...ring.access import Permissions
 from ...ring.hashing import partition_of
-from ...ring.topology import group_of_partition
+from ...ring.topology import Topology, group_of_partition
 from ..gateway.mutations import checked_ttl, refusal_of
 from ..gateway.outcomes import applied_outcome
 from ..gateway.routing.router import Router
 from ..replication.pending import Applied
 from ..runtime.event_loop import next_slice
-from ..statemachine.encoding import CONDITION_NOT_MET, NOT_INDEXABLE, StoredRecord
+from ..statemachine.encoding import CONDITION_NOT_MET, DUPLICATE, NOT_INDEXABLE, StoredRecord
+from ..statemachine.levels import owner_at
 from ..statemachine.operations import Command, encode_restore
 
 RECORDS_PER_SLICE = 128
@@ -39,9 +41,10 @@ class Restoring:
         self._rng = rng
 
     async def restore(
-        self, request: RestoreRecordsRequest, partitions: int, owner: bytes | None, deadline: float
+        self, request: RestoreRecordsRequest, topology: Topology, user: Permissions | None, deadline: float
     ) -> RestoreRecordsResponse:
         """Raises RingholdError. If a record is invalid, none is written."""
+        partitions, owner = topology.partitions, owner_at(topology.feature_level, user)
         by_partition: dict[int, list[Restored]] = {}
         keys: set[bytes] = set()
         for record in request.records:
@@ -64,7 +67,7 @@ class Restoring:
         for (_, part), applied in zip(parts, await self._router.propose_many(commands, deadline), strict=True):
             if isinstance(applied, RingholdError):
                 raise applied
-            count_results(part, applied, response)
+            count_results(part, applied, user, response)
         return response
 
     def _checked(self, record: BackupRecord) -> StoredRecord:
@@ -84,16 +87,18 @@ class Restoring:
         return Command(self._rng.randbytes(REQUEST_ID_BYTES), 0, operations, len(part), owner=owner)
 
 
-def count_results(part: Sequence[Restored], applied: Applied, response: RestoreRecordsResponse) -> None:
+def count_results(
+    part: Sequence[Restored], applied: Applied, user: Permissions | None, response: RestoreRecordsResponse
+) -> None:
     """Raises RingholdError if the command was not applied, or the restore was not prepared."""
     restored = 0
     for (record, _), result in zip(part, applied_outcome(applied, len(part)).results, strict=True):
         if result.refusal == CONDITION_NOT_MET:
             response.conflicts += 1
-        elif result.refusal == NOT_INDEXABLE:
-            response.failures.add(key=record.key, reason=result.message)
+        elif result.refusal in (NOT_INDEXABLE, DUPLICATE):
+            response.failures.add(key=record.key, reason=refusal_of(result, applied.log_time_ms, user).message)
         elif result.refusal:
-            raise refusal_of(result, applied.log_time_ms, None)
+            raise refusal_of(result, applied.log_time_ms, user)
         elif result.version == record.version:
             restored += 1
         elif result.version:

@@ -22,7 +22,7 @@ from ..statemachine.backup_commands import (
     RESTORE_ID_BYTES,
     is_valid_backup,
 )
-from ..statemachine.levels import BACKUPS_LEVEL, not_enabled, owner_at
+from ..statemachine.levels import BACKUPS_LEVEL, not_enabled
 from .calls import BackupPeers, decode_reply, for_groups
 from .coordinator import InstantCoordinator
 from .leader import BackupLeader
@@ -150,9 +150,7 @@ class BackupService:
     async def restore(
         self, request: pb2.RestoreRecordsRequest, deadline: float, user: Permissions | None = None
     ) -> pb2.RestoreRecordsResponse:
-        topology = self._enabled_topology()
-        owner = owner_at(topology.feature_level, user)
-        return await self._restoring.restore(request, topology.partitions, owner, deadline)
+        return await self._restoring.restore(request, self._enabled_topology(), user, deadline)
 
     def _enabled_topology(self) -> Topology:
         """Raises Unsupported below the feature level of backups."""

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from ...api.errors import DataLoss, Reason, Unavailable, error_for
+from ...api.errors import DataLoss, Reason, Unavailable, error_for, format_key
 from ...api.index_definitions import DEFINITIONS_MAX, IndexDefinition
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupCatalog
@@ -155,6 +155,8 @@ def describe(
 
     readable = [each for part in parts for each in part.failures if may_read(each.key)]
     for each in sorted(readable, key=lambda each: each.key)[:FAILURES_SHOWN_MAX]:
-        other_key = each.other_key if may_read(each.other_key) else b""
-        described.failures.add(key=each.key, reason=each.reason, other_key=other_key)
+        failure = described.failures.add(key=each.key, reason=each.reason)
+        if each.other_key and may_read(each.other_key):
+            failure.other_key = each.other_key
+            failure.reason = f"the record {format_key(each.other_key)} has the same value"
     return described

@@ -12,7 +12,7 @@ from .call_counters import CallCounters
 from .methods import KV, LEGACY, METHODS
 
 FOR_RECORDS = frozenset(name for name, row in METHODS.items() if name.startswith((KV, LEGACY)) and row.kind == "unary")
-ANSWERS = (Reason.KEY_NOT_FOUND, Reason.CONDITION_NOT_MET)
+ANSWERS = (Reason.KEY_NOT_FOUND, Reason.CONDITION_NOT_MET, Reason.DUPLICATE_VALUE)
 
 
 def activity_totals(node: RunningNode, engine: Engine, calls: CallCounters) -> NodeActivity:

@@ -160,6 +160,15 @@ def test_a_value_that_is_not_edited_is_not_written(served: Served, value: bytes)
     assert browser.get("record/value", key=form["key"]).body == value
 
 
+def test_a_unique_index_is_declared_and_shown(served: Served) -> None:
+    """The form has a box for it."""
+    browser = served.browser()
+    assert browser.post("indexes", name="mail", prefix="mail/", fields="mail", unique="on").status == 303
+    assert "mail unique" in browser.get("indexes").text
+    assert [each.name for each in served.client.index_definitions() if each.unique] == ["mail"]
+    served.client.drop_index("mail")
+
+
 def test_an_edit_keeps_the_rest_of_a_record(served: Served) -> None:
     """Line ends, the TTL and explicit entries stay, and derived ones follow."""
     browser = served.browser("ann")

@@ -3,16 +3,17 @@
 import json
 
 import pytest
-from simulation.test_index_builds import damage_on, found, settled, soon
+from simulation.test_index_builds import damage_on, found, group_of, listed, settled, soon
 from support.simulated_cluster import cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.errors import DuplicateValue
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
-from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
+from ringhold.api.proto.ringhold.v1 import backups_pb2, indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_FAILED, INDEX_STATE_READY
 from ringhold.node.indexes import builder, claim_collector
 from ringhold.node.indexes.service import describe
+from ringhold.node.replication.pending import keys_locked
 from ringhold.node.statemachine.steps import CANDIDATES_MAX, GRANTS_MAX
 from ringhold.ring.access import Permissions, Right
 
@@ -103,6 +104,46 @@ def test_a_failure_names_the_other_key_only_to_who_may_read_it():
     copy = GroupCatalog(indexes=[LocalIndex(entry=entry, state=LocalIndex.STATE_FAILED, failures=failures)])
     index = describe(entry, [copy], Permissions("u", {Right.READ: (b"own/",)}))
     assert [(each.key, each.other_key) for each in index.failures] == [(b"own/1", b"own/2"), (b"own/3", b"")]
+    assert b"foreign" not in index.SerializeToString()
+
+
+@virtual_time
+async def test_a_restore_reports_a_duplicate_as_a_failure_of_its_record():
+    """The others are written, and the other key is named only to who may read it."""
+    async with cluster(1) as made:
+        await built(node := made.node(0))
+        await store(node, {b"holder": "x"})
+        await node.backups.prepare_restore(
+            backups_pb2.PrepareRestoreRequest(revisions=[9], restore_id=bytes(16)), soon(node)
+        )
+        values = {b"{p}1": b'{"a": "x"}', b"{p}2": b'{"a": "y"}'}
+        records = [{"key": key, "value": value, "version": 9, "create_version": 9} for key, value in values.items()]
+        for user in (None, Permissions("u", {Right.READ: (b"{p}",)})):
+            answer = await node.backups.restore(backups_pb2.RestoreRecordsRequest(records=records), soon(node), user)
+            assert [(each.key, "'holder'" in each.reason) for each in answer.failures] == [(b"{p}1", user is None)]
+        assert await holder_of(node, "y") == b"{p}2"
+
+
+@virtual_time
+async def test_a_locked_record_holds_up_only_the_build_of_its_partition():
+    """That one ends when the lock does."""
+    async with cluster(1) as made:
+        await store(node := made.node(0), values := numbered(40))
+        group, propose = group_of(b"k0"), node.gateway.router.propose
+        locked = True
+
+        async def wait_for_lock(target, command, deadline):
+            if locked and target == group and command.request_id.startswith(b"build/"):
+                await pass_time(deadline - node._clock.now())
+                raise keys_locked()
+            return await propose(target, command, deadline)
+
+        node.gateway.router.propose = wait_for_lock
+        await create(node)
+        await pass_time(builder.CLAIMING_S_MAX + 2)
+        assert (await listed(node))[0].records_done == sum(group_of(key) != group for key in values)
+        locked = False
+        assert [each.state for each in await settled(node)] == [INDEX_STATE_READY]
 
 
 @virtual_time

@@ -84,7 +84,7 @@ def import_file(
     """Import an export, or the rows of any table.
 
     With --key, the value of each record is its row as JSON. Bad lines are reported on stderr and skipped, and the exit
-    code is then 1. It is safe to repeat an import.
+    code is then 1, or 6 if all of them are duplicates in a unique index. It is safe to repeat an import.
     """
     from ..progress import file_progress
 
@@ -93,14 +93,19 @@ def import_file(
     given = table._asdict() | {"keys": table.keys or [], "indexes": table.indexes or []}
     layout = bulk.FileLayout(form, encoding=encoding, **given | {"prefix": as_bytes(table.prefix or "")})
     stop = bulk.ImportStop(lambda: print_note("storing the lines read so far; press Ctrl-C again to stop immediately"))
+    duplicates = 0
+
+    def show_bad_line(row: bulk.BadRow) -> None:
+        nonlocal duplicates
+        duplicates += row.is_duplicate
+        print_note(f"line {row.line}: {' '.join(row.problem[:PROBLEM_CHARACTERS_MAX].split())}")
+
     with running_bulk() as stack:
         layout = layout.checked(file)
         source, client = stack.enter_context(open_input(file)), stack.enter_context(options.connect())
         events = bulk.ImportEvents(
             progress=stack.enter_context(file_progress(source)),
-            bad_line=lambda row: print_note(
-                f"line {row.line}: {' '.join(row.problem[:PROBLEM_CHARACTERS_MAX].split())}"
-            ),
+            bad_line=show_bad_line,
             warning=lambda text: print_note(f"warning: {text}"),
             note=print_note,
         )
@@ -113,7 +118,7 @@ def import_file(
     sentence = f"imported {rows}{records}, {count_text(bad, 'bad line') if bad else '0 bad lines'}"
     options.show(number_view(stored, sentence, {"imported": stored, "bad_lines": bad, "replaced": replaced}))
     if bad:
-        raise typer.Exit(ExitCode.FAILURE)
+        raise typer.Exit(ExitCode.CONDITION_NOT_MET if duplicates == bad else ExitCode.FAILURE)
 
 
 @app.subcommand(
@@ -187,7 +192,8 @@ def running_bulk() -> Iterator[ExitStack]:
             gc.set_threshold(YOUNG_OBJECTS_MAX)
             yield stack
     except bulk.ImportStopped as stopped:
-        code = ExitCode.INTERRUPTED if stopped.is_requested else ExitCode.FAILURE
+        failure = ExitCode.CONDITION_NOT_MET if stopped.is_for_duplicates else ExitCode.FAILURE
+        code = ExitCode.INTERRUPTED if stopped.is_requested else failure
         raise CommandFailed(str(stopped), exit_code_of(stopped.error) if stopped.error else code) from stopped
     except bulk.ExportStopped as stopped:
         message = f"{error_message(stopped.error)}; {stopped.advice}"

@@ -32,6 +32,7 @@ index = app.group(
     "create",
     "ringhold index create by_city --prefix user/ --field address.city",
     "ringhold index create by_customer --prefix order/ --field customer --field created:datetime --wait",
+    "ringhold index create by_email --prefix user/ --field email --unique --wait",
 )
 def create_index(
     options: ClientOptions,
@@ -44,6 +45,7 @@ def create_index(
         ),
     ],
     prefix: Annotated[str, option("--prefix P", "Index only records whose keys start with P. Default: all.")] = "",
+    unique: Annotated[bool, option("--unique", "Refuse a write that would give two records the same value.")] = False,
     wait: Annotated[bool, option("--wait", "Return when the existing records are indexed.")] = False,
 ) -> None:
     """Declare an index, and build it in the background.
@@ -52,7 +54,7 @@ def create_index(
     starts again.
     """
     with options.connect() as client:
-        created = client.create_index(name, prefix=as_bytes(prefix), fields=fields, wait=False)
+        created = client.create_index(name, prefix=as_bytes(prefix), fields=fields, unique=unique, wait=False)
         note_unknown_fields(client, created.prefix, created.fields)
         ended = wait_for_end(client, created) if wait and created.state not in ("READY", "FAILED") else created
     if ended is None or ended.state == "DROPPING":

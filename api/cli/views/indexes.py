@@ -16,17 +16,28 @@ def definition_json(index: "DeclaredIndex") -> Json:
         "name": index.name,
         "prefix": index.prefix,
         "fields": index.fields,
+        "unique": index.unique,
         "state": index.state,
         "records_done": index.records_done,
         "records_total": index.records_total,
         "records_failed": index.records_failed,
-        "failures": [{"key": key, "reason": reason} for key, reason in index.failures.items()],
+        "failures": [
+            {"key": key, "reason": reason, "other_key": index.other_keys.get(key)}
+            for key, reason in index.failures.items()
+        ],
     }
 
 
 def definition_row(index: "DeclaredIndex") -> list[object]:
     counts = index.records_done, index.records_total, index.records_failed
-    return [index.name, index.prefix, ",".join(index.fields), index.state, *counts]
+    return [
+        index.name,
+        index.prefix,
+        ",".join(index.fields),
+        index.state,
+        *counts,
+        *(["unique"] if index.unique else []),
+    ]
 
 
 def state_text(index: "DeclaredIndex") -> str:
@@ -62,7 +73,8 @@ def definitions_view(indexes: Sequence["DeclaredIndex"]) -> OutputView:
             return styled("No index is declared.")
         shown = borderless_table("index", "prefix", "fields", "state")
         for each in indexes:
-            shown.add_row(*map(styled, (each.name, printable(each.prefix), ", ".join(each.fields), state_text(each))))
+            fields = ", ".join(each.fields) + (" (unique)" if each.unique else "")
+            shown.add_row(*map(styled, (each.name, printable(each.prefix), fields, state_text(each))))
         return stacked(shown, *(line for each in indexes for line in failure_lines(each)))
 
     return OutputView(

@@ -19,7 +19,7 @@ from ...arguments import (
 )
 from ...errors import ChangeRefused, ConditionNotMet, Conflict, Reason, format_key
 from .._core.conflicts import conflict_pauses
-from .._core.declared_indexes import DeclaredIndex
+from .._core.declared_indexes import DeclaredIndex, definition_text
 from .._core.model_indexes import ModelIndex, ModelQueryOptions, ModelSelection, RecordPage, indexes_of_model
 from .._core.model_patches import Amount, ModelPatch
 from .._core.models import ModelMismatch, check_storable, dump_model, is_model, load_model, suggestion
@@ -71,17 +71,23 @@ class AsyncCollection(Generic[Model]):
                 name = index.definition.name
                 if name not in existing or existing[name].state != "READY":
                     existing[name] = await self.client.create_index(
-                        name, prefix=self.prefix, fields=index.stored_fields, wait=waits, timeout=timeout
+                        name,
+                        prefix=self.prefix,
+                        fields=index.stored_fields,
+                        unique=index.definition.unique,
+                        wait=waits,
+                        timeout=timeout,
                     )
         self._known_to_exist.update(self._indexes.values())
         return [existing[index.definition.name] for index in self._indexes.values()]
 
     def _check_definition(self, index: ModelIndex, found: DeclaredIndex) -> None:
-        if (found.prefix, found.fields) != (self.prefix, index.stored_fields):
+        if (found.prefix, found.fields, found.unique) != (self.prefix, index.stored_fields, index.definition.unique):
+            has = definition_text(found.fields, found.prefix, unique=found.unique)
+            needs = definition_text(index.stored_fields, self.prefix, unique=index.definition.unique)
             raise ChangeRefused(
                 Reason.CHANGE_REFUSED,
-                f"index {found.name!r} has another definition: {list(found.fields)} under {format_key(found.prefix)}, "
-                f"but {self.model.__name__} needs {list(index.stored_fields)} under {format_key(self.prefix)}. "
+                f"index {found.name!r} has another definition: {has}, but {self.model.__name__} needs {needs}. "
                 "Rename the index in the model, give the collection an index_prefix, or drop the existing index",
             )
 

@@ -31,16 +31,18 @@ class IndexMethods(PatchMethods):
         *,
         fields: Iterable[str],
         prefix: Text = b"",
+        unique: bool = False,
         wait: bool = True,
         timeout: Duration | None = None,
     ) -> DeclaredIndex:
         """Declares an index on 1 to 4 `fields` of the JSON records under `prefix`, such as "created:datetime".
 
+        If it is `unique`, a write that would give two records the same entry raises DuplicateValue.
         With `wait` it returns when existing records are indexed, and raises Conflict if some can't be. The same
         definition can be created again, which repeats a failed build. Raises ChangeRefused if the name is in use.
         """
         check_bool("wait", wait)
-        request = create_request(name, prefix, fields)
+        request = create_request(name, prefix, fields, unique)
         response = self._run(self._core.repeatable_change(request, timeout))
         index: DeclaredIndex | None = declared_index_of(response.index)
         pauses = iter(PAUSES_S)

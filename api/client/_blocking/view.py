@@ -116,12 +116,15 @@ class View(Generic[Decoded]):
         *,
         fields: Iterable[str],
         prefix: Text = b"",
+        unique: bool = False,
         wait: bool = True,
         timeout: Duration | None = None,
     ) -> DeclaredIndex:
         """Declares an index on the records of the view under `prefix`. Its name is that of the whole cluster."""
         whole = self.key(prefix)
-        return self._index(self.client.create_index(name, fields=fields, prefix=whole, wait=wait, timeout=timeout))
+        return self._index(
+            self.client.create_index(name, fields=fields, prefix=whole, unique=unique, wait=wait, timeout=timeout)
+        )
 
     def drop_index(self, name: str, *, wait: bool = True, timeout: Duration | None = None) -> bool:
         """Drops a declared index if its prefix is within the view, and returns whether there was such an index."""
@@ -135,7 +138,8 @@ class View(Generic[Decoded]):
 
     def _index(self, index: DeclaredIndex) -> DeclaredIndex:
         failures = {key.removeprefix(self.prefix): reason for key, reason in index.failures.items()}
-        return replace(index, prefix=index.prefix.removeprefix(self.prefix), failures=failures)
+        others = {key.removeprefix(self.prefix): it.removeprefix(self.prefix) for key, it in index.other_keys.items()}
+        return replace(index, prefix=index.prefix.removeprefix(self.prefix), failures=failures, other_keys=others)
 
     def exists(self, key: Text, **options: Unpack[ReadOptions]) -> bool:
         """Returns whether `key` has a record in the view."""

@@ -1,10 +1,10 @@
 """The requests and results of declared indexes."""
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
-from ...arguments import Text, to_bytes, wrong_type
+from ...arguments import Text, check_bool, to_bytes, wrong_type
 from ...errors import Conflict, Reason, format_key
 from ...index_definitions import IndexDefinition, IndexField
 from ...proto.ringhold.v1 import indexes_pb2
@@ -31,7 +31,8 @@ class DeclaredIndex:
     """A declared index with its state.
 
     A build or a drop has passed `records_done` of at most about `records_total` records. `failures` has the keys of the
-    first records that the build could not index, with the reasons, as far as the user may read them.
+    first records that the build could not index, with the reasons, as far as the user may read them. For the
+    duplicates among them, `other_keys` has the record with the same value, if the user may read that too.
     """
 
     name: str
@@ -42,6 +43,8 @@ class DeclaredIndex:
     records_total: int
     records_failed: int
     failures: Mapping[bytes, str]
+    unique: bool = False
+    other_keys: Mapping[bytes, bytes] = field(default_factory=dict)
 
 
 def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:
@@ -50,7 +53,11 @@ def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:
     state = states.get(message.state, DeclaredIndexState.UNKNOWN)  # a newer node may send others
     counts = message.records_done, message.records_total, message.records_failed
     failures = {each.key: each.reason for each in message.failures}
-    return DeclaredIndex(definition.name, definition.prefix, tuple(definition.fields), state, *counts, failures)
+    other_keys = {each.key: each.other_key for each in message.failures if each.other_key}
+    fields = tuple(definition.fields)
+    return DeclaredIndex(
+        definition.name, definition.prefix, fields, state, *counts, failures, definition.unique, other_keys
+    )
 
 
 def checked_name(name: str) -> str:
@@ -59,8 +66,11 @@ def checked_name(name: str) -> str:
     return IndexDefinition(name, b"", (IndexField("any"),)).name
 
 
-def create_request(name: str, prefix: Text, fields: Iterable[str]) -> indexes_pb2.CreateIndexRequest:
+def create_request(
+    name: str, prefix: Text, fields: Iterable[str], unique: bool = False
+) -> indexes_pb2.CreateIndexRequest:
     """Raises InvalidRequest and TypeError."""
+    check_bool("unique", unique)
     if not isinstance(fields, Iterable):
         raise wrong_type("fields", "a list of str", fields)
     texts = [fields] if isinstance(fields, str) else list(fields)
@@ -68,8 +78,12 @@ def create_request(name: str, prefix: Text, fields: Iterable[str]) -> indexes_pb
         if not isinstance(text, str):
             raise wrong_type("a field", "a str", text)
     checked = IndexDefinition.parse(checked_name(name), to_bytes("prefix", prefix), texts)
-    definition = indexes_pb2.IndexDefinition(name=name, prefix=checked.prefix, fields=texts)
+    definition = indexes_pb2.IndexDefinition(name=name, prefix=checked.prefix, fields=texts, unique=unique)
     return indexes_pb2.CreateIndexRequest(definition=definition)
+
+
+def definition_text(fields: Iterable[str], prefix: bytes, *, unique: bool) -> str:
+    return f"{'unique ' if unique else ''}{list(fields)} under {format_key(prefix)}"
 
 
 def not_built(name: str, index: DeclaredIndex | None) -> Conflict:

@@ -10,7 +10,7 @@ from uuid import UUID
 
 import msgspec
 
-from ...arguments import Duration, Text, check_str
+from ...arguments import Duration, Text, check_bool, check_str
 from ...errors import InvalidRequest
 from ...index_definitions import Conversion, IndexDefinition, IndexField, convert_text
 from ..operations import AnyOf, Between, Consistency, FieldSelection, IndexSelection, StartsWith
@@ -46,12 +46,18 @@ class ModelQueryOptions(TypedDict, total=False):
 
 @dataclass(frozen=True, slots=True, init=False)
 class Index:
-    """An index in the `__indexes__` of a model: its name, and one to four fields, with dots for nested ones."""
+    """An index in the `__indexes__` of a model: its name, and one to four fields, with dots for nested ones.
+
+    If it is `unique`, no two records of a collection have the same values in these fields.
+    """
 
     name: str
     fields: tuple[str, ...]
+    unique: bool
 
-    def __init__(self, name: str, *fields: str) -> None:
+    def __init__(self, name: str, *fields: str, unique: bool = False) -> None:
+        check_bool("unique", unique)
+        object.__setattr__(self, "unique", unique)
         object.__setattr__(self, "name", check_str("name", name))
         object.__setattr__(self, "fields", tuple(check_str("a field", each) for each in fields))
 
@@ -150,7 +156,8 @@ class ModelIndex:
             self._fields = {path: ModelIndexField(model, path) for path in declared.fields}
         except ModelMismatch as error:
             raise ModelMismatch(f"index {declared.name!r}: {error}", error.field) from None
-        self.definition = IndexDefinition(name, prefix, tuple(self._fields[path].stored for path in declared.fields))
+        fields = tuple(self._fields[path].stored for path in declared.fields)
+        self.definition = IndexDefinition(name, prefix, fields, declared.unique)
         self.stored_fields = tuple(map(str, self.definition.fields))
 
     def selection(self, given: ModelSelection) -> IndexSelection:

@@ -29,18 +29,21 @@ class DefinitionParameters(Parameters, kw_only=True):
 class DefinitionJson(models.RequestModel, kw_only=True):
     """An index on `fields` of the JSON records whose keys start with `prefix`.
 
-    A field is a dotted path, which may end with `:datetime`, `:date`, `:uuid` or `:number`.
+    A field is a dotted path, which may end with `:datetime`, `:date`, `:uuid` or `:number`. If the index is
+    `unique`, a write that would give two records the same entry fails with `DUPLICATE_VALUE`.
     """
 
     fields: Annotated[list[str], Meta(min_length=1, max_length=FIELDS_MAX)]
     prefix: models.Bytes = ""
+    unique: bool = False
 
 
 class IndexFailureJson(models.AnswerModel, kw_only=True):
-    """A record that a build could not index."""
+    """A record that a build could not index. `other_key` has the same value, if the user may read it."""
 
     key: models.Written
     reason: str
+    other_key: models.Written | None
 
 
 class DeclaredIndexJson(models.AnswerModel, kw_only=True):
@@ -49,6 +52,7 @@ class DeclaredIndexJson(models.AnswerModel, kw_only=True):
     name: str
     prefix: models.Written
     fields: list[str]
+    unique: bool
     state: Annotated[str, Meta(extra_json_schema={"enum": list(STATE_NAMES.values())})]
     records_done: int
     records_total: int
@@ -74,11 +78,19 @@ def declared_index_json(index: indexes_pb2.DeclaredIndex) -> DeclaredIndexJson:
         name=index.definition.name,
         prefix=json_bytes(index.definition.prefix),
         fields=list(index.definition.fields),
+        unique=index.definition.unique,
         state=STATE_NAMES[index.state],
         records_done=index.records_done,
         records_total=index.records_total,
         records_failed=index.records_failed,
-        failures=[IndexFailureJson(key=json_bytes(each.key), reason=each.reason) for each in index.failures],
+        failures=[
+            IndexFailureJson(
+                key=json_bytes(each.key),
+                reason=each.reason,
+                other_key=json_bytes(each.other_key) if each.other_key else None,
+            )
+            for each in index.failures
+        ],
     )
 
 
@@ -90,7 +102,7 @@ async def create_index(call: RestCall, given: DefinitionParameters) -> DeclaredI
     """
     body = decode_json(call.body, DefinitionJson, "the body")
     wanted = indexes_pb2.IndexDefinition(
-        name=index_name(given.name), prefix=parse_bytes(body.prefix), fields=body.fields
+        name=index_name(given.name), prefix=parse_bytes(body.prefix), fields=body.fields, unique=body.unique
     )
     return declared_index_json((await call.run(indexes_pb2.CreateIndexRequest(definition=wanted))).index)
 

@@ -83,7 +83,7 @@ async def list_indexes(visit: Visit) -> RenderedPage:
 async def create_index(visit: Visit) -> RenderedPage | web.Response:
     with visit.showing_errors():
         fields = [field.strip() for field in visit.text("fields").split(",")]
-        await visit.run(create_request(visit.text("name"), visit.key("prefix"), fields))
+        await visit.run(create_request(visit.text("name"), visit.key("prefix"), fields, bool(visit.text("unique"))))
         return visit.redirect(link("indexes", done="declared"))
     return await list_indexes(visit)
 

@@ -1,0 +1,177 @@
+"""Unique indexes in the clients, the commands, REST, imports and restores, on a real node."""
+
+import json
+from dataclasses import dataclass
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+import pytest
+from support.command_line import runner_for
+
+from ringhold import AsyncClient, ChangeRefused, Client, Conflict, DuplicateValue, Index, Set
+from ringhold.api import backup
+
+
+@pytest.fixture
+def run(shared_one, monkeypatch, capsysbinary):
+    return runner_for([shared_one.grpc], monkeypatch, capsysbinary)
+
+
+@pytest.fixture
+def client(shared_one):
+    """A client for the keys under u/ and the index u, which end with the test."""
+    with Client(shared_one.grpc, timeout=60) as client:
+        yield client
+        client.drop_index("u")
+        client.delete_range(prefix="u/")
+
+
+def declare(client):
+    return client.create_index("u", prefix="u/", fields=["e"], unique=True)
+
+
+def value(e):
+    return json.dumps({"e": e})
+
+
+def values_in(client):
+    return {each.key.decode(): json.loads(each.value)["e"] for each in client.scan(prefix="u/")}
+
+
+def test_what_counts_as_a_duplicate(client):
+    """Each case of the guide, as a second record after a first one."""
+    client.create_index("u", prefix="u/", fields=["a", "b"], unique=True)
+    cases = [
+        ({"a": 1, "b": 1}, {"a": 1, "b": 2}, False),
+        ({"b": 1}, {"a": None, "b": 1}, False),
+        ({"a": 2}, {"a": 2, "b": None}, True),
+        ({"a": [3, 3, 4]}, {"a": [4, 5]}, True),
+        ({"a": "Ann"}, {"a": "ann"}, False),
+        ({"a": 6}, {"a": "6"}, False),
+        ({"a": 7}, {"a": 7.0}, True),
+    ]
+    for number, (first, second, is_duplicate) in enumerate(cases):
+        client.set(f"u/{number}", json.dumps(first))
+        (result,) = client.batch([Set(f"u/{number}/second", json.dumps(second))])
+        assert isinstance(result, DuplicateValue) is is_duplicate, second
+
+
+def test_deleting_many_records_frees_their_values(client):
+    """By a range, and by a query."""
+    declare(client)
+    client.batch([Set("u/1", value("x")), Set("u/2", value("y"))])
+    client.delete_range(prefix="u/1")
+    client.delete_matches("u", "y")
+    client.batch([Set("u/3", value("x")), Set("u/4", value("y"))])
+    assert values_in(client) == {"u/3": "x", "u/4": "y"}
+
+
+async def test_a_model_declares_a_unique_index(shared_one, client):
+    """The same index without uniqueness is another definition."""
+
+    @dataclass
+    class Member:
+        __indexes__ = (Index("u", "e", unique=True),)
+        e: str
+
+    async with AsyncClient(shared_one.grpc, timeout=60) as other:
+        members = other.collection(Member, prefix="u/")
+        client.create_index("u", prefix="u/", fields=["e"])
+        with pytest.raises(ChangeRefused, match="needs unique"):
+            await members.ensure_indexes()
+        client.drop_index("u")
+        assert [each.unique for each in await members.ensure_indexes()] == [True]
+        await members.put("1", Member("x"))
+        with pytest.raises(DuplicateValue) as caught:
+            await members.put("2", Member("x"))
+        assert (caught.value.index, caught.value.other_key) == ("u", b"u/1")
+
+
+def test_the_commands_name_duplicates(client, run):
+    """A build lists both keys, and a write has the exit code 6."""
+    create = ("index", "create", "u", "--prefix", "u/", "--field", "e", "--unique", "--wait")
+    client.batch([Set("u/1", value("x")), Set("u/2", value("x"))])
+    failed = run(*create, "-o", "json")
+    (failure,) = json.loads(failed.out)["failures"]
+    assert (failed.code, {failure["key"], failure["other_key"]}) == (1, {"u/1", "u/2"})
+    assert [{*dict(each.other_keys).popitem()} for each in client.namespace("u/").index_definitions()] == [{b"1", b"2"}]
+    client.delete("u/2")
+    assert run(*create, "-o", "plain").out.endswith(b"\tunique\n")
+    assert b"e (unique)" in run("index", "list").out
+    assert run("set", "u/2", value("x")).code == 6
+    assert run("txn", stdin=f"\nset u/3 1\nset u/2 '{value('x')}'\n".encode()).code == 6
+    assert values_in(client) == {"u/1": "x"}
+
+
+def test_an_import_skips_duplicates_like_other_bad_lines(client, run, tmp_path):
+    """Its exit code is 6 if there are no others, also when it stops for them."""
+    declare(client)
+    client.set("u/old", value("x"))
+    (file := tmp_path / "rows.csv").write_text("id,e\n1,x\n2,y\n3,x\n")
+    command = ("import", str(file), "--key", "id", "--prefix", "u/")
+    ended = run(*command)
+    assert (ended.code, "line 4: the record 'u/old' has this value" in ended.err) == (6, True), ended.err
+    assert values_in(client) == {"u/2": "y", "u/old": "x"}
+    stopped = run(*command, "--bad-lines-max", "1")
+    assert (stopped.code, "stopped after" in stopped.err) == (6, True)
+    file.write_text("id,e\n1,x\n,z\n")
+    assert run(*command).code == 1
+
+
+def test_a_duplicate_in_rest(shared_one, client):
+    """It has the status 409, and the other key in its metadata."""
+
+    def put(path, body):
+        try:
+            with urlopen(Request(f"http://{shared_one.http}/v1/{path}", body.encode(), method="PUT")) as answer:
+                return json.load(answer)
+        except HTTPError as error:
+            with error:
+                return json.load(error)
+
+    assert put("definitions/u", '{"prefix": "u/", "fields": ["e"], "unique": true}')["unique"]
+    put("kv/u/1", value("x"))
+    problem = put("kv/u/2", value("x"))
+    assert (problem["status"], problem["reason"]) == (409, "DUPLICATE_VALUE")
+    assert bytes.fromhex(problem["metadata"]["other_key"]) == b"u/1"
+
+
+def restore(client, destination, prefix="u/"):
+    plan, notes = backup.plan_restore(client, destination, backup.RestoreOptions(prefix=prefix, overwrite=True)), []
+    return backup.run_restore(client, plan, backup.BackupEvents(note=notes.append)).rejected, notes
+
+
+def test_a_restore_brings_back_swapped_values_and_the_index(client, run, tmp_path):
+    """A record whose value is now taken outside of the prefix is named, and an index that is not unique is refused."""
+    declare(client)
+    client.batch([Set("u/1", value("x")), Set("u/2", value("y"))])
+    assert run("backup", "create", str(tmp_path), "--timeout", "60").code == 0
+    destination = backup.BackupDestination(tmp_path)
+    client.transact().then(Set("u/1", value("y")), Set("u/2", value("x"))).commit()
+    rejected, (note,) = restore(client, destination, "u/1")
+    assert (rejected, "'u/1' was not restored: the record 'u/2' has this value" in note) == (1, True)
+    client.set("u/1", value("y"))
+    assert (restore(client, destination), values_in(client)) == ((0, []), {"u/1": "x", "u/2": "y"})
+    client.drop_index("u")
+    client.create_index("u", prefix="u/", fields=["e"])
+    with pytest.raises(backup.RestoreRefused, match="another index u"):
+        restore(client, destination)
+    client.drop_index("u")
+    restore(client, destination)
+    with pytest.raises(DuplicateValue):
+        client.set("u/3", value("x"))
+
+
+def test_a_backup_with_duplicates_loses_none_of_them(client, run, tmp_path):
+    """The index fails as it had. If the cluster has it already, the restore is refused and deletes nothing."""
+    values = {"u/1": "x", "u/2": "x", "u/3": "y"}
+    client.batch([Set(key, value(e)) for key, e in values.items()])
+    with pytest.raises(Conflict, match="has the same value"):
+        declare(client)
+    assert run("backup", "create", str(tmp_path), "--timeout", "60").code == 0
+    with pytest.raises(backup.RestoreRefused, match="'u' is unique"):
+        restore(client, destination := backup.BackupDestination(tmp_path))
+    assert values_in(client) == values
+    client.drop_index("u")
+    rejected, (note,) = restore(client, destination)
+    assert (rejected, "can't take 1 of the records" in note, values_in(client)) == (0, True, values)
