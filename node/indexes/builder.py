@@ -38,7 +38,7 @@ CLAIMING_S_MAX = 3.0
 class IndexBuilder:
     """Has a task only while there is work. `records` counts those that its steps have passed."""
 
-    def __init__(self, context: NodeContext, replication: Replication, router: Router) -> None:
+    def __init__(self, *, context: NodeContext, replication: Replication, router: Router) -> None:
         self.records = 0
         self._context = context
         self._replication = replication

@@ -31,7 +31,7 @@ class IndexService:
         self, *, context: NodeContext, replication: Replication, router: Router, transactions: Coordinator
     ) -> None:
         self._context = context
-        self.builder = builder = IndexBuilder(context, replication, router)
+        self.builder = builder = IndexBuilder(context=context, replication=replication, router=router)
         self.catalogs = Catalogs(context=context, router=router, replica_set=replication.replica_set, builder=builder)
         self.coordinator = CatalogCoordinator(context=context, groups=replication.groups, catalogs=self.catalogs)
         self.claim_collector = ClaimCollector(
