@@ -1,0 +1,132 @@
+"""`ringhold.testing`: local clusters, and the fixtures for pytest."""
+
+import os
+import re
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import psutil
+import pytest
+from support.nodes import wait_until
+
+from ringhold.testing import LocalCluster, NodeNotReady
+
+GUIDE = Path(__file__).resolve().parents[2] / "docs" / "guide" / "testing.md"
+WITH_FIXTURES, WITHOUT_PYTEST = re.findall(r"^```python\n(.*?)^```", GUIDE.read_text(), re.DOTALL | re.MULTILINE)
+PLUGIN = ("--disable-plugin-autoload", "-p", "ringhold.testing.pytest_plugin", "-W", "error")
+
+AFTER_THE_GUIDE = """
+from ringhold import Client
+
+def test_the_environment_leads_to_an_empty_cluster(ringhold_cluster):
+    with Client(timeout=60) as client:
+        assert (client.count(), client.index_definitions()) == (0, [])
+"""
+
+KILLED_WITH_A_FORK = """
+import os, sys
+from ringhold.testing import LocalCluster
+
+with LocalCluster(parent_dir=sys.argv[1]) as cluster:
+    if not (child := os.fork()):
+        sys.exit()  # through the end of the block
+    os.waitpid(child, 0)
+    assert cluster.log("node-1")
+    if os.fork():
+        print("ready", flush=True)
+    sys.stdin.read()
+"""
+
+
+def test_the_fixtures(pytester, monkeypatch):
+    """The tests of the guide pass, whatever cluster the developer's environment names."""
+    monkeypatch.setenv("RINGHOLD_ENDPOINTS", "not an address")
+    monkeypatch.setenv("RINGHOLD_TLS_CA_FILE", "missing.crt")
+    monkeypatch.setenv("RINGHOLD_NO_SETTING", "1")
+    pytester.makepyfile(WITH_FIXTURES + AFTER_THE_GUIDE)
+    pytester.runpytest_subprocess(*PLUGIN).assert_outcomes(passed=3)
+
+
+def test_the_plugin_loads_neither_client_nor_node():
+    """Every run of pytest imports it."""
+    program = "import sys, ringhold.testing.pytest_plugin; print(*sys.modules)"
+    modules = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
+    assert {name for name in modules if name.startswith(("ringhold.api.client", "ringhold.node", "grpc"))} == set()
+
+
+def has_ended(process):
+    try:
+        return process.status() == psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return True
+
+
+def test_nodes_end_with_their_process(tmp_path):
+    """Also after kill -9, and while a fork of the process lives on. The end of a fork does not stop the cluster."""
+    command = [sys.executable, "-W", "error", "-c", KILLED_WITH_A_FORK, str(tmp_path)]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as owner:
+        assert owner.stdout.readline() == b"ready\n"
+        fork, node = sorted(psutil.Process(owner.pid).children(), key=lambda child: "serve" in child.cmdline())
+        assert not has_ended(node)
+        os.kill(owner.pid, signal.SIGKILL)
+        wait_until(lambda: has_ended(node), "the node has ended")
+        assert not has_ended(fork)
+
+
+def test_a_node_does_not_start(tmp_path):
+    """The error has its reason, and nothing is left."""
+    cluster = LocalCluster(settings={"limits.key_bytes_max": "many"}, parent_dir=tmp_path)
+    with pytest.raises(NodeNotReady, match=r"node-1 exited with code 2:\n.*KEY_BYTES_MAX"):
+        cluster.start()
+    assert list(tmp_path.iterdir()) == []
+    with pytest.raises(ValueError, match="not running"):
+        cluster.client()
+
+
+@pytest.mark.parametrize("arguments", [{"nodes": 0}, {"nodes": "3"}, {"settings": {"tls_ca_file": "ca.crt"}}])
+def test_wrong_arguments(arguments):
+    """They are refused before anything starts."""
+    with pytest.raises(ValueError, match="a local cluster has"):
+        LocalCluster(**arguments)
+
+
+@pytest.mark.long
+def test_three_nodes():
+    """The program of the guide runs."""
+    exec(WITHOUT_PYTEST, {})
+
+
+@pytest.mark.long
+def test_a_reset_after_any_change():
+    """It brings back killed nodes, and removes users and changes of members."""
+    with LocalCluster() as cluster:
+        endpoints = cluster.endpoints
+        for disturb in (
+            lambda _: cluster.kill("node-1"),
+            lambda admin: admin.create_user("root", roles=["admin"]),
+            lambda admin: admin.set_replication_factor(3),
+        ):
+            with cluster.client(timeout=60) as client:
+                client.set("key", "value")
+                disturb(client.admin)
+            cluster.reset()
+            with cluster.client(timeout=60) as client:
+                assert (client.count(), client.admin.topology().replication_factor) == (0, 1)
+        assert cluster.endpoints == endpoints
+        with pytest.raises(ValueError, match="no node 'node-2', only node-1"):
+            cluster.kill("node-2")
+
+
+@pytest.mark.long
+def test_each_process_of_xdist_has_its_cluster(pytester):
+    """Both run the same test."""
+    pytester.makepyfile(
+        """
+        def test_alone(ringhold_cluster, ringhold_client):
+            assert ringhold_client.increment("key") == 1
+            open(ringhold_cluster.endpoints[0] + ".used", "x").close()
+        """
+    )
+    pytester.runpytest_subprocess(*PLUGIN, "-p", "xdist", "--dist=each", "--tx=2*popen").assert_outcomes(passed=2)
