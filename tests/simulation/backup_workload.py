@@ -1,26 +1,23 @@
 """The clients of backup_scenario.py."""
 
 import asyncio
-from abc import ABC, abstractmethod
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from google.protobuf.message import Message
 
-from ringhold.api.client._core.calls import Call
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client.operations import Delete, Set, Touch
-from ringhold.api.errors import ConditionNotMet, InDoubt, Reason, RingholdError
+from ringhold.api.errors import ConditionNotMet, Reason, RingholdError
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import CreateIndexRequest
 
 from .backup_ledger import INDEXED, BackupLedger, backed_up_in
 from .machines import PARTITIONS
-from .rpc import ClientNetwork
 from .simulator import Simulator
-from .workload import REFUSALS, WorkloadClient
+from .stepping_client import SteppingClient
+from .workload import REFUSALS
 
 CHAIN = tuple(b"chain/%d" % number for number in range(12))
 CHURNED = tuple(b"{%c}/%d" % (tag, number) for number in range(5) for tag in b"abc")
@@ -34,38 +31,12 @@ RESTORED_VERSIONS = 1_000_000
 """Each foreign backup is so much further than the one before."""
 
 
-class BackupClient(WorkloadClient, ABC):
-    """Repeats its `step`, which may end with an error that `_call` has checked."""
+class BackupClient(SteppingClient):
+    """The `ledger` knows what a backup must have."""
 
     def __init__(self, name: str, simulator: Simulator, ledger: BackupLedger) -> None:
-        first, network, rng = simulator.clients[0], ClientNetwork(simulator._client_network), simulator._derived_rng()
-        super().__init__(name, first.endpoints, network, first._call_clock, rng, simulator.history, simulator.trace)
+        super().__init__(name, simulator)
         self._ledger = ledger
-        self._kinds = {self._try_step: 1}
-
-    @abstractmethod
-    async def step(self) -> None:
-        """Raises RingholdError."""
-
-    async def _try_step(self) -> None:
-        with suppress(RingholdError):
-            await self.step()
-
-    async def _call(self, call: Call[Any], *expected: str) -> Any:
-        """Raises RingholdError. Only a fault explains a reason that is not `expected`."""
-        self._record_start(type(call).__name__, b"")
-        try:
-            return await self._run_call(call)
-        except RingholdError as error:
-            if error.reason not in expected:
-                self._check_failure(error, InDoubt)
-            raise
-
-    async def _ask(self, request: Message, *expected: str) -> Any:
-        return await self._call(self._core.bulk_read(request, self._settings.timeout_s), *expected)
-
-    async def _mutate_key(self, mutation: Any, *expected: str) -> int:
-        return await self._call(self._core.mutate(mutation, self._settings.timeout_s), *expected)
 
     async def set(self, key: bytes, ttl: float | None = None) -> None:
         value = b"%d" % self._rng.getrandbits(32)
@@ -123,10 +94,7 @@ class Archivist(BackupClient):
     async def begin(self) -> pb2.BeginInstantResponse:
         self._leased_at = self._call_clock()
         request = pb2.BeginInstantRequest(request_id=self._rng.randbytes(16), lease_ms=LEASE_S * 1000)
-        begun = await self._ask(request, Reason.TOO_MANY_INSTANTS)
-        if [each.prefix for each in begun.definitions] != [INDEXED]:
-            self._ledger.report(f"an instant has the definitions {begun.definitions}")
-        return begun
+        return await self._ask(request, Reason.TOO_MANY_INSTANTS)
 
     async def keep(self, begun: pb2.BeginInstantResponse) -> None:
         began = self._call_clock()
@@ -149,12 +117,17 @@ class Archivist(BackupClient):
                 request.after = page.next_after
             if keys != sorted(set(keys)):
                 self._ledger.report(f"the pages of a partition have the keys {keys}")
+        self._check(begun, found)
+        self._trace.count("backup checked under faults" if self._settings.may_fail else "backup checked")
+        return found
+
+    def _check(self, begun: pb2.BeginInstantResponse, found: Mapping[bytes, pb2.BackupRecord]) -> None:
+        if [each.prefix for each in begun.definitions] != [INDEXED]:
+            self._ledger.report(f"an instant has the definitions {begun.definitions}")
         numbers = sorted(int(found[key].value) for key in CHAIN if key in found)
         if numbers and numbers != list(range(max(0, numbers[-1] + 1 - len(CHAIN)), numbers[-1] + 1)):
             self._ledger.report(f"a backup has a hole in the chain {numbers}")
         self._ledger.check_instant(begun, found)
-        self._trace.count("backup checked under faults" if self._settings.may_fail else "backup checked")
-        return found
 
     async def _insist(self, request: Message) -> Any:
         """Within its lease, no fault loses an instant."""

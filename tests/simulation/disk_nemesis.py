@@ -189,12 +189,12 @@ class DiskNemesis:
         self._record(fault, f"{machine.name}, {len(chosen)} of {kind.name}: {chosen[0][0].hex()}")
 
     def _rows_of(self, machine: Machine, kind: Kind) -> list[Row]:
-        """The values that may be damaged together: records of all groups, or one group's values of another kind."""
+        """The values that may be damaged together: records or rows of transactions of all groups, else of one."""
         if kind is Kind.LOG:
             return self._newest_entries(machine)
         if kind is Kind.NODE:
             ranges = [NODE_KEYS]
-        elif kind is Kind.ROW:
+        elif kind in (Kind.ROW, Kind.PREPARED, Kind.DECISION, Kind.CLAIM):
             ranges = [kind_range(kind, group) for group in GROUPS]
         else:
             ranges = [kind_range(kind, self._rng.choice(GROUPS))]

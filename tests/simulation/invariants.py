@@ -25,8 +25,10 @@ from ringhold.node.raft.support import DRIFT_MAX
 from ringhold.node.replication.replicas import ReplicaSet
 from ringhold.node.replication.replication import Replication
 from ringhold.node.replication.write_loop import WriteLoop
+from ringhold.node.statemachine.encoding import Verdict
 from ringhold.node.statemachine.operations import ParsedCommand
 from ringhold.node.statemachine.records import RecordStateMachine
+from ringhold.node.statemachine.transactions import Transactions
 
 from . import seams
 from .loop import CURRENT_PROCESS, Process
@@ -257,7 +259,15 @@ def process_name() -> str:
 
 def counters_of(state: GroupState) -> object:
     """Counters of a group's state. They are cheap to compare and almost never equal by accident."""
-    return (state.revision, state.keys, state.bytes, state.dedupe_records)
+    return (
+        state.revision,
+        state.keys,
+        state.bytes,
+        state.dedupe_records,
+        state.prepared_bytes,
+        state.decisions,
+        state.claims,
+    )
 
 
 def may_read(replica: Replica[Any], now: float) -> bool:
@@ -284,6 +294,7 @@ def checking_invariants() -> Iterator[InvariantChecker]:
         (seams.WRITE_LOOP_ANSWER_READS, watch_confirmed),
         (seams.REPLICA_ADVANCE_COMMIT, watch_commits),
         (seams.RECORD_STATE_MACHINE_RUN, watch_effects),
+        (seams.TRANSACTIONS_COMMIT, watch_parts),
         (seams.RECORD_STATE_MACHINE_APPLY, watch_states),
         (seams.REPLICA_SET_FINISH_INSTALL, watch_installs),
         (seams.REPLICA_PERSISTED, watch_persisted),
@@ -420,17 +431,31 @@ def watch_confirmed(checker: InvariantChecker) -> Callable[[Any], Any]:
 
 
 def watch_effects(checker: InvariantChecker) -> Callable[[Any], Any]:
-    """A command was applied if it raised the group's revision."""
+    """A command was applied if it raised the group's revision. One that is turned down may remove expired records."""
 
     def make(original: Any) -> Any:
         def run(self: RecordStateMachine, command: ParsedCommand, staged: Any) -> Any:
             before = self.state.revision
             outcome = original(self, command, staged)
-            if self.state.revision > before and command.backup_command is None:  # that one is no request
+            is_request = command.backup_command is None and (command.step is None or command.step.HasField("decide"))
+            if self.state.revision > before and is_request and (outcome is None or outcome[0] == Verdict.APPLIED):
                 checker.request_applied(self._group, command.request_id, self.state.applied_index)
             return outcome
 
         return run
+
+    return make
+
+
+def watch_parts(checker: InvariantChecker) -> Callable[[Any], Any]:
+    """The part of a transaction is applied by its finish, by the decision, or by the marker of a backup."""
+
+    def make(original: Any) -> Any:
+        def commit(self: Transactions, command: ParsedCommand, *arguments: Any) -> Any:
+            checker.request_applied(self._group, command.request_id, self._state.applied_index)
+            return original(self, command, *arguments)
+
+        return commit
 
     return make
 

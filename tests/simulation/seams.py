@@ -27,6 +27,8 @@ from ringhold.node.gateway.queries.coverage import PageQuestion
 from ringhold.node.gateway.routing.leader_cache import LeaderCache
 from ringhold.node.gateway.routing.retries import Attempts
 from ringhold.node.gateway.routing.router import Router
+from ringhold.node.gateway.transactions.claims import Claiming
+from ringhold.node.gateway.transactions.coordinator import Coordinator
 from ringhold.node.gateway.watch.core import positions
 from ringhold.node.gateway.watch.core.positions import Positions
 from ringhold.node.gateway.watch.core.turns import Turns
@@ -67,10 +69,13 @@ from ringhold.node.statemachine.assumed_indexes import check_assumed
 from ringhold.node.statemachine.declared_indexes import DeclaredIndexes
 from ringhold.node.statemachine.dedupe import DedupeTable
 from ringhold.node.statemachine.evaluation import to_plain_operation
-from ringhold.node.statemachine.expiry import ExpiryIndex
+from ringhold.node.statemachine.expiry import ExpiryIndex, ReadTime
 from ringhold.node.statemachine.history import History
+from ringhold.node.statemachine.locks import Locks
 from ringhold.node.statemachine.operations import Condition
+from ringhold.node.statemachine.parts import Parts
 from ringhold.node.statemachine.records import RecordStateMachine
+from ringhold.node.statemachine.transactions import Transactions
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import verify_checksum
 from ringhold.node.storage.memory import MemoryEngine
@@ -121,19 +126,23 @@ CHUNKS_CHUNK_BYTES_MAX = constant(chunks, "CHUNK_BYTES_MAX")
 CHUNKS_CHUNK_ROWS_MAX = constant(chunks, "CHUNK_ROWS_MAX")
 CHUNKS_SNAPSHOT_KINDS = constant(chunks, "SNAPSHOT_KINDS")
 CHUNKS_VERIFY_ROW = used_by(chunks, chunks.verify_row)
+CLAIMING_PROBE = method(Claiming._probe)
 COLLECTED_PLACEMENTS_ADD_REPLY = method(CollectedPlacements.add_reply)
 CONDITION_IS_MET = method(Condition.is_met)
 CONFIGURATION_QUORUM = method(Configuration.quorum)
 CONFIGURATION_WITH_LEARNER = method(Configuration.with_learner)
+COORDINATOR_WITH_RESULTS = method(Coordinator.with_results)
 COVERAGE_MERGE_PAGE = used_by(coverage, merge_page)
 DECLARED_INDEXES_INDEX_RECORD = method(DeclaredIndexes._index_record)
 DEDUPE_TABLE_EVICT = method(DedupeTable.evict)
 DEDUPE_TABLE_FIND_OUTCOME = method(DedupeTable.find_outcome)
 DEDUPE_TABLE_RECORD = method(DedupeTable.record)
+DEDUPE_TABLE_RECORD_UNLESS_STORED = method(DedupeTable.record_unless_stored)
 DEDUPE_TABLE_REFUSAL = method(DedupeTable._refusal)
 DEDUPE_TABLE_REPEATED = method(DedupeTable._repeated)
 DELETE_MATCHES_ENCODE_OPERATION = used_by(delete_matches, operations.encode_operation)
 EXPIRY_INDEX_ATTACH = method(ExpiryIndex.attach)
+GROUPS_CHECK_UNLOCKED = method(Groups._check_unlocked)
 GROUPS_READ = method(Groups.read)
 GROUPS_READ_STALE = method(Groups.read_stale)
 GROUPS_READ_TIMES = method(Groups.read_times)
@@ -152,6 +161,8 @@ LEADER_TRANSFERS_START_DUE_TRANSFERS = method(LeaderTransfers.start_due_transfer
 LINKS_HOLD_DOWN_S_MAX = constant(links, "HOLD_DOWN_S_MAX")
 LOCAL_QUERIES_QUERY = method(LocalQueries.query)
 LOCAL_QUERY_CHECK_ASSUMED = used_by(local_query, check_assumed)
+LOCKS_ACQUIRE = method(Locks.acquire)
+LOCKS_CONFLICTS = method(Locks.conflicts)
 LOG_BETWEEN = method(Log._between)
 LOG_COMPACT = method(Log.compact)
 LOG_ENTRIES_IN_MEMORY_MAX = constant(log, "ENTRIES_IN_MEMORY_MAX")
@@ -167,6 +178,7 @@ PAGE_TOKEN_QUERY_CHECKSUM = used_by(page_token, page_token.query_checksum)
 PAGE_CALLS_HAS_EACH_PARTITION_ONCE = used_by(page_calls, page_calls.has_each_partition_once)
 PAGE_CALLS_MERGE_SHARES = used_by(page_calls, page_calls.merge_shares)
 PAGE_QUESTION_ASSIGN = method(PageQuestion.assign)
+PARTS_PREDATE = method(Parts.predate)
 PATCHES_GUARD_OF = used_by(patches, patches.guard_of)
 PLACEMENT_SERVICE_CHANGE_REPLICAS = method(PlacementService.change_replicas)
 POSITIONS_ACCEPT = method(Positions.accept)
@@ -179,6 +191,7 @@ RAFT_STORAGE_SCAN_ENTRIES = used_by(raft_storage, raft_storage.scan_entries)
 RANGE_DELETES_DECODE = method(RangeDeletes._decode)
 READ_INDEX_ROUNDS_ADD = method(ReadIndexRounds.add)
 READ_INDEX_ROUNDS_TAKE_CONFIRMED = method(ReadIndexRounds.take_confirmed)
+READ_TIME_AS_READ = method(ReadTime.as_read)
 REBALANCER_COMPLETE_MOVES = used_by(rebalancer, complete_moves)
 REBALANCER_RUN_ROUND = method(Rebalancer._run_round)
 RECORDS_DEPENDS_ON_CATALOG = used_by(records, records.depends_on_catalog)
@@ -229,6 +242,7 @@ REPLICA_READ_INDEX = method(Replica.read_index)
 REPLICA_REJECTS_CANDIDATE = method(Replica._rejects_candidate)
 REPLICA_REPLY = method(Replica._reply)
 REPLICA_SET_BEGIN_INSTALL = method(ReplicaSet.begin_install)
+REPLICA_SET_OPEN = method(ReplicaSet.open)
 REPLICA_SET_REMOVE_IF_NOT_MEMBER = method(ReplicaSet.remove_if_not_member)
 REPLICA_SET_CREATE_REPLICA = method(ReplicaSet._create_replica)
 REPLICA_SET_DESTROY_REPLICA = method(ReplicaSet.destroy_replica)
@@ -241,6 +255,8 @@ REPLICA_TICK = method(Replica.tick)
 REPLICA_TICK_LEADER = method(Replica._tick_leader)
 REPLICA_TRANSFER_LEADERSHIP = method(Replica.transfer_leadership)
 REPLICA_TRUNCATE = method(Replica._truncate)
+ROUTER_PROPOSE = method(Router.propose)
+ROUTER_PROPOSE_MANY = method(Router.propose_many)
 ROUTER_READ = method(Router.read)
 ROUTING_SETTLED_PARTITION = method(Routing.settled_partition)
 SCRUBBER_FIRST_PASS_DELAY_S = constant(scrubber, "FIRST_PASS_DELAY_S")
@@ -258,6 +274,10 @@ TOPOLOGY_CHANGES_IS_LEADER = method(TopologyChanges.is_leader)
 TOPOLOGY_CHANGES_PROPOSE = method(TopologyChanges._propose)
 TOPOLOGY_STORE_ADVANCE = method(TopologyStore._adopt_newer)
 TOPOLOGY_STORE_INIT = method(TopologyStore.__init__)
+TRANSACTIONS_COMMIT = method(Transactions._commit)
+TRANSACTIONS_END = method(Transactions.end)
+TRANSACTIONS_FINISH_COMMITTED = method(Transactions.finish_committed)
+TRANSACTIONS_INQUIRE = method(Transactions._inquire)
 TURNS_PROGRESS = method(Turns.progress)
 VERIFICATION_LOSS_AGAINST = used_by(verification, verification._find_missing_batches)
 WATCH_STREAM_UNREAD_BYTES_MAX = constant(watch_stream, "UNREAD_BYTES_MAX")

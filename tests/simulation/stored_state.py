@@ -121,6 +121,9 @@ def check_group(engine: Engine, group: int) -> list[str]:
         "expiring_keys": len(expiries),
         "bytes": sum(record_bytes(key, encode_content(row.value, row.indexes)) for key, row in rows),
         "history_changes": len(rows_of_kind(engine, Kind.HISTORY, group)),
+        "prepared_parts": len(rows_of_kind(engine, Kind.PREPARED, group)),
+        "decisions": len(rows_of_kind(engine, Kind.DECISION, group)),
+        "claims": len(rows_of_kind(engine, Kind.CLAIM, group)),
     }
     return [
         *check_outcomes(engine, group),
