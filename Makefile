@@ -194,6 +194,11 @@ sim-indexes: installed ## Create, build and drop declared indexes under all faul
 sim-backups: installed ## Take, read and restore backups under all faults, for SEEDS seeds of the simulator.
 	cd tests && ../$(CHECKS)/python -m simulation backups --seeds $(SEEDS)
 
+.PHONY: sim-transactions
+sim-transactions: installed ## Run transactions under all faults for SEEDS seeds, and crash each party at every step.
+	cd tests && ../$(CHECKS)/python -m simulation transactions --seeds $(SEEDS)
+	cd tests && ../$(CHECKS)/python -m simulation transaction-crashes
+
 .PHONY: sim-links
 sim-links: installed ## Break each carrier of one node in the simulator; print the slowest calls.
 	cd tests && ../$(CHECKS)/python -m simulation links

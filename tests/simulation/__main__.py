@@ -3,7 +3,8 @@
 `python -m simulation bugs [NAME...]` plants known bugs and prints the first seed that detects each. `python -m
 simulation crashes` crashes a machine at every step of a join and a decommission. `python -m simulation links` prints
 the slowest calls under each fault of one node's links. `python -m simulation indexes` runs the seeds of declared
-indexes, and `python -m simulation backups` those of backups.
+indexes, `python -m simulation backups` those of backups, and `python -m simulation transactions` those of transactions.
+`python -m simulation transaction-crashes` crashes each party of a transaction at every step.
 """
 
 import argparse
@@ -19,6 +20,7 @@ from .planted_bugs import BUGS as PLANTED
 from .probes import FAULTS, RARE_PATHS
 from .report import SEEDS_TO_MEET_ALL, Report
 from .simulator import FAULTS_S
+from .transaction_crashes import SHAPES, all_crashes, outcome_of, run_transaction_crash
 from .workers import SCENARIOS, WorkerPool, processes_for, run_scenario_seed, run_with_bug
 
 LINK_SEEDS = 10
@@ -30,7 +32,7 @@ def main() -> int:
     parser.add_argument("names", nargs="*", metavar="bug", help="planted bugs (default: all that are usually detected)")
     parser.add_argument("--seeds", type=int, help=f"how many (default: {SEEDS_TO_MEET_ALL}; bugs: {BUG_SEEDS_MAX})")
     parser.add_argument("--first", type=int, default=0, help="the first seed (default: %(default)s)")
-    parser.add_argument("--faults-s", type=float, default=FAULTS_S, help="indexes, backups (default: %(default)s)")
+    parser.add_argument("--faults-s", type=float, default=FAULTS_S, help="for scenarios (default: %(default)s)")
     parser.add_argument("--trace", action="store_true", help="print every event of every run")
     parser.add_argument("--processes", type=int, help="parallel processes (default: one per processor)")
     arguments = parser.parse_args()
@@ -89,6 +91,25 @@ def run_crashes(arguments: argparse.Namespace) -> int:
     return 1 if failed else 0
 
 
+def run_transaction_crashes(arguments: argparse.Namespace) -> int:
+    """Print the violations of each crash, and the longest lock for each shape. Returns 1 if there is a violation."""
+    failed = 0
+    for shape in SHAPES:
+        plain = run_transaction_crash(shape)
+        print(*(f"{shape}: {each}\n" for each in plain.run.violations), sep="", end="")
+        todo, locks_s = list(all_crashes(shape, plain)), []
+        failed += len(plain.run.violations)
+        with WorkerPool(arguments.processes or processes_for(len(todo))) as pool:
+            for crash, violations, lock_s in pool.map(outcome_of, todo):
+                locks_s.append(lock_s)
+                if violations:
+                    failed += 1
+                    print(crash, plain.steps[crash.at], violations[0], flush=True)
+        print(f"{shape}: {len(plain.steps)} steps, {len(todo)} crashes, longest lock {max(locks_s):.2f} s", flush=True)
+    print(f"{failed} failed")
+    return 1 if failed else 0
+
+
 def run_links(arguments: argparse.Namespace) -> int:
     """Print the slowest call of each kind under each fault. Returns 1 if one fails or is too slow."""
     seeds = range(arguments.first, arguments.first + (arguments.seeds or LINK_SEEDS))
@@ -110,6 +131,7 @@ RUNS = {
     **dict.fromkeys(SCENARIOS, run_seeds),
     "bugs": run_bugs,
     "crashes": run_crashes,
+    "transaction-crashes": run_transaction_crashes,
     "links": run_links,
 }
 

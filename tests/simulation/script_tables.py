@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from . import raft_scripts, rebalance_scripts, storage_scripts
+from . import raft_scripts, rebalance_scripts, storage_scripts, transaction_scripts
 from .scripted import Script
 
 BUG_SCRIPTS: Mapping[str, tuple[Script, str]] = {
@@ -38,6 +38,28 @@ BUG_SCRIPTS: Mapping[str, tuple[Script, str]] = {
     ),
 }
 """By planted bug: a script, and a pattern of the first violation that it has with the bug."""
+
+TRANSACTION_SCRIPTS: Mapping[str, tuple[transaction_scripts.TransactionScript, str]] = {
+    "decision_forgotten_too_early": (transaction_scripts.gateway_stops_before_the_finish, "cycle|IN_DOUBT"),
+    "abort_after_commit": (transaction_scripts.gateway_stops_before_the_finish, "cycle|IN_DOUBT"),
+    "read_passes_a_lock": (transaction_scripts.gateway_stops_before_the_finish, "cycle with real time"),
+    "inquiry_without_a_tombstone": (transaction_scripts.gateway_stops_before_the_decision, "cycle|IN_DOUBT"),
+    "write_passes_a_lock": (transaction_scripts.write_meets_a_lock, "cycle"),
+    "read_lock_not_taken": (transaction_scripts.each_writes_what_the_other_has_read, "anti-dependency cycle"),
+    "lock_lost_in_a_restart": (transaction_scripts.all_nodes_restart_with_a_lock, "cycle with real time"),
+    "lock_lost_in_a_snapshot": (transaction_scripts.leader_is_rebuilt_with_a_lock, "cycle with real time"),
+    "part_applied_twice": (transaction_scripts.prepare_arrives_again_after_the_finish, "was applied .* and again"),
+    "answer_before_the_finishes": (transaction_scripts.query_follows_a_slow_finish, "a query finds the receipts"),
+    "locked_record_expires": (transaction_scripts.lease_ends_under_a_lock, "the lease has expired"),
+    "marker_ignores_committed_parts": (
+        transaction_scripts.backup_begins_before_the_finish,
+        "a backup has the balances",
+    ),
+    "claim_not_locked": (transaction_scripts.two_users_want_one_address, "both have the email"),
+    "void_claim_taken_without_a_check": (transaction_scripts.two_users_want_one_address, "both have the email"),
+    "build_ignores_older_parts": (transaction_scripts.index_is_created_before_the_finish, "has no entry in the index"),
+}
+"""The same for the bugs of transactions, whose scripts have a cluster of their own kind."""
 
 PATH_SCRIPTS: Mapping[str, Script] = {
     "damage repaired from memory": storage_scripts.vote_is_damaged_while_the_node_runs,

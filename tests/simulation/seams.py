@@ -33,6 +33,7 @@ from ringhold.node.gateway.watch.core import positions
 from ringhold.node.gateway.watch.core.positions import Positions
 from ringhold.node.gateway.watch.core.turns import Turns
 from ringhold.node.indexes import builder
+from ringhold.node.indexes.claim_collector import ClaimCollector
 from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.peers import links
 from ringhold.node.peers.incarnations import Incarnations
@@ -127,6 +128,7 @@ CHUNKS_CHUNK_ROWS_MAX = constant(chunks, "CHUNK_ROWS_MAX")
 CHUNKS_SNAPSHOT_KINDS = constant(chunks, "SNAPSHOT_KINDS")
 CHUNKS_VERIFY_ROW = used_by(chunks, chunks.verify_row)
 CLAIMING_PROBE = method(Claiming._probe)
+CLAIM_COLLECTOR_WAKE = method(ClaimCollector.wake)
 COLLECTED_PLACEMENTS_ADD_REPLY = method(CollectedPlacements.add_reply)
 CONDITION_IS_MET = method(Condition.is_met)
 CONFIGURATION_QUORUM = method(Configuration.quorum)
@@ -255,6 +257,7 @@ REPLICA_TICK = method(Replica.tick)
 REPLICA_TICK_LEADER = method(Replica._tick_leader)
 REPLICA_TRANSFER_LEADERSHIP = method(Replica.transfer_leadership)
 REPLICA_TRUNCATE = method(Replica._truncate)
+ROUTER_OUTCOME = method(Router._outcome)
 ROUTER_PROPOSE = method(Router.propose)
 ROUTER_PROPOSE_MANY = method(Router.propose_many)
 ROUTER_READ = method(Router.read)
@@ -275,7 +278,6 @@ TOPOLOGY_CHANGES_PROPOSE = method(TopologyChanges._propose)
 TOPOLOGY_STORE_ADVANCE = method(TopologyStore._adopt_newer)
 TOPOLOGY_STORE_INIT = method(TopologyStore.__init__)
 TRANSACTIONS_COMMIT = method(Transactions._commit)
-TRANSACTIONS_END = method(Transactions.end)
 TRANSACTIONS_FINISH_COMMITTED = method(Transactions.finish_committed)
 TRANSACTIONS_INQUIRE = method(Transactions._inquire)
 TURNS_PROGRESS = method(Turns.progress)

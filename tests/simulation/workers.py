@@ -22,6 +22,7 @@ from .index_scenario import run_indexes
 from .mixed_workload import MIXED_SEEDS, run_mixed
 from .planted_bugs import ALL_BUGS
 from .simulator import RunResult, run_seed
+from .transaction_bugs import TRANSACTION_BUGS
 from .transaction_scenario import run_transactions
 from .upgrades import UPGRADE_SEEDS, run_upgrade
 
@@ -37,7 +38,11 @@ SEEDS_FOR_ANOTHER_PROCESS_MIN = 3
 
 SCENARIOS = {"indexes": run_indexes, "backups": run_backups, "transactions": run_transactions}
 """Those that have seeds of their own."""
-SCENARIO_OF_BUG = dict.fromkeys(INDEX_BUGS, run_indexes) | dict.fromkeys(BACKUP_BUGS, run_backups)
+SCENARIO_OF_BUG = (
+    dict.fromkeys(INDEX_BUGS, run_indexes)
+    | dict.fromkeys(BACKUP_BUGS, run_backups)
+    | dict.fromkeys(TRANSACTION_BUGS, run_transactions)
+)
 
 
 def run_with_bug(seed: int, bug: str | None = None, keep_trace: bool = False) -> RunResult:

@@ -1,0 +1,53 @@
+"""Transactions and unique indexes under faults, in short runs. `make sim-transactions` runs more and longer ones."""
+
+import re
+
+import pytest
+from simulation.planted_bugs import ALL_BUGS
+from simulation.script_tables import TRANSACTION_SCRIPTS
+from simulation.transaction_crashes import SHAPES, all_crashes, outcome_of, run_transaction_crash
+from simulation.transaction_scenario import run_transactions
+from simulation.transaction_scripts import run_transaction_script
+
+SHORT_TESTS = ("decision_forgotten_too_early", "void_claim_taken_without_a_check")
+SCRIPTS = dict.fromkeys(script for script, _ in TRANSACTION_SCRIPTS.values())
+
+
+def test_transactions_are_strictly_serializable_under_faults():
+    """All checkers pass, and each workload has had its effects (P16, P17)."""
+    result = run_transactions(0, faults_s=4)
+    assert not result.violations, result.describe()
+    for met in ("transaction committed", "transfer", "user written", "backup checked"):
+        assert result.counts[met], met
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.__name__)
+def test_a_script_keeps_all_guarantees(script):
+    """Without a planted bug there is no violation."""
+    result = run_transaction_script(script)
+    assert not result.violations, result.describe()
+
+
+@pytest.mark.parametrize(
+    "bug", [pytest.param(bug, marks=() if bug in SHORT_TESTS else pytest.mark.long) for bug in TRANSACTION_SCRIPTS]
+)
+def test_a_script_exposes_a_planted_bug(bug):
+    """The first violation comes from a check that is meant to detect the bug."""
+    script, pattern = TRANSACTION_SCRIPTS[bug]
+    with ALL_BUGS[bug]():
+        result = run_transaction_script(script)
+    assert result.violations, result.tail
+    assert re.search(pattern, result.violations[0])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("shape", SHAPES)
+def test_a_party_crashes_at_some_steps(shape):
+    """No request of a living client fails, and no key stays locked for more than three seconds."""
+    plain = run_transaction_crash(shape)
+    assert not plain.run.violations, plain.run.describe()
+    events = ("proposed", "replicated", "applied", "answered")
+    assert set(plain.steps) == {f"{kind} {event}" for kind in ("prepare", "decide", "finish") for event in events}
+    for crash, violations, _ in map(outcome_of, list(all_crashes(shape, plain))[9::19]):
+        assert not violations, crash
