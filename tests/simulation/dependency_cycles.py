@@ -4,7 +4,7 @@ Each element is appended once, so a read shows the order of all writes before it
 transactions, which must have no cycle. The anomalies have the names of Adya (1999).
 """
 
-from bisect import bisect_left
+from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -143,10 +143,11 @@ def _dependencies(
 
 
 def _real_time(committed: Sequence[Transaction]) -> Iterator[Edge]:
+    """A request takes time to arrive, so it follows those that return at the moment of its start."""
     by_end = sorted(committed, key=lambda each: each.returned)
     ends = [each.returned for each in by_end]
     for count, each in enumerate(by_end, 1):
-        yield from ((each, "rt", count), (count - 1, "rt", count), (bisect_left(ends, each.invoked), "rt", each))
+        yield from ((each, "rt", count), (count - 1, "rt", count), (bisect_right(ends, each.invoked), "rt", each))
 
 
 def _cycles(edges: Sequence[Edge]) -> list[str]:

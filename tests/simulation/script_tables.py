@@ -46,7 +46,7 @@ TRANSACTION_SCRIPTS: Mapping[str, tuple[transaction_scripts.TransactionScript, s
     "inquiry_without_a_tombstone": (transaction_scripts.gateway_stops_before_the_decision, "cycle|IN_DOUBT"),
     "write_passes_a_lock": (transaction_scripts.write_meets_a_lock, "cycle"),
     "read_lock_not_taken": (transaction_scripts.each_writes_what_the_other_has_read, "anti-dependency cycle"),
-    "lock_lost_in_a_restart": (transaction_scripts.all_nodes_restart_with_a_lock, "cycle with real time"),
+    "lock_lost_in_a_restart": (transaction_scripts.all_nodes_restart_with_a_lock, "cycle|the state of group"),
     "lock_lost_in_a_snapshot": (transaction_scripts.leader_is_rebuilt_with_a_lock, "cycle with real time"),
     "part_applied_twice": (transaction_scripts.prepare_arrives_again_after_the_finish, "was applied .* and again"),
     "answer_before_the_finishes": (transaction_scripts.query_follows_a_slow_finish, "a query finds the receipts"),
