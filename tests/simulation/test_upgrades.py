@@ -70,6 +70,29 @@ def test_roles_get_limits_only_when_all_nodes_can_read_them():
     assert not result.violations, result.describe()
 
 
+async def transactions_wait_for_the_level(simulator, releases):
+    await start(simulator, releases)
+    assert await releases.transact_over_partitions() == "CROSS_PARTITION"
+    await upgrade_first_node(simulator, releases)
+    assert await releases.transact_over_partitions() == "CROSS_PARTITION"
+    assert await simulator.membership.change_topology(RAISE)
+    await simulator.wait_until_healthy()
+    assert await holds_within(5, lambda: all(knows_the_level(each) for each in simulator.machines))
+    assert await releases.transact_over_partitions() == "CONDITION_NOT_MET"
+    await asyncio.sleep(1)  # the parts are aborted after the answer
+    await simulator._wait_until_applied()
+
+
+def knows_the_level(machine):
+    return machine.node.topology_store.topology.feature_level == FEATURE_LEVEL
+
+
+def test_transactions_over_partitions_begin_with_the_level():
+    """No step reaches a node of the earlier release. Afterwards the partitions evaluate the transaction."""
+    result = run_upgrade(0, transactions_wait_for_the_level)
+    assert not result.violations, result.describe()
+
+
 async def node_goes_back_after_it_has_answered(simulator, releases):
     await start(simulator, releases)
     await upgrade_first_node(simulator, releases)

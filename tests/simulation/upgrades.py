@@ -15,7 +15,13 @@ from contextlib import ExitStack, contextmanager, suppress
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
-from ringhold.api.proto.ringhold.v1.kv_pb2 import IncrementRequest, PatchRequest, ResolveRequest, SetRequest
+from ringhold.api.proto.ringhold.v1.kv_pb2 import (
+    IncrementRequest,
+    PatchRequest,
+    ResolveRequest,
+    SetRequest,
+    TransactRequest,
+)
 from ringhold.node.gateway.gateway import Gateway
 from ringhold.node.statemachine.operations import CONDITIONAL, KEEP_HISTORY, LEADER_KINDS, parse_command
 from ringhold.node.statemachine.topology import decode_change
@@ -114,7 +120,7 @@ class MixedReleases:
         if not able:
             return None
         machine = self._rng.choice(able)
-        process, node = machine.process, machine.node
+        node = machine.node
         number = self._rng.randrange(16)
         fields = {"key": b"absent %d" % number, "ttl_ms": 1000, "condition": {"wrapped": {"present": True}}}
         if number % 2:
@@ -123,6 +129,17 @@ class MixedReleases:
             mutation = node.gateway.mutate(PatchRequest(merge=b"{}", upsert=True, **fields), machine.clock.now() + 2)
         else:
             mutation = node.gateway.mutate(IncrementRequest(**fields), machine.clock.now() + 2)
+        return await self._reason_of(machine, mutation)
+
+    async def transact_over_partitions(self) -> str | None:
+        """Send a transaction whose condition is not met to a new release. Returns the reason of the error."""
+        machine = next(each for each in self._machines if each.is_ready and not self._runs_old_release(each))
+        deletes = [{"delete": {"key": b"absent %d" % number, "condition": {"present": True}}} for number in range(4)]
+        transaction = machine.node.gateway.transact(TransactRequest(then=deletes), machine.clock.now() + 2)
+        return await self._reason_of(machine, transaction)
+
+    async def _reason_of(self, machine: Machine, mutation) -> str | None:
+        process, node = machine.process, machine.node
         call = process.run(asyncio.ensure_future, mutation)
         if not await holds_within(4, lambda: process.has_exited or call.done()) or not call.done():
             return None
@@ -173,7 +190,7 @@ def needed_level(group: int, command: bytes) -> int:
         return decode_change(command).feature_level or OLD_LEVEL
     parsed = parse_command(command)
     newest = max((kind & ~CONDITIONAL for kind, _, _ in parsed.operations), default=0)
-    is_old = parsed.owner is None and newest <= KEEP_HISTORY  # the last kind of that release
+    is_old = parsed.owner is None and parsed.step is None and newest <= KEEP_HISTORY  # the last kind of that release
     return OLD_LEVEL if is_old else FEATURE_LEVEL
 
 
