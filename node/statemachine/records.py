@@ -17,7 +17,7 @@ from ..storage.engine import Reader, WriteBatch
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, prefix, row_ranges
 from .contract import advance, stage_state
 from .declared_indexes import DeclaredIndexes
-from .dedupe import DEDUPE_BYTES_MAX, DEDUPE_RECORDS_MAX, DedupeTable, storable
+from .dedupe import DEDUPE_BYTES_MAX, DEDUPE_RECORDS_MAX, READ_ONLY_KEPT_BYTES_MAX, DedupeTable, storable
 from .encoding import (
     ABOVE_REVISION,
     CHANGED,
@@ -211,7 +211,8 @@ class RecordStateMachine:
                 self.transactions.end(command.step.attempt, command.step.decide.attempt_anchor_ms, staged)
             return encode_outcome(reason.verdict, self.state.log_time_ms, effects=reason.effects)
         if known is None and outcome is not None and (command.step is None or command.step.HasField("decide")):
-            self.dedupe.record(key, storable(outcome, command), command.owner, staged)
+            kept = outcome if len(outcome) <= READ_ONLY_KEPT_BYTES_MAX else storable(outcome, command)  # saves a call
+            self.dedupe.record(key, kept, command.owner, staged)
         return outcome
 
     def _run_new(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
