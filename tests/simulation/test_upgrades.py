@@ -79,8 +79,13 @@ async def transactions_wait_for_the_level(simulator, releases):
     await simulator.wait_until_healthy()
     assert await holds_within(5, lambda: all(knows_the_level(each) for each in simulator.machines))
     assert await releases.transact_over_partitions() == "CONDITION_NOT_MET"
-    await asyncio.sleep(1)  # the parts are aborted after the answer
+    assert await holds_within(5, lambda: not any(map(has_parts, simulator.machines)))  # aborted after the answer
     await simulator._wait_until_applied()
+
+
+def has_parts(machine):
+    machines = machine.node.replication.replica_set.state_machines.values()
+    return any(each.state.prepared_parts for each in machines)
 
 
 def knows_the_level(machine):
