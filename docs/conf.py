@@ -14,6 +14,7 @@ from sphinx.addnodes import pending_xref
 from sphinx.pycode import ModuleAnalyzer
 
 import ringhold
+from ringhold import testing
 from ringhold.api import bulk, client
 
 DOCS = Path(__file__).parent
@@ -97,7 +98,7 @@ def section(title, module, names):
 
 
 def python_reference():
-    """All public names of `ringhold` and `ringhold.api.bulk`."""
+    """All public names of `ringhold`, `ringhold.api.bulk` and `ringhold.testing`."""
     clients = ["Client", "Admin"]
     twins = [name for name in PUBLIC_NAMES if name.startswith("Async")]
     errors = [name for name in PUBLIC_NAMES if getattr(ringhold, name).__module__ == "ringhold.api.errors"]
@@ -108,6 +109,7 @@ def python_reference():
         + section("Classes for asyncio", ringhold, twins)
         + section("Errors", ringhold, errors)
         + section("ringhold.api.bulk", bulk, bulk.__all__)
+        + section("ringhold.testing", testing, testing.__all__)
     )
 
 
