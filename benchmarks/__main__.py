@@ -102,7 +102,7 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
         "--row",
         action="append",
         default=[],
-        help="measure only this row (unary, openloop, comparison, transactions), e.g. get_32",
+        help="measure only this row (unary, openloop, comparison, transactions, lifecycle), e.g. get_32",
     )
     add_shared_options(parser)
     found = parser.parse_args(arguments)

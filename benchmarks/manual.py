@@ -125,7 +125,11 @@ def failover(reports: Mapping[str, Report]) -> str:
         "failover_worst": "the worst of them",
         "failover_failures": "failed writes of a `Client`",
     }
-    start = figure_rows(reports["lifecycle"], {"start": "seconds until a new cluster is ready"})
+    starts = {
+        "start": "seconds until a new cluster is ready",
+        "local_start": "seconds until a new `LocalCluster` of one node has stored a record",
+    }
+    start = figure_rows(reports["lifecycle"], starts)
     return table(["", *ENGINES], [*figure_rows(reports["failover"], titles), *start])
 
 
