@@ -23,6 +23,7 @@ STAGES ?=
 AXE_VERSION ?= 4.14.1
 ETCD_VERSION ?= 3.7.5
 CHAOS ?=
+INTEGRATIONS ?= $(sort $(wildcard tests/integrations/check_*.py))
 DEMO_SCALE ?=
 MUTANTS ?=
 FUZZ ?=
@@ -36,15 +37,15 @@ INTERPRETER := $(shell for name in $(PYTHON) python3.14 python3.13 python3.12 py
 	$$name -c 'import sys, ensurepip, venv; sys.exit(sys.version_info < (3, 11))' >/dev/null 2>&1 \
 	&& echo $$name && break; done)
 
-EXTRAS_checks := rocksdb,parquet,xlsx,s3,demo,otel
+EXTRAS_checks := rocksdb,parquet,xlsx,s3,demo,otel,django,celery
 EXTRAS_demo := demo
 EXTRAS_scale := rocksdb
 EXTRAS_bench := rocksdb,parquet
 GROUPS_checks := --group lint --group test --group openapi
 GROUPS_scale := --group plots
 GROUPS_bench := --group bench
-EXTRAS_lowest := rocksdb,parquet,xlsx,s3,demo,otel
-EXTRAS_newest := rocksdb,parquet,xlsx,s3,demo,otel
+EXTRAS_lowest := rocksdb,parquet,xlsx,s3,demo,otel,django,celery
+EXTRAS_newest := rocksdb,parquet,xlsx,s3,demo,otel,django,celery
 GROUPS_lowest := --group lint --group test
 GROUPS_newest := --group lint --group test
 EXTRAS_mutants := rocksdb,parquet,xlsx
@@ -53,6 +54,8 @@ EXTRAS_fuzz := rocksdb,parquet,xlsx
 GROUPS_fuzz := --group fuzz
 GROUPS_docs := --group docs
 GROUPS_browser := --group browser
+EXTRAS_integrations := django,celery
+GROUPS_integrations := --group integrations
 
 # Which versions of the dependencies an environment gets: those of constraints.txt, or the oldest that setup.cfg allows,
 # or the newest that there are.
@@ -131,7 +134,8 @@ constraints: .venv/checks/ready ## Renew constraints.txt with the newest version
 	$(CHECKS)/uv pip compile --quiet --upgrade --universal --python-version 3.11 --no-header --no-annotate \
 		--all-extras --group pyproject.toml:test --group pyproject.toml:lint --group pyproject.toml:bench \
 		--group pyproject.toml:mutants --group pyproject.toml:fuzz --group pyproject.toml:openapi \
-		--group pyproject.toml:docs --group pyproject.toml:browser --output-file build/constraints.txt setup.cfg
+		--group pyproject.toml:docs --group pyproject.toml:browser --group pyproject.toml:integrations \
+		--output-file build/constraints.txt setup.cfg
 	{ head -n 1 constraints.txt; cat build/constraints.txt; } >build/constraints.new
 	mv build/constraints.new constraints.txt
 
@@ -344,6 +348,15 @@ console-pictures: .venv/browser/ready console-tools ## Pictures of all pages of 
 	$(call reinstall,browser)
 	cd tests && ../.venv/browser/bin/python -m console.pictures ../build/console
 	cp build/console/readme.png docs/operate/console.png
+
+.PHONY: integrations-tools
+integrations-tools: ## Install what make integrations-test needs (Debian): redis-server, as the broker of Celery.
+	$(call install_missing,redis-server:redis-server)
+
+.PHONY: integrations-test
+integrations-test: .venv/integrations/ready integrations-tools ## The integrations under their frameworks' own tests (INTEGRATIONS=tests/integrations/check_django.py).
+	$(call reinstall,integrations)
+	RINGHOLD_TEST_INSTALLED=1 .venv/integrations/bin/pytest --confcutdir=tests --timeout=900 $(INTEGRATIONS)
 
 .PHONY: test-tools
 test-tools: power-tools ## Install the programs without which tests are skipped (Debian, Ubuntu).

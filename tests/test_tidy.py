@@ -132,9 +132,14 @@ REQUEST_BORDERS = (
 )
 """These pass every unexpected exception of a request to the supervisor, and answer the request."""
 
-CALLBACKS = ("api/client/_transport/tokens.py", "_async/transactions.py", "_blocking/transactions.py")
-"""These call a function of the program. Its exception becomes the cause of the error of a call, or is raised again
-unless it comes from a conflict."""
+CALLBACKS = (
+    "api/client/_transport/tokens.py",
+    "_async/transactions.py",
+    "_blocking/transactions.py",
+    "integrations/celery/backend.py",
+)
+"""These call a function of the program. Its exception becomes the cause of the error of a call or a chord, or is raised
+again unless it comes from a conflict."""
 
 TASK_OWNERS = (
     *SUPERVISORS,
@@ -523,7 +528,7 @@ def test_pages_named_in_code_exist() -> None:
 
 
 def test_an_operation_stands_in_the_files_that_contributing_lists() -> None:
-    """Traced with Touch: at most 12 hand-written files. The recipe of locks only calls it."""
+    """Traced with Touch: at most 12 hand-written files. The recipe of locks and the integrations only call it."""
     table = (ROOT / "CONTRIBUTING.md").read_text().partition("Follow `Touch`")[2].split("\n\n")[1]
     listed = re.findall(r"^\| `([^`]+)`", table, re.MULTILINE)
     generated = {
@@ -533,7 +538,8 @@ def test_an_operation_stands_in_the_files_that_contributing_lists() -> None:
     }
     files = {*PRODUCT, *(ROOT / "api").rglob("*.proto"), ROOT / "scripts" / "openapi.py"} - generated
     named = {name_of(path) for path in files if re.search(r"Touch|TOUCH|(\b|_)touch(\b|_)", path.read_text())}
-    assert sorted(named - {"api/client/_async/recipes.py"}) == sorted(listed)
+    callers = {"api/client/_async/recipes.py", *(name for name in named if name.startswith("integrations/"))}
+    assert sorted(named - callers) == sorted(listed)
     assert len(listed) <= 12
 
 

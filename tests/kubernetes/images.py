@@ -21,7 +21,8 @@ PREFIX = "/opt/ringhold"
 IMPORT_ALL = """
 import pkgutil, ringhold
 for module in pkgutil.walk_packages(ringhold.__path__, "ringhold."):
-    pkgutil.resolve_name(module.name)
+    if not module.name.startswith("ringhold.integrations."):  # an image has none of their frameworks
+        pkgutil.resolve_name(module.name)
 """
 DEVICES = {"null": 3, "zero": 5, "random": 8, "urandom": 9}
 

@@ -1,0 +1,5 @@
+"""The result backend for Celery, which the URLs `ringhold://…` select. See docs/guide/django-and-celery.md."""
+
+from .backend import RingholdBackend
+
+__all__ = ["RingholdBackend"]

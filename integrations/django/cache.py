@@ -1,0 +1,199 @@
+"""The cache backend for Django. See docs/guide/django-and-celery.md.
+
+Values are converted by the serializer of Django's own backend for Redis, which pickles everything but integers.
+"""
+
+import logging
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from hashlib import sha256
+from typing import Any
+
+from asgiref.sync import sync_to_async
+from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
+from django.core.cache.backends.redis import RedisSerializer
+from django.core.exceptions import ImproperlyConfigured
+from django.utils.module_loading import import_string
+
+from ...api.client import ConditionNotMet, Conflict, Delete, InvalidRequest, KeyNotFound, Reason, RingholdError, Set
+from ..process_clients import process_client, ttl_of
+
+OPTIONS = {"prefix": "django/", "serializer": RedisSerializer, "timeout": 10.0}
+KEY_BYTES_MAX = 1024
+BATCH_OPERATIONS_MAX = 500
+BATCH_BYTES_MAX = 2 * 1024 * 1024
+TOO_LARGE = (Reason.VALUE_TOO_LARGE, Reason.BATCH_TOO_LARGE, Reason.MESSAGE_TOO_LARGE)
+
+logger = logging.getLogger(__name__)
+
+
+class RingholdCache(BaseCache):
+    """A cache in a cluster. LOCATION is a URL or the endpoints; without it, the environment says how to connect.
+
+    A value that is too large for the cluster is not cached, as in Memcached. Other errors of the client are raised.
+    """
+
+    def __init__(self, location: str | Sequence[str], params: dict[str, Any]) -> None:
+        super().__init__(params)
+        options: dict[str, Any] = OPTIONS | params.get("OPTIONS", {})
+        if unknown := sorted(options.keys() - OPTIONS.keys()):
+            raise ImproperlyConfigured(f"RingholdCache has the OPTIONS {', '.join(OPTIONS)}, not {', '.join(unknown)}")
+        try:
+            self.client = process_client(
+                location if isinstance(location, str) else ",".join(location), options["timeout"]
+            )
+        except (InvalidRequest, TypeError) as error:
+            raise ImproperlyConfigured(f"RingholdCache: {error}") from error
+        self.prefix: str = options["prefix"]
+        """The beginning of all keys in the cluster, also of those of sessions."""
+        self._cache_prefix = f"{self.prefix}cache/".encode()
+        serializer = options["serializer"]
+        serializer = import_string(serializer) if isinstance(serializer, str) else serializer
+        self._serializer = serializer() if callable(serializer) else serializer
+
+    def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
+        record = self.client.get(self._stored_key(key, version), default=None)
+        return default if record is None else self._serializer.loads(record.value)
+
+    def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
+        stored_keys = {key: self._stored_key(key, version) for key in keys}
+        records = zip(stored_keys, self.client.get_many(stored_keys.values()), strict=True)
+        return {key: self._serializer.loads(record.value) for key, record in records if record is not None}
+
+    def has_key(self, key: Any, version: int | None = None) -> bool:
+        return self.client.exists(self._stored_key(key, version))
+
+    def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
+        stored_key, ttl = self._stored_key(key, version), self._ttl(timeout)
+        if ttl == 0 or not self._store(stored_key, self._encode(value), ttl):
+            self.client.delete(stored_key)  # or readers would get the value before
+
+    def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
+        stored_key, ttl = self._stored_key(key, version), self._ttl(timeout)
+        if ttl == 0:
+            return not self.client.exists(stored_key)
+        try:
+            return self._store(stored_key, self._encode(value), ttl, if_absent=True)
+        except ConditionNotMet:
+            return False
+
+    def set_many(
+        self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> list[Any]:
+        """Returns the keys whose values are too large."""
+        if (ttl := self._ttl(timeout)) == 0:
+            self.delete_many(data, version)
+            return []
+        entries = [(key, self._stored_key(key, version), self._encode(value)) for key, value in data.items()]
+        rejected = []
+        for batch in batches(entries):
+            try:
+                results = self.client.batch([Set(stored_key, value, ttl=ttl) for _, stored_key, value in batch])
+            except InvalidRequest as error:  # nothing was applied
+                results = [error for _ in batch]
+            for (key, stored_key, value), result in zip(batch, results, strict=True):
+                if isinstance(result, RingholdError) and result.reason not in TOO_LARGE:
+                    raise result
+                if isinstance(result, RingholdError) and not self._store(stored_key, value, ttl):
+                    self.client.delete(stored_key)
+                    rejected.append(key)
+        return rejected
+
+    def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
+        if (ttl := self._ttl(timeout)) == 0:
+            return self.delete(key, version)
+        try:
+            self.client.touch(self._stored_key(key, version), ttl)
+        except KeyNotFound:
+            return False
+        return True
+
+    def incr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
+        """Atomic, and keeps the timeout. The cluster adds integers of 64 bits; other values are read and written."""
+        stored_key = self._stored_key(key, version)
+        if type(delta) is int and abs(delta) < 2**63:
+            try:
+                return self.client.increment(stored_key, delta, if_present=True)
+            except ConditionNotMet:
+                raise ValueError(f"Key '{key}' not found") from None
+            except Conflict as error:
+                if error.reason not in (Reason.NOT_A_NUMBER, Reason.NUMBER_OUT_OF_RANGE):
+                    raise
+        loads = self._serializer.loads
+        try:
+            return loads(self.client.update(stored_key, lambda value: self._encode(loads(value) + delta)))
+        except KeyNotFound:
+            raise ValueError(f"Key '{key}' not found") from None
+
+    def delete(self, key: Any, version: int | None = None) -> bool:
+        return self.client.delete(self._stored_key(key, version)) != 0
+
+    def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
+        deletes = [Delete(self._stored_key(key, version)) for key in keys]
+        for first in range(0, len(deletes), BATCH_OPERATIONS_MAX):
+            for result in self.client.batch(deletes[first : first + BATCH_OPERATIONS_MAX]):
+                if isinstance(result, RingholdError):
+                    raise result
+
+    def clear(self) -> None:
+        """Removes the entries of all caches with this option `prefix`, but no sessions and no other records."""
+        self.client.delete_range(prefix=self._cache_prefix)
+
+    # Django runs the methods above in a thread, but not these: it would call for each key, and lose increments.
+
+    async def aget_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
+        return await sync_to_async(self.get_many)(keys, version)
+
+    async def ahas_key(self, key: Any, version: int | None = None) -> bool:
+        return await sync_to_async(self.has_key)(key, version)
+
+    async def aset_many(
+        self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> list[Any]:
+        return await sync_to_async(self.set_many)(data, timeout, version)
+
+    async def aincr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
+        return await sync_to_async(self.incr)(key, delta, version)
+
+    async def adelete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
+        await sync_to_async(self.delete_many)(keys, version)
+
+    def _stored_key(self, key: Any, version: int | None) -> bytes:
+        whole = self.make_and_validate_key(key, version).encode(errors="surrogatepass")
+        if len(whole) > KEY_BYTES_MAX:
+            whole = b"\xff" + sha256(whole).hexdigest().encode()  # no text has this byte, so no short key is the same
+        return self._cache_prefix + whole
+
+    def _ttl(self, timeout: Any) -> float | None:
+        """None if the entry never expires, 0 if it expires at once."""
+        seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
+        return None if seconds is None else ttl_of(max(float(seconds), 0))
+
+    def _encode(self, value: Any) -> bytes:
+        encoded = self._serializer.dumps(value)
+        return encoded if isinstance(encoded, bytes) else str(encoded).encode()
+
+    def _store(self, stored_key: bytes, value: bytes, ttl: float | None, *, if_absent: bool = False) -> bool:
+        """Returns False if the value is too large."""
+        try:
+            self.client.set(stored_key, value, ttl=ttl, if_absent=if_absent)
+        except InvalidRequest as error:
+            if error.reason not in TOO_LARGE:
+                raise
+            logger.warning("%r is not cached: %s", stored_key, error)
+            return False
+        return True
+
+
+def batches(entries: Iterable[tuple[Any, bytes, bytes]]) -> Iterator[list[tuple[Any, bytes, bytes]]]:
+    """Divides entries, which end with their stored key and value, into lists that fit into one request."""
+    batch: list[tuple[Any, bytes, bytes]] = []
+    batch_bytes = 0
+    for entry in entries:
+        entry_bytes = len(entry[1]) + len(entry[2])
+        if len(batch) == BATCH_OPERATIONS_MAX or (batch and batch_bytes + entry_bytes > BATCH_BYTES_MAX):
+            yield batch
+            batch, batch_bytes = [], 0
+        batch.append(entry)
+        batch_bytes += entry_bytes
+    if batch:
+        yield batch
