@@ -37,8 +37,8 @@ class LocalCluster:
     """Runs `nodes` nodes as child processes, on free ports and with temporary data, during a `with` block.
 
     `settings` are those of docs/reference/configuration.md, such as `{"limits.value_bytes_max": 100}`. The nodes ignore
-    the RINGHOLD_ variables of this process, and stop when it ends, also by `kill -9`. Their data and logs are in a new
-    folder below `parent_dir`, by default the system's folder for temporary files.
+    the `RINGHOLD_` variables of this process, and stop when it ends, also by `kill -9`. Their data and logs are in a
+    new folder below `parent_dir`, by default the system's folder for temporary files.
     """
 
     def __init__(
