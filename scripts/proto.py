@@ -1,38 +1,54 @@
 """Writes the generated protobuf and gRPC stubs. With `--check`, only reports whether they are up to date.
 
-The generator has a pinned version in a separate environment. Its output works with the oldest protobuf in setup.cfg,
-while Ringhold runs with the newest.
+Generated code needs a protobuf and a grpcio that are at least as new as its generator, and later generators make it
+check this at import. So the generator is as old as the lower bounds in ringhold-client/setup.py, and has an environment
+of its own. It has wheels only up to Python 3.12. Without such a Python the check uses a later generator, and compares
+only the contract in the stubs, which is the same from both.
 """
 
-import filecmp
+import re
+import shutil
 import subprocess
 import sys
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 PROTO = ROOT / "api" / "proto"
 PACKAGE = "ringhold/api/proto"
-GENERATOR = ("grpcio-tools==1.76.0", "setuptools<81")
+GENERATOR = "grpcio-tools==1.62.3"
+GENERATOR_PYTHONS = ("python3.11", "python3.12")
+LATER_GENERATOR = "grpcio-tools==1.76.0"
 ENVIRONMENT = ROOT / ".venv-proto"
 
 
-def generator_python() -> Path:
-    """The interpreter of the generator's environment, which the first call creates."""
-    python = ENVIRONMENT / "bin" / "python"
-    if not (ENVIRONMENT / "ready").exists():
-        subprocess.run([sys.executable, "-m", "venv", "--clear", str(ENVIRONMENT)], check=True)
-        subprocess.run([str(python), "-m", "pip", "install", "-q", *GENERATOR], check=True)
-        (ENVIRONMENT / "ready").touch()
+def suitable_interpreter() -> str | None:
+    """One that can install the generator. A name on the PATH may be a shim that does not run."""
+    if f"python3.{sys.version_info.minor}" in GENERATOR_PYTHONS:
+        return sys.executable
+    for found in filter(None, map(shutil.which, GENERATOR_PYTHONS)):
+        if subprocess.run([found, "-c", "import ensurepip"], capture_output=True, check=False).returncode == 0:
+            return found
+    return None
+
+
+def environment_with(generator: str, interpreter: str) -> Path:
+    """The Python of the generator's environment, which the first call creates."""
+    python, ready = ENVIRONMENT / "bin" / "python", ENVIRONMENT / f"ready-{generator}"
+    if not ready.exists():
+        subprocess.run([interpreter, "-m", "venv", "--clear", str(ENVIRONMENT)], check=True)
+        subprocess.run([str(python), "-m", "pip", "install", "-q", generator, "setuptools<81"], check=True)
+        ready.touch()
     return python
 
 
-def generate(target: Path) -> list[Path]:
+def generate(python: Path, target: Path) -> list[Path]:
     """Generate files below `target`, in the layout of the repository."""
     sources = sorted(PROTO.rglob("*.proto"))
     names = [f"{PACKAGE}/{source.relative_to(PROTO)}" for source in sources]
     outputs = [f"--{kind}_out={target}" for kind in ("python", "pyi", "grpc_python")]
-    command = [str(generator_python()), "-m", "grpc_tools.protoc", f"-I{PACKAGE}={PROTO}", *outputs, *names]
+    command = [str(python), "-m", "grpc_tools.protoc", f"-I{PACKAGE}={PROTO}", *outputs, *names]
     subprocess.run(command, check=True)
     produced = [path for path in (target / PACKAGE).rglob("*.py*") if path.is_file()]
     return [path for path in produced if not is_empty_service(path)]
@@ -43,21 +59,31 @@ def is_empty_service(path: Path) -> bool:
     return path.name.endswith("_pb2_grpc.py") and "Servicer" not in path.read_text()
 
 
-def is_same(made: Path, place: Path) -> bool:
-    """Whether the file in the repository equals the generated one."""
-    return place.exists() and filecmp.cmp(made, place, shallow=False)
+def contract_in(stub: Path) -> list[bytes]:
+    """The serialized descriptor in a `_pb2` module, or the paths of the methods in a `_pb2_grpc` module."""
+    return re.findall(rb"AddSerializedFile\(.*|'/[\w.]+/\w+'", stub.read_bytes())
+
+
+def stale_stubs(places: dict[Path, Path], compared: Callable[[Path], object]) -> list[Path]:
+    """The files of the repository that are missing, differ from the generated ones, or are no longer generated."""
+    stale = [place for made, place in places.items() if not place.exists() or compared(made) != compared(place)]
+    there = [path for path in PROTO.rglob("*_pb2*.py*") if "__pycache__" not in path.parts]
+    return stale + [path for path in there if path not in places.values()]
 
 
 def main() -> int:
+    is_check = "--check" in sys.argv[1:]
+    if interpreter := suitable_interpreter():
+        python, compared = environment_with(GENERATOR, interpreter), Path.read_bytes
+    elif is_check:
+        python, compared = environment_with(LATER_GENERATOR, sys.executable), contract_in
+    else:
+        sys.exit(f"writing the stubs needs {' or '.join(GENERATOR_PYTHONS)} on the PATH")
     with tempfile.TemporaryDirectory() as folder:
         target = Path(folder)
-        produced = generate(target)
-        places = {path: PROTO / path.relative_to(target / PACKAGE) for path in produced}
-        if "--check" in sys.argv[1:]:
-            wanted = set(places.values())
-            stale = [place for path, place in places.items() if not is_same(path, place)]
-            there = [path for path in PROTO.rglob("*_pb2*.py*") if "__pycache__" not in path.parts]
-            stale += [path for path in there if path not in wanted]
+        places = {path: PROTO / path.relative_to(target / PACKAGE) for path in generate(python, target)}
+        if is_check:
+            stale = stale_stubs(places, compared)
             for place in stale:
                 print(f"stale: {place.relative_to(ROOT)}; run `make proto`", file=sys.stderr)
             return 1 if stale else 0
