@@ -6,14 +6,21 @@ What signals do is settled first, and only then is the rest imported, which take
 import sys
 from typing import NoReturn
 
-from .node.runtime.garbage_collector import collect_rarely
-from .node.runtime.signals import prepare_for_signals
+try:
+    from .node.runtime.garbage_collector import collect_rarely
+    from .node.runtime.signals import prepare_for_signals
+except ModuleNotFoundError as missing:  # in ringhold-client, whose error says what to install
+    sys.exit(f"ringhold: {missing}")
 
 
 def run() -> NoReturn:
     """Run the command line of this process and exit."""
     prepare_for_signals(sys.argv[1:])
     collect_rarely()
+    from .api.installation import version_conflict
+
+    if conflict := version_conflict():
+        sys.exit(f"ringhold: {conflict}")
     from .node.cli.app import run as run_command
 
     run_command()

@@ -24,7 +24,7 @@ from ringhold import Reason
 
 ROOT = Path(__file__).resolve().parent.parent
 PRODUCT_FOLDERS = ("api", "ring", "gossip", "node", "integrations", "testing")
-CODE_FOLDERS = (*PRODUCT_FOLDERS, "tests", "benchmarks", "scripts", "examples")
+CODE_FOLDERS = (*PRODUCT_FOLDERS, "tests", "benchmarks", "scripts", "examples", "ringhold-client")
 GENERATED = ROOT / "api" / "proto"
 FUNCTION_LINES_MAX = 70
 PARAMETERS_MAX = 7

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import msgspec
 
+from ..installation import install_command
 from .contents import (
     BACKUP_ID,
     BEGUN,
@@ -45,7 +46,7 @@ def open_store(place: str | os.PathLike[str]) -> BackupStore:
     try:
         from .s3 import S3Store
     except ImportError as error:
-        raise DestinationFailed("S3 needs the extra `s3`: pip install 'ringhold[s3]'") from error
+        raise DestinationFailed(f"S3 needs the extra `s3`: {install_command('s3')}") from error
     return S3Store(url[2], url[3].strip("/"))
 
 
