@@ -321,6 +321,10 @@ kubernetes-test: installed kubernetes-tools ## Manifests, chart and runbooks on 
 chart-test: installed kubernetes-tools ## Render the Helm chart and compose.yaml, and check them without a control plane.
 	$(WITH_KUBERNETES_TOOLS) env $(PYTEST) tests/chart/check_rendering.py
 
+.PHONY: languages-test
+languages-test: installed ## Generate the clients of examples/go and examples/node, and run them on three nodes (needs Go and npm).
+	$(PYTEST) --timeout=900 tests/languages/checks.py
+
 .PHONY: monitoring-test
 monitoring-test: installed monitoring-tools ## Test the alerts and the dashboard with real nodes and Prometheus (Debian), for about five minutes.
 	promtool test rules manifests/monitoring/alerts-test.yaml

@@ -95,3 +95,12 @@ def test_python_parses() -> None:
     """Each Python block in the documentation parses."""
     for page, block in python_blocks():
         assert ast.parse(block, filename=page).body, page
+
+
+@pytest.mark.parametrize(("language", "program"), [("go", "go/main.go"), ("js", "node/main.js")])
+def test_other_languages_are_quoted(language: str, program: str) -> None:
+    """Their blocks are parts of the programs that `make languages-test` runs."""
+    quoted = [" ".join(block.split()) for page in PAGES for block in blocks(page, language)]
+    source = " ".join((ROOT / "examples" / program).read_text().split())
+    assert quoted
+    assert [block for block in quoted if block not in source] == []
