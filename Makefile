@@ -56,6 +56,7 @@ GROUPS_docs := --group docs
 GROUPS_browser := --group browser
 EXTRAS_integrations := django,celery
 GROUPS_integrations := --group integrations
+GROUPS_release := --group release
 
 # Which versions of the dependencies an environment gets: those of constraints.txt, or the oldest that setup.cfg allows,
 # or the newest that there are.
@@ -135,7 +136,7 @@ constraints: .venv/checks/ready ## Renew constraints.txt with the newest version
 		--all-extras --group pyproject.toml:test --group pyproject.toml:lint --group pyproject.toml:bench \
 		--group pyproject.toml:mutants --group pyproject.toml:fuzz --group pyproject.toml:openapi \
 		--group pyproject.toml:docs --group pyproject.toml:browser --group pyproject.toml:integrations \
-		--output-file build/constraints.txt setup.cfg
+		--group pyproject.toml:release --output-file build/constraints.txt setup.cfg
 	{ head -n 1 constraints.txt; cat build/constraints.txt; } >build/constraints.new
 	mv build/constraints.new constraints.txt
 
@@ -320,6 +321,24 @@ kubernetes-test: installed kubernetes-tools ## Manifests, chart and runbooks on 
 .PHONY: chart-test
 chart-test: installed kubernetes-tools ## Render the Helm chart and compose.yaml, and check them without a control plane.
 	$(WITH_KUBERNETES_TOOLS) env $(PYTEST) tests/chart/check_rendering.py
+
+.PHONY: release
+release: release-check test languages-test dist dist-test ## Check this commit, build its files into dist/ and run them. Publishes nothing.
+
+.PHONY: release-check
+release-check: ## Fail if changes are uncommitted, or if the changelog has no date for this version.
+	$(INTERPRETER) scripts/release.py check
+
+.PHONY: dist
+dist dist-test: KUBERNETES_TOOLS := helm:kubernetes-helm
+dist: .venv/release/ready kubernetes-tools ## Wheels, sdist, chart, image, SBOMs and checksums of this commit (make dist IMAGE_BUILDER=none).
+	$(WITH_KUBERNETES_TOOLS) .venv/release/bin/python scripts/release.py build
+
+.PHONY: dist-test
+dist-test: .venv/release/ready kubernetes-tools ## Install each file of dist/ outside of the clone, and run three nodes and a query.
+	$(call reinstall,release)
+	$(WITH_KUBERNETES_TOOLS) RINGHOLD_TEST_INSTALLED=1 .venv/release/bin/pytest --confcutdir=tests --timeout=900 \
+		tests/artefacts/checks.py
 
 .PHONY: languages-test
 languages-test: installed ## Generate the clients of examples/go and examples/node, and run them on three nodes (needs Go and npm).
