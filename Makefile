@@ -37,7 +37,7 @@ INTERPRETER := $(shell for name in $(PYTHON) python3.14 python3.13 python3.12 py
 	$$name -c 'import sys, ensurepip, venv; sys.exit(sys.version_info < (3, 11))' >/dev/null 2>&1 \
 	&& echo $$name && break; done)
 
-EXTRAS_checks := rocksdb,parquet,xlsx,s3,demo,otel,django,celery
+EXTRAS_checks := rocksdb,parquet,xlsx,s3,demo,otel,django,celery,langgraph,key-value,limits
 EXTRAS_demo := demo
 EXTRAS_scale := rocksdb
 EXTRAS_bench := rocksdb,parquet
@@ -54,7 +54,7 @@ EXTRAS_fuzz := rocksdb,parquet,xlsx
 GROUPS_fuzz := --group fuzz
 GROUPS_docs := --group docs
 GROUPS_browser := --group browser
-EXTRAS_integrations := django,celery
+EXTRAS_integrations := django,celery,langgraph,key-value,limits
 GROUPS_integrations := --group integrations
 GROUPS_release := --group release
 
@@ -136,7 +136,7 @@ constraints: .venv/checks/ready ## Renew constraints.txt with the newest version
 		--all-extras --group pyproject.toml:test --group pyproject.toml:lint --group pyproject.toml:bench \
 		--group pyproject.toml:mutants --group pyproject.toml:fuzz --group pyproject.toml:openapi \
 		--group pyproject.toml:docs --group pyproject.toml:browser --group pyproject.toml:integrations \
-		--group pyproject.toml:release --output-file build/constraints.txt setup.cfg
+		--group pyproject.toml:plots --group pyproject.toml:release --output-file build/constraints.txt setup.cfg
 	{ head -n 1 constraints.txt; cat build/constraints.txt; } >build/constraints.new
 	mv build/constraints.new constraints.txt
 

@@ -57,10 +57,12 @@ POSITIONAL_CONSTRUCTORS = {
     "api/client/_core/calls.py: MutationCall",
     "api/client/_core/calls.py: ReadCall",
     "api/client/_core/retry_state.py: MutationRetryState",
+    "integrations/langgraph/saver.py: RingholdSaver",
+    "integrations/langgraph/store.py: RingholdStore",
     "node/server/grpc/queue_call.py: QueueCall",
     "testing/local_cluster.py: LocalCluster",
 }
-"""Programs write `Client("host:port")` and `LocalCluster(3)`.
+"""Programs write `Client("host:port")`, `LocalCluster(3)` and, as with LangGraph's own, `RingholdSaver(client)`.
 
 The others are created for each request, where names cost time."""
 TEXT_SUFFIXES = {".py", ".md", ".proto", ".yaml", ".toml", ".cfg", ".txt", ""}
@@ -197,11 +199,16 @@ IN_PRODUCT = [
             "api/backup/",
             "api/bulk/",
             "api/client/",
+            "integrations/limits.py",  # limits counts by the wall clock
             "testing/",
             "node/server/grpc/completion_queue.py",
         ),
     ),
-    Ban(r"\bdatetime\.(now|utcnow|today)\(", "Clock.now (P7)", ("node/logs.py", "node/tls/credentials.py")),
+    Ban(
+        r"\bdatetime\.(now|utcnow|today)\(",
+        "Clock.now (P7)",
+        ("node/logs.py", "node/tls/credentials.py", "integrations/langgraph/store.py"),
+    ),
     Ban(r"\brandom\.(random|randint|randrange|choice|choices|sample|shuffle|uniform)\(", "the `rng` that was injected"),
     Ban(r"\basyncio\.wait\(", "TaskGroup or asyncio.timeout: they lose no exception", ("node/cli/processes.py",)),
     Ban(r"\basyncio\.wait_for\(", "asyncio.timeout"),

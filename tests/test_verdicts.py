@@ -99,7 +99,8 @@ def suite(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> pytest.
     """A project with the plugins of tests/conftest.py, in CI."""
     monkeypatch.setenv("CI", "true")
     monkeypatch.setenv("GIT_CEILING_DIRECTORIES", str(pytester.path.parent))
-    monkeypatch.setenv("PYTEST_ADDOPTS", "-p no:schemathesis -p no:anyio -p no:asyncio -p no:hypothesispytest")
+    unused = ("schemathesis", "anyio", "asyncio", "hypothesispytest", "langsmith_plugin")
+    monkeypatch.setenv("PYTEST_ADDOPTS", " ".join(f"-p no:{name}" for name in unused))
     pytester.makeini("[pytest]\naddopts = -ra --rerun-show-tracebacks\nfilterwarnings = error")
     pytester.makeconftest(CONFTEST)
     pytester.makefile(".txt", allowed="*::test_listed : a reason")

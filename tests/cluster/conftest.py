@@ -7,6 +7,8 @@ import pytest
 from support.fronts import NodeFront
 from support.nodes import NodeProcess, node_processes, running_nodes
 
+from ringhold.testing import LocalCluster
+
 LOG_LINES_MAX = 30
 """Log lines of each node in the report of a failed test."""
 
@@ -51,6 +53,13 @@ def shared_three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequence[
     """Three nodes for all tests of a module. Tests must not stop them."""
     with running_nodes(node_processes(tmp_path_factory.mktemp("three"), 3)) as nodes:
         yield nodes
+
+
+@pytest.fixture(scope="module")
+def ringhold_session_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    """The node of `ringhold_client`. It ends with its module, so that it does not run beside all later tests."""
+    with LocalCluster(parent_dir=tmp_path_factory.getbasetemp()) as cluster:
+        yield cluster
 
 
 @pytest.fixture

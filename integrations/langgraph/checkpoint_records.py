@@ -1,0 +1,219 @@
+"""How checkpoints are kept in records. Their content is opaque here. See docs/internals/integrations.md."""
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from hashlib import sha256
+from itertools import groupby
+
+import msgspec
+
+from ...api.client import Client, ConditionNotMet, Match, Set
+from ..batches import in_batches, raise_first_error
+from ..key_parts import after_all, check_prefix, key_part
+
+CHECKPOINTS, CHUNKS, RUNS = "langgraph.checkpoints", "langgraph.chunks", "langgraph.runs"
+"""The indexes. The value in the first two is the `position` of a checkpoint."""
+
+CHUNK_BYTES = 256 * 1024
+"""Larger content is divided. Raising it: fewer records, but each write holds up its partition for longer."""
+PAGE_RECORDS = 100
+
+
+class Address(msgspec.Struct, frozen=True):
+    """Names a checkpoint."""
+
+    thread: str
+    namespace: str
+    id: str
+
+
+class Envelope(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The value of the record of a checkpoint, or of the writes of a `task`. Has its content, or names its chunks."""
+
+    address: Address
+    task: str | None = None
+    parent: str | None = None
+    run: str | None = None
+    content: bytes = b""
+    digest: str = ""
+    chunks: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class SavedCheckpoint:
+    """The records of a checkpoint and of its tasks."""
+
+    head: Envelope
+    tasks: list[Envelope]
+
+
+class CheckpointRecords:
+    """Reads and writes the checkpoints under a prefix. All records of a thread are in one partition."""
+
+    def __init__(self, client: Client, prefix: str) -> None:
+        self._client = client
+        self._prefix = check_prefix(prefix)
+
+    def write(self, envelope: Envelope, content: bytes, *, if_version: int | None = None) -> None:
+        """Stores the chunks and then the record, so that readers see all or nothing. Version 0 expects no record."""
+        address = envelope.address
+        if len(content) <= CHUNK_BYTES:
+            envelope = msgspec.structs.replace(envelope, content=content, digest="", chunks=0)
+        else:
+            starts = range(0, len(content), CHUNK_BYTES)
+            digest = sha256(content).hexdigest()[:32]
+            envelope = msgspec.structs.replace(envelope, content=b"", digest=digest, chunks=len(starts))
+            chunks = (
+                Set(key, content[start : start + CHUNK_BYTES], {CHUNKS: self._position(address)})
+                for key, start in zip(self._chunk_keys(envelope), starts, strict=True)
+            )
+            for batch in in_batches(chunks):
+                raise_first_error(self._client.batch(batch))
+        indexes = {CHECKPOINTS: self._position(address)}
+        if envelope.run is not None:
+            indexes[RUNS] = self._run_value(envelope.run)
+        key, value = self._key(envelope), msgspec.msgpack.encode(envelope)
+        self._client.set(key, value, indexes, if_absent=if_version == 0, if_version=if_version or None)
+
+    def change(self, envelope: Envelope, changed: Callable[[bytes | None], bytes]) -> None:
+        """Replaces the content of a record, None if there is none, without losing a change of others."""
+        content, version = None, 0  # most tasks write once
+        while True:
+            try:
+                return self.write(envelope, changed(content), if_version=version)
+            except ConditionNotMet:  # each time, another writer has succeeded
+                record = self._client.get(self._key(envelope), default=None)
+                content = None if record is None else self.content_of(envelope_of(record.value))
+                version = 0 if record is None else record.version
+
+    def content_of(self, envelope: Envelope) -> bytes | None:
+        """None if the record has been deleted since it was read. Raises ValueError if only its chunks are gone."""
+        if not envelope.chunks:
+            return envelope.content
+        chunks = [chunk.value for chunk in self._client.get_many(self._chunk_keys(envelope)) if chunk is not None]
+        if len(chunks) == envelope.chunks:
+            return b"".join(chunks)
+        if self._client.exists(self._key(envelope)):
+            raise ValueError(f"chunks of {self._key(envelope)} were deleted while it was written: delete its thread")
+        return None
+
+    def get(self, address: Address) -> SavedCheckpoint | None:
+        return self._get(address.thread, self._position(address))
+
+    def latest(self, thread: str, namespace: str) -> SavedCheckpoint | None:
+        start = self._scope(thread, namespace)
+        return self._last(thread, start, after_all(start))
+
+    def latest_of_namespaces(self, thread: str) -> Iterator[SavedCheckpoint]:
+        start = self._scope(thread)
+        end = after_all(start)
+        while (saved := self._last(thread, start, end)) is not None:
+            yield saved
+            end = self._scope(thread, saved.head.address.namespace)
+
+    def newest_first(self, thread: str | None, namespace: str | None, before: str | None) -> Iterator[SavedCheckpoint]:
+        """The checkpoints of a namespace, a thread or all threads. `before` spares reads, but is no exact filter."""
+        start = self._scope(thread, namespace)
+        is_bounded = thread is not None and namespace is not None and before is not None
+        end = start + (before or "").encode() if is_bounded else after_all(start)
+        return grouped(self._find(thread, start, end, descending=True))
+
+    def oldest_first(self, thread: str) -> Iterator[SavedCheckpoint]:
+        start = self._scope(thread)
+        return grouped(self._find(thread, start, after_all(start), descending=False))
+
+    def ancestors(self, child: Envelope) -> Iterator[SavedCheckpoint]:
+        """The parent of a checkpoint, its parent and so on. They are read by pages as long as they are neighbours."""
+        thread, namespace = child.address.thread, child.address.namespace
+        parent, seen = child.parent, {child.address.id}
+        earlier: Iterator[SavedCheckpoint] = iter(())
+        while parent is not None and parent not in seen:
+            saved = next(earlier, None)
+            if saved is None or saved.head.address.id != parent:
+                earlier = self.newest_first(thread, namespace, before=parent + "\0")
+                saved = next(earlier, None)
+            if saved is None or saved.head.address.id != parent:
+                return
+            yield saved
+            seen.add(parent)
+            parent = saved.head.parent
+
+    def delete_thread(self, thread: str) -> None:
+        start = self._scope(thread)
+        self._delete(thread, start, after_all(start))
+
+    def delete_before(self, address: Address) -> None:
+        """Deletes the older checkpoints of the same namespace."""
+        self._delete(address.thread, self._scope(address.thread, address.namespace), self._position(address))
+
+    def delete_run(self, run: str) -> None:
+        for match in self._client.find(RUNS, self._run_value(run)):
+            address = envelope_of(match.record.value).address
+            self._delete(address.thread, self._position(address), self._position(address) + b"\0")
+
+    def _delete(self, thread: str, start: bytes, end: bytes) -> None:
+        """Oldest first, a checkpoint before its tasks, and chunks last: what is left at any moment can be read."""
+        for index in (CHECKPOINTS, CHUNKS) if start < end else ():
+            self._client.delete_matches(index, start=start, end=end, hash_tag=tag_of(thread), key_prefix=self._prefix)
+
+    def _get(self, thread: str, position: bytes) -> SavedCheckpoint | None:
+        return next(grouped(self._client.find(CHECKPOINTS, position, hash_tag=tag_of(thread))), None)
+
+    def _last(self, thread: str, start: bytes, end: bytes) -> SavedCheckpoint | None:
+        while start < end:
+            positions = self._client.find(
+                CHECKPOINTS, start=start, end=end, hash_tag=tag_of(thread), descending=True, limit=1, with_records=False
+            )
+            if (match := next(positions, None)) is None:
+                break
+            if (saved := self._get(thread, match.index_value)) is not None:
+                return saved
+            end = match.index_value  # LangGraph may save the writes of a task before their checkpoint
+        return None
+
+    def _find(self, thread: str | None, start: bytes, end: bytes, *, descending: bool) -> Iterator[Match]:
+        tag = None if thread is None else tag_of(thread)
+        return self._client.find(
+            CHECKPOINTS, start=start, end=end, hash_tag=tag, descending=descending, page_size=PAGE_RECORDS
+        )
+
+    def _scope(self, thread: str | None, namespace: str | None = None) -> bytes:
+        """What the positions of all threads, of one, or of one of its namespaces begin with."""
+        if thread is None:
+            return f"{self._prefix}{{".encode()
+        within = "" if namespace is None else f"{key_part(namespace)}/"
+        return f"{self._prefix}{{{tag_of(thread)}}}/{within}".encode()
+
+    def _position(self, address: Address) -> bytes:
+        """The id is not escaped, because LangGraph orders checkpoints by it."""
+        return self._scope(address.thread, address.namespace) + address.id.encode()
+
+    def _run_value(self, run: str) -> bytes:
+        return f"{self._prefix}{{{key_part(run)}}}".encode()
+
+    def _folder(self, address: Address) -> str:
+        return f"{self._scope(address.thread, address.namespace).decode()}{key_part(address.id)}/"
+
+    def _key(self, envelope: Envelope) -> str:
+        name = "checkpoint" if envelope.task is None else f"tasks/{key_part(envelope.task)}"
+        return self._folder(envelope.address) + name
+
+    def _chunk_keys(self, envelope: Envelope) -> list[str]:
+        return [f"{self._folder(envelope.address)}chunks/{envelope.digest}/{n}" for n in range(envelope.chunks)]
+
+
+def tag_of(thread: str) -> str:
+    """The hash tag of a thread. It is never empty."""
+    return f"thread:{key_part(thread)}"
+
+
+def envelope_of(value: bytes) -> Envelope:
+    return msgspec.msgpack.decode(value, type=Envelope)
+
+
+def grouped(matches: Iterable[Match]) -> Iterator[SavedCheckpoint]:
+    """Joins each checkpoint with its tasks, and skips tasks without one."""
+    for _, group in groupby(matches, lambda match: match.index_value):
+        envelopes = [envelope_of(match.record.value) for match in group]
+        if (head := next((each for each in envelopes if each.task is None), None)) is not None:
+            yield SavedCheckpoint(head, [each for each in envelopes if each.task is not None])
