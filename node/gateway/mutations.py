@@ -13,6 +13,7 @@ from ...api.merge_patch import check_patch
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...api.status import to_operation_error
 from ...ring.access import Permissions, Right
+from ..statemachine.branches import READ_BYTES_MAX
 from ..statemachine.encoding import (
     ABOVE_REVISION,
     CONDITION_NOT_MET,
@@ -37,7 +38,6 @@ from ..statemachine.operations import (
     encode_touch,
 )
 from ..statemachine.patches import encode_requested
-from ..statemachine.records import READ_BYTES_MAX
 
 MutationRequest: TypeAlias = (
     kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest | kv_pb2.TouchRequest | kv_pb2.PatchRequest

@@ -4,17 +4,17 @@ It applies each command at most once (P3). A row, its index entries, the dedupli
 are written atomically (P4). See docs/internals/storage.md.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from itertools import accumulate
 from operator import itemgetter
-from typing import TypeAlias
 
 from ...api.limits import MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState, LogEntry, TransactionStep
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState, LogEntry
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader, WriteBatch
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, prefix, row_ranges
+from .branches import NAMED_BYTES_MAX, NO_EFFECT, Branches, Evaluate
 from .contract import advance, stage_state
 from .declared_indexes import DeclaredIndexes
 from .dedupe import DEDUPE_BYTES_MAX, DEDUPE_RECORDS_MAX, READ_ONLY_KEPT_BYTES_MAX, DedupeTable, storable
@@ -26,14 +26,10 @@ from .encoding import (
     EXPIRY_SET,
     FOUND,
     NO_INDEXES,
-    OTHERWISE,
-    READS_TOO_LARGE,
-    REFUSED,
     RESTORED,
     ROW,
     ROW_HEAD_BYTES,
     SIZE_BYTES,
-    THEN,
     UNCHANGED,
     NotApplied,
     Verdict,
@@ -47,7 +43,7 @@ from .encoding import (
 )
 from .entry_progress import EntryProgress
 from .evaluation import PlainOperation, Refused, to_plain_operation
-from .expiry import ExpiryIndex, ReadTime
+from .expiry import ExpiryIndex
 from .history import KEEPING_HISTORY, NO_EXPIRIES, Expiries, History
 from .instants import Instants
 from .locks import wanted_locks
@@ -58,7 +54,6 @@ from .operations import (
     GROUP_KINDS,
     INDEX_RECORD,
     PLAIN_KINDS,
-    READ,
     REFUSE,
     RESTORE,
     RESTORED_CONTENT_AT,
@@ -70,36 +65,23 @@ from .operations import (
     is_read_only,
     is_transaction,
     parse_command,
-    split_transaction,
 )
 from .parts import Parts
 from .patches import OtherBase
 from .skipped_versions import may_keep_version, note_deleted, raise_revision
 from .staged import StagedBatch
-from .transactions import NO_EFFECT, Transactions, first_refusal
+from .transactions import Transactions
 from .unique_entries import Grants, UniqueEntries
 
 RESTORED_EFFECT = bytes([RESTORED])
 NO_TTL = bytes(8)
 KIND_OF, KEY_OF = itemgetter(0), itemgetter(1)
 
-READ_BYTES_MAX = 2 * MIB
-"""What a transaction may read. Its outcome stores the rows, so that a retry returns the same ones (P3)."""
-
-NAMED_BYTES_MAX = 16 * MIB
-"""The stored records of all parts of a transaction, which is applied without a pause (P12). From feature level 2 on."""
-NAMES_TOO_MUCH = encode_effect(READS_TOO_LARGE, NAMED_BYTES_MAX)
-
-ALONE = TransactionStep.Decide()
-"""What other partitions add to a transaction that has no keys there."""
-
 RANGE_KEYS_MAX = 64
 RANGE_BYTES_MAX = MIB
 """A DELETE_RANGE ends when it has reached one of these (P8)."""
 
 RANGE_ROWS_PER_SCAN = 16
-
-Evaluate: TypeAlias = Callable[[Operation, StagedBatch], bytes]
 
 
 class RecordStateMachine:
@@ -125,8 +107,11 @@ class RecordStateMachine:
         self.instants = Instants(group, state)
         self.dedupe = DedupeTable(group=group, state=state, records_max=dedupe_records_max, bytes_max=dedupe_bytes_max)
         self._unique = UniqueEntries(group, state)
+        self._branches = Branches(
+            state=state, locks=self.parts.locks, unique=self._unique, row=self._row, evaluate=self._evaluate
+        )
         self.transactions = Transactions(
-            group=group, state=state, parts=self.parts, unique=self._unique, dedupe=self.dedupe, records=self
+            group=group, state=state, parts=self.parts, unique=self._unique, dedupe=self.dedupe, branches=self._branches
         )
         self._group = group
         self._row_prefix = prefix(Kind.ROW, group)
@@ -287,7 +272,7 @@ class RecordStateMachine:
         evaluate: Evaluate = partial(self._evaluate_claimed, grants) if grants else self._evaluate
         kind, key, rest = operations[0]
         if kind == TRANSACT:
-            progress.effects = self._transact(command, staged)
+            progress.effects = self._branches.transact(command, staged)
         elif kind == DELETE_RANGE:
             progress.effects = self._delete_range(Bounds(key, rest), staged)
         elif kind in KEEPING_HISTORY:
@@ -363,66 +348,6 @@ class RecordStateMachine:
         effects = b"".join([evaluate(operation, tentative) for operation in operations])
         staged.changes.update(tentative.changes)
         return effects
-
-    def _transact(self, command: ParsedCommand, staged: StagedBatch) -> bytes:
-        """Apply one branch of a transaction, or nothing if one of its operations is refused. Returns the effects.
-
-        Raises NotApplied.
-        """
-        if refusal := self.refusal_of_all(command, staged):
-            return THEN + refusal
-        when, then, otherwise = split_transaction(command.operations)
-        decide = ALONE if command.step is None else command.step.decide
-        before, tentative = self.state.SerializeToString(), StagedBatch(staged, WriteBatch())
-        succeeded = not decide.comparisons_fail and self.compare(when, tentative)
-        branch, elsewhere = (THEN, decide.then) if succeeded else (OTHERWISE, decide.otherwise)
-        effects = self.run_branch(then if succeeded else otherwise, tentative, elsewhere.read_bytes)
-        own_refusal = effects[-1] if effects and effects[-1][0] in REFUSED else b""
-        if own_refusal or elsewhere.refusal:
-            self.state.ParseFromString(before)
-            return branch + first_refusal(own_refusal, len(effects) - 1, elsewhere)
-        if self.state.has_unique_index:
-            try:
-                self._unique.check_transaction(tentative, staged, decide.grants)
-            except NotApplied:
-                self.state.ParseFromString(before)
-                raise
-        staged.changes.update(tentative.changes)
-        return branch + b"".join(effects)
-
-    def refusal_of_all(self, command: ParsedCommand, staged: StagedBatch) -> bytes:
-        """See `Records`."""
-        if command.owner is None:  # replicas below feature level 2 know neither refusal
-            return b""
-        operations = command.operations
-        if any(
-            size > NAMED_BYTES_MAX for size in accumulate(len(self._row(key, staged)) for _, key, _ in operations[1:])
-        ):
-            return NAMES_TOO_MUCH
-        # A comparison that the leader could not compute neither holds nor fails.
-        return next((rest for kind, _, rest in split_transaction(operations)[0] if kind == REFUSE), b"")
-
-    def compare(self, comparisons: Sequence[Operation], staged: StagedBatch) -> bool:
-        """See `Records`."""
-        return all(self._evaluate(each, staged) == NO_EFFECT for each in comparisons)
-
-    def run_branch(self, operations: Sequence[Operation], staged: StagedBatch, read_bytes: float = 0) -> list[bytes]:
-        """See `Records`."""
-        effects: list[bytes] = []
-        for operation in operations:
-            kind, key, _ = operation
-            effect = self._read(key, staged) if kind == READ else self._evaluate(operation, staged)
-            read_bytes += len(effect)
-            effects.append(effect := encode_effect(READS_TOO_LARGE, 0) if read_bytes > READ_BYTES_MAX else effect)
-            if effect[0] in REFUSED:
-                break
-        return effects
-
-    def _read(self, key: bytes, staged: StagedBatch) -> bytes:
-        """The effect of a READ."""
-        time = ReadTime(self.state.log_time_ms, self.state.log_time_ms, locked=self.parts.locks.holders)
-        row = time.as_read(key, self._row(key, staged))
-        return encode_effect(FOUND, len(row)) + row if row else NO_EFFECT
 
     def _evaluate_claimed(self, grants: Grants, operation: Operation, staged: StagedBatch) -> bytes:
         """As `_evaluate`, but the operation is refused if it would duplicate a value in a unique index."""

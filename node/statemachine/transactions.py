@@ -5,13 +5,11 @@ docs/internals/transactions.md has the protocol, and why it is safe.
 
 from collections.abc import Iterable, Sequence
 from math import inf
-from typing import Protocol
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import (
     FATE_ABORT,
     FATE_OTHERWISE,
     FATE_THEN,
-    Branch,
     CommittedPart,
     Decision,
     Fate,
@@ -21,12 +19,12 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import (
     TransactionStep,
 )
 from ..storage.engine import WriteBatch
+from .branches import NO_EFFECT, Branches
 from .dedupe import DedupeTable, storable
 from .encoding import (
     OTHERWISE,
     REFUSED,
     THEN,
-    UNCHANGED,
     NotApplied,
     Verdict,
     encode_details,
@@ -39,20 +37,7 @@ from .patches import OtherBase
 from .staged import StagedBatch
 from .unique_entries import UniqueEntries
 
-NO_EFFECT = bytes([UNCHANGED])
-
-
-class Records(Protocol):
-    """What the steps need of the state machine. The records that they name have not expired, or are locked."""
-
-    def refusal_of_all(self, command: ParsedCommand, staged: StagedBatch) -> bytes:
-        """The effect that refuses a transaction before its comparisons; empty if there is none."""
-
-    def compare(self, comparisons: Sequence[Operation], staged: StagedBatch) -> bool:
-        """Whether all of them hold. Raises OtherBase."""
-
-    def run_branch(self, operations: Sequence[Operation], staged: StagedBatch, read_bytes: float = 0) -> list[bytes]:
-        """The effects, up to the first refusal. `read_bytes` count towards the limit on reads. Raises OtherBase."""
+_REFUSED_EFFECTS = frozenset(bytes([each]) for each in REFUSED)
 
 
 class Transactions:
@@ -66,14 +51,14 @@ class Transactions:
         parts: Parts,
         unique: UniqueEntries,
         dedupe: DedupeTable,
-        records: Records,
+        branches: Branches,
     ) -> None:
         self._group = group
         self._state = state
         self._parts = parts
         self._unique = unique
         self._dedupe = dedupe
-        self._records = records
+        self._branches = branches
 
     def answer(self, command: ParsedCommand, step: TransactionStep, staged: StagedBatch) -> bytes | None:
         """The outcome of a step that settles, or of a repeated prepare. None if it is to be run like any command."""
@@ -129,12 +114,12 @@ class Transactions:
 
     def _try_branches(self, command: ParsedCommand, staged: StagedBatch) -> Report:
         """Run each branch that the other partitions may still choose, and undo it. Raises OtherBase."""
-        if refusal := self._records.refusal_of_all(command, staged):
+        if refusal := self._branches.refusal_of_all(command, staged):
             return Report(then=Report.OfBranch(refusal=refusal), otherwise=Report.OfBranch(refusal=refusal))
         when, then, otherwise = split_transaction(command.operations)
         report, before = Report(), self._state.SerializeToString()
         try:
-            report.comparisons_fail = not self._records.compare(when, StagedBatch(staged, WriteBatch()))
+            report.comparisons_fail = not self._branches.compare(when, StagedBatch(staged, WriteBatch()))
             for operations, found in (
                 (() if report.comparisons_fail else then, report.then),
                 (otherwise, report.otherwise),
@@ -148,7 +133,7 @@ class Transactions:
 
     def _try_branch(self, operations: Sequence[Operation], found: Report.OfBranch, staged: StagedBatch) -> None:
         tentative = StagedBatch(staged, WriteBatch())
-        effects = self._records.run_branch(operations, tentative)
+        effects = self._branches.run(operations, tentative)
         if effects[-1][0] in REFUSED:
             found.refusal, found.refused_at = effects[-1], len(effects) - 1
             return
@@ -221,7 +206,7 @@ class Transactions:
             _, then, otherwise = split_transaction(command.operations)
             for operation in then if fate == FATE_THEN else otherwise:
                 try:
-                    effects += self._records.run_branch([without_condition(operation)], staged, -inf)
+                    effects += self._branches.run([without_condition(operation)], staged, -inf)
                 except OtherBase:  # only a faulty node commits a branch that was not tried (P11)
                     effects.append(NO_EFFECT)
         for claim in command.step.prepare.claims:
@@ -237,18 +222,3 @@ class Transactions:
             return encode_outcome(Verdict.APPLIED, self._state.log_time_ms, effects=branch)
         self.end(attempt, anchor_ms, staged)
         return encode_outcome(Verdict.ABORTED, self._state.log_time_ms)
-
-
-_REFUSED_EFFECTS = frozenset(bytes([each]) for each in REFUSED)
-
-
-def first_refusal(own: bytes, own_at: int, elsewhere: Branch) -> bytes:
-    """The effects of a refused branch: none for each operation before the first refusal, then that. Empty if none is.
-
-    `own` is the home's refusal, if any, and `own_at` its position among the home's operations.
-    """
-    refusals = [(elsewhere.refused_at, elsewhere.refusal)] if elsewhere.refusal else []
-    if own:
-        refusals.append((elsewhere.positions[own_at] if own_at < len(elsewhere.positions) else own_at, own))
-    position, refusal = min(refusals, default=(0, b""))
-    return NO_EFFECT * position + refusal

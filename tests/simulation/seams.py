@@ -65,8 +65,9 @@ from ringhold.node.snapshots import chunks
 from ringhold.node.snapshots.chunks import SnapshotRows
 from ringhold.node.snapshots.installer import SnapshotInstaller
 from ringhold.node.snapshots.source import SnapshotSource
-from ringhold.node.statemachine import history, instants, operations, patches, queries, records
+from ringhold.node.statemachine import branches, history, instants, operations, patches, queries, records
 from ringhold.node.statemachine.assumed_indexes import check_assumed
+from ringhold.node.statemachine.branches import Branches
 from ringhold.node.statemachine.declared_indexes import DeclaredIndexes
 from ringhold.node.statemachine.dedupe import DedupeTable
 from ringhold.node.statemachine.evaluation import to_plain_operation
@@ -120,6 +121,9 @@ def constant(module: ModuleType, name: str) -> Seam:
 ATTEMPTS_HANDLE_FAILURE = method(Attempts.handle_failure)
 BACKUP_LEADER_HOLD = method(BackupLeader.hold)
 BACKUP_LEADER_RELEASE = method(BackupLeader.release)
+BRANCHES_READ = method(Branches._read)
+BRANCHES_REFUSED = constant(branches, "REFUSED")
+BRANCHES_TRANSACT = method(Branches.transact)
 BUILDER_NEXT_STEP = used_by(builder, builder.next_step)
 BUILDER_STEP_RECORDS_MAX = constant(builder, "STEP_RECORDS_MAX")
 CHECKS_DERIVATION_PROBLEM = used_by(checks, checks.derivation_problem)
@@ -201,7 +205,6 @@ RECORDS_MAY_KEEP_VERSION = used_by(records, records.may_keep_version)
 RECORDS_NOTE_DELETED = used_by(records, records.note_deleted)
 RECORDS_PARSE_COMMAND = used_by(records, operations.parse_command)
 RECORDS_RANGE_KEYS_MAX = constant(records, "RANGE_KEYS_MAX")
-RECORDS_REFUSED = constant(records, "REFUSED")
 RECORDS_TO_PLAIN_OPERATION = used_by(records, to_plain_operation)
 RECORD_EXPIRY_TICK = method(RecordExpiry.tick)
 RECORD_STATE_MACHINE_CHANGE_RECORDS = method(RecordStateMachine._change_records)
@@ -209,9 +212,7 @@ RECORD_STATE_MACHINE_REMOVE_EXPIRED = method(RecordStateMachine._remove_expired)
 RECORD_STATE_MACHINE_APPLY = method(RecordStateMachine.apply)
 RECORD_STATE_MACHINE_DELETE_RANGE = method(RecordStateMachine._delete_range)
 RECORD_STATE_MACHINE_EVALUATE = method(RecordStateMachine._evaluate)
-RECORD_STATE_MACHINE_READ = method(RecordStateMachine._read)
 RECORD_STATE_MACHINE_RUN = method(RecordStateMachine._run)
-RECORD_STATE_MACHINE_TRANSACT = method(RecordStateMachine._transact)
 REPLICAS_DELETE_RANGES = used_by(replicas, delete_ranges)
 REPLICAS_LOAD_REPLICA = used_by(replicas, load_replica)
 REPLICATION_INIT = method(Replication.__init__)

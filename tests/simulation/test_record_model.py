@@ -227,7 +227,7 @@ BUGS: Mapping[str, tuple[seams.Seam, Replace]] = {
     "increment_counts_from_zero": (seams.RECORDS_TO_PLAIN_OPERATION, count_from_zero),
     "ttl_not_kept": (seams.RECORDS_TO_PLAIN_OPERATION, forget_ttl(of_increments=False)),
     "new_counter_without_ttl": (seams.RECORDS_TO_PLAIN_OPERATION, forget_ttl(of_increments=True)),
-    "transaction_misses_own_writes": (seams.RECORD_STATE_MACHINE_READ, read_before_the_branch),
+    "transaction_misses_own_writes": (seams.BRANCHES_READ, read_before_the_branch),
     "range_skips_first_key": (seams.RECORD_STATE_MACHINE_DELETE_RANGE, skip_first_key),
     **{
         name: APPLICATION_BUGS[name]

@@ -9,6 +9,7 @@ from xxhash import xxh3_64_digest
 from ....api.proto.ringhold.storage.v1.records_pb2 import Branch, PartName, Report, TransactionStep, UniqueEntry
 from ....ring.hashing import partition_of
 from ....ring.topology import group_of_partition
+from ...statemachine.branches import READ_BYTES_MAX
 from ...statemachine.encoding import READS_TOO_LARGE, encode_effect
 from ...statemachine.operations import (
     PATCH_KINDS,
@@ -20,7 +21,6 @@ from ...statemachine.operations import (
     parse_operations,
     split_transaction,
 )
-from ...statemachine.records import READ_BYTES_MAX
 
 
 class PartitionShare(msgspec.Struct, frozen=True):

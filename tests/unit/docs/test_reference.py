@@ -14,13 +14,13 @@ from ringhold.node.gateway import delete_range
 from ringhold.node.gateway.watch import streams
 from ringhold.node.gateway.watch.core import positions
 from ringhold.node.server import watch_call
-from ringhold.node.statemachine import dedupe, history, queries, records
+from ringhold.node.statemachine import branches, dedupe, history, queries, records
 
 PAGE = (Path(__file__).parents[3] / "docs/reference/grpc.md").read_text()
 
 FIXED_LIMITS = [
     ("| transaction,", MUTATIONS_PER_COMMAND_MAX),
-    ("`return_previous` reads", records.READ_BYTES_MAX),
+    ("`return_previous` reads", branches.READ_BYTES_MAX),
     ("further conditions", queries.FILTERS_MAX),
     ("expired records", queries.EXPIRED_PER_PAGE_MAX),
     ("page of `ListIndexes`", queries.INDEX_NAMES_PER_PAGE_MAX),

@@ -1,0 +1,123 @@
+"""Evaluates the comparisons and the branches of a transaction on the records of one partition."""
+
+from collections.abc import Callable, Sequence
+from itertools import accumulate
+from typing import TypeAlias
+
+from ...api.limits import MIB
+from ...api.proto.ringhold.storage.v1.records_pb2 import Branch, GroupState, TransactionStep
+from ..storage.engine import WriteBatch
+from .encoding import FOUND, OTHERWISE, READS_TOO_LARGE, REFUSED, THEN, UNCHANGED, NotApplied, encode_effect
+from .expiry import ReadTime
+from .locks import Locks
+from .operations import READ, REFUSE, Operation, ParsedCommand, split_transaction
+from .staged import StagedBatch
+from .unique_entries import UniqueEntries
+
+NO_EFFECT = bytes([UNCHANGED])
+
+READ_BYTES_MAX = 2 * MIB
+"""What a transaction may read. Its outcome stores the rows, so that a retry returns the same ones (P3)."""
+
+NAMED_BYTES_MAX = 16 * MIB
+"""The stored records of all parts of a transaction, which is applied without a pause (P12). From feature level 2 on."""
+NAMES_TOO_MUCH = encode_effect(READS_TOO_LARGE, NAMED_BYTES_MAX)
+
+ALONE = TransactionStep.Decide()
+"""What other partitions add to a transaction that has no keys there."""
+
+Evaluate: TypeAlias = Callable[[Operation, StagedBatch], bytes]
+
+
+class Branches:
+    """`row` returns the payload of a key's row, and `evaluate` applies an operation and returns its effect.
+
+    The records that a transaction names must not have expired, unless they are locked. Its methods raise Damaged.
+    """
+
+    def __init__(
+        self,
+        *,
+        state: GroupState,
+        locks: Locks,
+        unique: UniqueEntries,
+        row: Callable[[bytes, StagedBatch], bytes],
+        evaluate: Evaluate,
+    ) -> None:
+        self._state = state
+        self._locks = locks
+        self._unique = unique
+        self._row = row
+        self._evaluate = evaluate
+
+    def transact(self, command: ParsedCommand, staged: StagedBatch) -> bytes:
+        """Apply one branch of a transaction, or nothing if one of its operations is refused. Returns the effects.
+
+        Raises NotApplied.
+        """
+        if refusal := self.refusal_of_all(command, staged):
+            return THEN + refusal
+        when, then, otherwise = split_transaction(command.operations)
+        decide = ALONE if command.step is None else command.step.decide
+        before, tentative = self._state.SerializeToString(), StagedBatch(staged, WriteBatch())
+        succeeded = not decide.comparisons_fail and self.compare(when, tentative)
+        branch, elsewhere = (THEN, decide.then) if succeeded else (OTHERWISE, decide.otherwise)
+        effects = self.run(then if succeeded else otherwise, tentative, elsewhere.read_bytes)
+        own_refusal = effects[-1] if effects and effects[-1][0] in REFUSED else b""
+        if own_refusal or elsewhere.refusal:
+            self._state.ParseFromString(before)
+            return branch + first_refusal(own_refusal, len(effects) - 1, elsewhere)
+        if self._state.has_unique_index:
+            try:
+                self._unique.check_transaction(tentative, staged, decide.grants)
+            except NotApplied:
+                self._state.ParseFromString(before)
+                raise
+        staged.changes.update(tentative.changes)
+        return branch + b"".join(effects)
+
+    def refusal_of_all(self, command: ParsedCommand, staged: StagedBatch) -> bytes:
+        """The effect that refuses a transaction before its comparisons; empty if there is none."""
+        if command.owner is None:  # replicas below feature level 2 know neither refusal
+            return b""
+        operations = command.operations
+        if any(
+            size > NAMED_BYTES_MAX for size in accumulate(len(self._row(key, staged)) for _, key, _ in operations[1:])
+        ):
+            return NAMES_TOO_MUCH
+        # A comparison that the leader could not compute neither holds nor fails.
+        return next((rest for kind, _, rest in split_transaction(operations)[0] if kind == REFUSE), b"")
+
+    def compare(self, comparisons: Sequence[Operation], staged: StagedBatch) -> bool:
+        """Whether all of them hold. Raises OtherBase."""
+        return all(self._evaluate(each, staged) == NO_EFFECT for each in comparisons)
+
+    def run(self, operations: Sequence[Operation], staged: StagedBatch, read_bytes: float = 0) -> list[bytes]:
+        """The effects, up to the first refusal. `read_bytes` count towards the limit on reads. Raises OtherBase."""
+        effects: list[bytes] = []
+        for operation in operations:
+            kind, key, _ = operation
+            effect = self._read(key, staged) if kind == READ else self._evaluate(operation, staged)
+            read_bytes += len(effect)
+            effects.append(effect := encode_effect(READS_TOO_LARGE, 0) if read_bytes > READ_BYTES_MAX else effect)
+            if effect[0] in REFUSED:
+                break
+        return effects
+
+    def _read(self, key: bytes, staged: StagedBatch) -> bytes:
+        """The effect of a READ."""
+        time = ReadTime(self._state.log_time_ms, self._state.log_time_ms, locked=self._locks.holders)
+        row = time.as_read(key, self._row(key, staged))
+        return encode_effect(FOUND, len(row)) + row if row else NO_EFFECT
+
+
+def first_refusal(own: bytes, own_at: int, elsewhere: Branch) -> bytes:
+    """The effects of a refused branch: none for each operation before the first refusal, then that. Empty if none is.
+
+    `own` is the home's refusal, if any, and `own_at` its position among the home's operations.
+    """
+    refusals = [(elsewhere.refused_at, elsewhere.refusal)] if elsewhere.refusal else []
+    if own:
+        refusals.append((elsewhere.positions[own_at] if own_at < len(elsewhere.positions) else own_at, own))
+    position, refusal = min(refusals, default=(0, b""))
+    return NO_EFFECT * position + refusal
