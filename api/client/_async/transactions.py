@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable
 from contextlib import closing
 from itertools import count
-from typing import Any, Generic, Protocol, TypeVar, cast, overload
+from typing import Any, Generic, Protocol, TypeVar, overload
 
 from ...arguments import Duration, NoDefault, Text, check_keys, check_seconds, wrong_type
 from ...errors import (
@@ -24,7 +24,7 @@ from .._core.read_sets import ReadSet, Records
 from .._core.retry_state import without_doubt
 from .._core.value_codecs import Codec, Decoded
 from .._transport.channels import now_s
-from ..operations import Delete, Get, Indexes, Set
+from ..operations import Delete, Indexes, Set
 from ..results import Record
 from .base_client import AsyncBaseClient
 from .turns import AsyncTurn
@@ -177,7 +177,7 @@ async def run_transaction(
                     return result
             if (now := now_s()) >= deadline:
                 break
-            if runs > 1:  # the second run follows at once, with its turn or with fetched records
+            if runs > 1:  # the second run follows at once, because it may have its turn
                 await asyncio.sleep(transaction_pause_s(runs, now - started_at, deadline - now))
     keys = ", ".join(map(format_key, list(reads.read)[:KEYS_SHOWN_MAX])) + ", …" * (len(reads.read) > KEYS_SHOWN_MAX)
     raise TransactionConflict(
@@ -199,21 +199,15 @@ async def commit(
 ) -> Records | None:
     """Returns None if the comparisons held. Otherwise it returns the present records, or none.
 
-    Only the first run has a `turn` to take, and fetches records: they would grow old in the pause after a later one.
+    Only the first run has a `turn` to take.
     """
     if not reads.writes:
         return await validate(client, reads, timeout)
     if turn is not None and await turn.take(reads.read.keys() & reads.writes.keys()):
         return {}
-    keys = list(reads.read) if turn is not None and reads.has_room_for_gets else []
-    transaction = client.transact().when(*reads.comparisons()).then(*reads.writes.values()).otherwise(*map(Get, keys))
-    try:
-        done = await transaction.commit(timeout=timeout)
-    except InvalidRequest as error:
-        if error.details.get("branch") != "otherwise":  # there, the records have grown too large to be fetched
-            raise
-        return {}
-    return None if done.succeeded else dict(zip(keys, cast("Iterable[Record | None]", done.results), strict=True))
+    # Without a branch `otherwise`, a commit that has lost waits for no lock.
+    done = await client.transact().when(*reads.comparisons()).then(*reads.writes.values()).commit(timeout=timeout)
+    return None if done.succeeded else {}
 
 
 async def validate(client: AsyncBaseClient, reads: ReadSet, timeout: Duration | None) -> Records | None:

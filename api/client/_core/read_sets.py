@@ -87,11 +87,6 @@ class ReadSet:
         """Whether a transaction should fetch the records that were read."""
         return sum(len(each.value) for each in self.read.values() if each) <= FETCHED_BYTES_MAX
 
-    @property
-    def has_room_for_gets(self) -> bool:
-        """Whether the commit can also fetch the records that were read."""
-        return self.is_small and 2 * len(self.read) + len(self.writes) <= MUTATIONS_PER_COMMAND_MAX
-
     def comparisons(self) -> list[Compare]:
         """They hold if no record that was read has changed, and no key without a record has one."""
         return [

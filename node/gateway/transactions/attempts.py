@@ -14,6 +14,7 @@ async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, partitions: int
     step = TransactionStep(attempt=parts.attempt, is_read_only=plan.is_read_only)
     decide = step.decide
     decide.attempt_anchor_ms, decide.fingerprint = parts.anchor_ms, plan.fingerprint
+    decide.comparisons_fail = plan.has_lost
     reports: dict[int, Report] = {}
     preparations = record_preparations(plan, partitions)
     for each, (name, report) in zip(preparations, await parts.prepare_all(preparations), strict=True):
@@ -22,7 +23,7 @@ async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, partitions: int
             if each.group != plan.home:
                 add_report(decide, name, each.share, report)
     # The home's keys are the last in the order of locks, or the attempt has them already.
-    step.may_wait = all(each.group < plan.home for each in preparations) and not plan.wanted
+    step.may_wait = plan.may_wait and all(each.group < plan.home for each in preparations) and not plan.wanted
     claiming = Claiming(plan=plan, parts=parts, partitions=partitions)
     if plan.wanted:
         decide.grants.extend(await claiming.claim_for_command(decide.then))

@@ -19,7 +19,7 @@ from ....api.proto.ringhold.storage.v1.records_pb2 import FATE_ABORT, Decision, 
 from ....ring.topology import SYSTEM_GROUP, Topology
 from ...replication.pending import Applied, KeysLocked
 from ...runtime.supervisor import Supervisor
-from ...statemachine.encoding import OperationResult, Outcome, Verdict
+from ...statemachine.encoding import OperationResult, Outcome, Verdict, decode_row
 from ...statemachine.operations import Command
 from ...statemachine.steps import FORGOTTEN_MAX, is_valid_decision
 from ..outcomes import applied_outcome, read_outcome
@@ -27,7 +27,7 @@ from ..records import unreadable
 from ..routing.router import Router
 from .attempts import prepare_attempt
 from .parts import AttemptParts, TryAgain, finish_commands, given_up, report_in, run_all
-from .plans import CommitPlan, plan_command
+from .plans import CommitPlan, group_of_key, plan_command, plan_loss
 
 STEP_S_MAX = 2.0
 """An attempt whose step takes longer counts as dead, and may lose its locks. It exceeds the time of a failover."""
@@ -117,10 +117,13 @@ class Coordinator:
     async def _decide(self, plan: CommitPlan, deadline: float) -> tuple[Applied, Command]:
         """Make attempts until the request has a final verdict. Returns it, with the command that has got it."""
         in_use, keys, failures = self._keys_in_use, set(plan.keys), 0
-        plan.is_ordered |= any(key in in_use for key in keys)  # a conflict is likely
+        if any(key in in_use for key in keys):
+            plan.learn_conflict()
         in_use.update(keys)
         try:
             while True:
+                if plan.conflicts and await self._has_lost(plan, deadline):
+                    plan = plan_loss(plan)
                 try:
                     return await self._attempt(plan, deadline)
                 except TryAgain as failure:
@@ -134,6 +137,18 @@ class Coordinator:
                     in_use[key] -= 1
                 else:
                     del in_use[key]
+
+    async def _has_lost(self, plan: CommitPlan, deadline: float) -> bool:
+        """Whether one of `plan.conditions` fails. Its read waits for the transaction that is changing the record."""
+        partitions = self._topology().partitions
+        for key, condition in plan.conditions:
+            (row,) = (await self._router.read(group_of_key(key, partitions), [key], deadline)).rows
+            try:
+                if not condition.is_met(0 if row is None else decode_row(row).version):
+                    return True
+            except ValueError as error:
+                raise unreadable("the record", error) from error
+        return False
 
     async def _attempt(self, plan: CommitPlan, deadline: float) -> tuple[Applied, Command]:
         """Raises TryAgain and RingholdError. It aborts the parts that it knows will never commit."""
@@ -151,7 +166,7 @@ class Coordinator:
                 self._finish_later(parts.names, FATE_ABORT)
             if command is None or not isinstance(error, KeysLocked):
                 raise
-            plan.is_ordered = True
+            plan.learn_conflict()
             raise TryAgain(error) from error
         finally:
             del self._running[parts.attempt]

@@ -60,7 +60,8 @@ class AttemptParts:
         They must be in the order of their locks. An ordered attempt takes them one by one, and waits for each.
         """
         if not self._plan.is_ordered:
-            return await self.prepare(preparations, may_wait=len(preparations) == 1 and not self.names)
+            is_only_lock = len(preparations) == 1 and not self.names
+            return await self.prepare(preparations, may_wait=is_only_lock and self._plan.may_wait)
         return [(await self.prepare([each], may_wait=True))[0] for each in preparations]
 
     async def prepare(self, preparations: Sequence[Preparation], *, may_wait: bool) -> list[Prepared]:
@@ -77,7 +78,7 @@ class AttemptParts:
             if not isinstance(error, KeysLocked):
                 raise error
         if errors:
-            self._plan.is_ordered = True
+            self._plan.learn_conflict()
             raise TryAgain(errors[0])
         applied = [each for each in outcomes if isinstance(each, Applied)]
         return [Prepared(name, report_in(each)) for name, each in zip(names, applied, strict=True)]

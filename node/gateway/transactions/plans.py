@@ -12,15 +12,24 @@ from ....ring.topology import group_of_partition
 from ...statemachine.branches import READ_BYTES_MAX
 from ...statemachine.encoding import READS_TOO_LARGE, encode_effect
 from ...statemachine.operations import (
+    CHECK,
+    CONDITIONAL,
     PATCH_KINDS,
     Command,
+    Condition,
+    ConditionKind,
+    Operation,
     encode_transaction,
     is_read_only,
     is_transaction,
     key_of,
     parse_operations,
+    split_operation,
     split_transaction,
 )
+
+CONFLICTS_WITHOUT_WAITING = 2
+"""Of a transaction that compares versions. After more it waits like any other, so that it is not overtaken forever."""
 
 
 class PartitionShare(msgspec.Struct, frozen=True):
@@ -51,12 +60,28 @@ class CommitPlan:
     is_read_only: bool = False
     is_ordered: bool = False
     """Whether locks are taken one after the other, waiting for each."""
+    conditions: Sequence[tuple[bytes, Condition]] = ()
+    """Those of a transaction that compares versions, and does nothing if one fails. Whoever has the lock of such a key
+    probably changes its version, so waiting for the lock would only hold up the transactions behind this one."""
+    conflicts: int = 0
+    has_lost: bool = False
+    """Whether a read has shown that one of the conditions fails."""
     prepares_home: bool = False
     """Whether the home must report like the others, because a transaction gains unique entries there."""
     wanted: dict[bytes, list[bytes]] = field(default_factory=dict)
     """Unless it is a transaction: the entries to claim, each with the keys that may gain it."""
     probed_keys: dict[bytes, None] = field(default_factory=dict)
     """Records whose probes have met a lock. They are locked with the others."""
+
+    @property
+    def may_wait(self) -> bool:
+        """Whether a step may wait for a lock, if the order of locks allows that."""
+        return self.is_ordered or not self.conditions
+
+    def learn_conflict(self) -> None:
+        """Take note that another transaction has one of the keys, or wants it."""
+        self.conflicts += 1
+        self.is_ordered |= not self.conditions or self.conflicts > CONFLICTS_WITHOUT_WAITING
 
     def learn_claims(self, report: Report) -> None:
         """Take note of the verdict NEEDS_CLAIMS."""
@@ -81,7 +106,8 @@ def plan_transaction(
         encoded = encode_transaction(keys[0] if group == home else key_of(own[0]), when, then, otherwise)
         has_patches = any(operation[0] in PATCH_KINDS for operation in own)
         shares[group] = PartitionShare(encoded, len(own), has_patches, (bytes(positions[1]), bytes(positions[2])))
-    share = shares[home]
+    share, parsed = shares[home], parse_operations(request.operations)
+    only_reads = is_read_only(parsed)
     return CommitPlan(
         home=home,
         command=msgspec.structs.replace(
@@ -90,7 +116,28 @@ def plan_transaction(
         keys=keys,
         shares=shares,
         fingerprint=xxh3_64_digest(request.operations),
-        is_read_only=is_read_only(parse_operations(request.operations)),
+        is_read_only=only_reads,
+        conditions=() if only_reads else optimistic_conditions(parsed),
+    )
+
+
+def optimistic_conditions(transaction: Sequence[Operation]) -> list[tuple[bytes, Condition]]:
+    """See `CommitPlan.conditions`."""
+    when, _, otherwise = split_transaction(transaction)
+    checks = [(key, split_operation(kind, rest)[0]) for kind, key, rest in when if kind == CHECK | CONDITIONAL]
+    conditions = [(key, condition) for key, condition in checks if condition is not None]
+    return conditions if not otherwise and any(each.kind is ConditionKind.VERSION for _, each in conditions) else []
+
+
+def plan_loss(plan: CommitPlan) -> CommitPlan:
+    """The plan for a transaction that has lost: one command without keys, which stores that as its outcome (P3)."""
+    nothing = encode_transaction(plan.keys[0], (), (), ())
+    return CommitPlan(
+        home=plan.home,
+        command=msgspec.structs.replace(plan.command, operations=nothing, operation_count=1, has_patches=False),
+        keys=(),
+        fingerprint=plan.fingerprint,
+        has_lost=True,
     )
 
 

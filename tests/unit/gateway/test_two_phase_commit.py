@@ -12,6 +12,7 @@ from support.virtual_time import eventually, virtual_time
 from ringhold.api.errors import InDoubt, RingholdError, Unavailable
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.gateway.transactions.plans import CONFLICTS_WITHOUT_WAITING
 from ringhold.node.statemachine.dedupe import DedupeTable
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
@@ -323,3 +324,47 @@ async def test_a_relation_holds_only_within_one_type(
             await cluster.store(kv_pb2.SetRequest(key=key, value=stored, indexes=[{"name": "explicit"}]))
         relation = {"field": field, "operator": f"OPERATOR_{operator}", "operand": operand}
         assert (await transact(cluster, when=[{"key": key, "relation": relation}])).succeeded is holds
+
+
+async def swap(cluster: SmallCluster, keys: tuple[bytes, ...]) -> dict[str, Any]:
+    """The fields of a transaction that adds 1 to each record, if it still has its present version."""
+    records = [await cluster.nodes["a"].gateway.get(kv_pb2.GetRequest(key=key), cluster.deadline) for key in keys]
+    both = list(zip(keys, records, strict=True))
+    return {
+        "when": [{"key": key, "condition": {"version": each.version}} for key, each in both],
+        "then": [{"set": {"key": key, "value": b"%d" % (int(each.value) + 1)}} for key, each in both],
+    }
+
+
+@virtual_time
+async def test_transactions_that_have_lost_wait_in_no_queue() -> None:
+    """One of those that compare the same versions wins, and a retry of each gets its first outcome."""
+    async with small_cluster() as cluster:
+        keys = await accounts(cluster)
+        fields = await swap(cluster, keys) | identity(cluster, keys[0])
+        requests = [fields | {"request_id": b"%d" % number} for number in range(12)]
+
+        async def send_all() -> list[bool]:
+            sent = (transact(cluster, "abc"[number % 3], **each) for number, each in enumerate(requests))
+            return [each.succeeded for each in await asyncio.gather(*sent)]
+
+        first = await send_all()
+        assert sum(first) == 1
+        assert await send_all() == first
+        assert [await value(cluster, key) for key in keys] == [b"11", b"11"]
+        assert not any(node.replication.proposals.lock_queues.waits for node in cluster.nodes.values())
+        await settled(cluster)
+
+
+@virtual_time
+async def test_a_transaction_whose_versions_stay_right_waits_in_the_end() -> None:
+    """A reader's lock changes no version."""
+    async with small_cluster() as cluster:
+        keys = await accounts(cluster)
+        fields, reads = await swap(cluster, keys), [{"get": {"key": key}} for key in keys]
+        lose(cluster, "finish", REQUEST_LOST, source="b", times=1)
+        reading = asyncio.ensure_future(transact(cluster, "b", then=reads))
+        await eventually(lambda: any(state.prepared_parts for state in states(cluster)))
+        assert (await transact(cluster, **fields)).succeeded
+        assert cluster.nodes["a"].gateway.coordinator.repeated == CONFLICTS_WITHOUT_WAITING + 1
+        await reading
