@@ -23,7 +23,7 @@ class Supervisor:
     def __init__(self, on_failure: ErrorHandler, on_request_error: ErrorHandler | None = None) -> None:
         self._on_failure = on_failure
         self._on_request_error = on_request_error or self.report_failure
-        self._tasks: dict[asyncio.Task[None], None] = {}
+        self._tasks: dict[asyncio.Task[object], None] = {}
         self._failed = False
 
     def spawn(self, name: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -46,13 +46,13 @@ class Supervisor:
         else:
             self._on_request_error(name, error)
 
-    def spawn_request(self, name: str, work: Coroutine[Any, Any, None], fail: Callable[[], None]) -> None:
+    def spawn_request(self, name: str, work: Coroutine[Any, Any, object], fail: Callable[[], None]) -> None:
         """Run `work`, which answers a request. If it fails unexpectedly, `fail` must answer."""
         task = asyncio.get_running_loop().create_task(work, name=name)
         self._tasks[task] = None
         task.add_done_callback(partial(self._request_ended, fail))
 
-    def _request_ended(self, fail: Callable[[], None], task: asyncio.Task[None]) -> None:
+    def _request_ended(self, fail: Callable[[], None], task: asyncio.Task[object]) -> None:
         self._tasks.pop(task, None)
         if not task.cancelled() and isinstance(error := task.exception(), Exception):
             self.report_request_error(task.get_name(), error)

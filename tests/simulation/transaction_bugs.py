@@ -138,7 +138,7 @@ def answer_before_the_finishes() -> Iterator[None]:
             decision = coordinator._decision_in(outcome)
             if not outcome.results or not outcome.results[0].number:
                 return await original(coordinator, home, outcome, deadline)
-            coordinator._finish_later(decision.parts, decision.fate)
+            coordinator._in_background(coordinator._finish(home, decision, deadline))
             missing = sum(len(part.positions) for part in decision.parts)
             return msgspec.structs.replace(outcome, results=[*outcome.results, *outcome.results[:1] * missing])
 

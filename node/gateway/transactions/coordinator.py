@@ -7,15 +7,15 @@ See docs/internals/transactions.md.
 import asyncio
 import random
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import nullcontext
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from typing import Any
 
 import msgspec
 from google.protobuf.message import DecodeError
 
-from ....api.errors import InDoubt, Reason, RingholdError, Unavailable, error_for, in_doubt
+from ....api.errors import InDoubt, Overloaded, Reason, RingholdError, Unavailable, error_for, in_doubt
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Attempts, Reply, Request
-from ....api.proto.ringhold.storage.v1.records_pb2 import FATE_ABORT, Decision, Fate, PartName
+from ....api.proto.ringhold.storage.v1.records_pb2 import FATE_ABORT, Decision, PartName
 from ....ring.topology import SYSTEM_GROUP, Topology
 from ...replication.pending import Applied, KeysLocked
 from ...runtime.supervisor import Supervisor
@@ -35,8 +35,10 @@ STEP_S_MAX = 2.0
 FINISH_S_MAX = 2.0
 """For finishes that no caller waits for. Afterwards they are left to the settlers."""
 
-LARGE_COMMANDS_MAX = 16
-"""Commands with several claims that a node runs at a time. Each has a part in many partitions (P13)."""
+SMALL_COMMAND_CLAIMS_MAX = 4
+LARGE_COMMANDS_MAX = 4
+"""Commands with more claims that a node runs at a time (P13). Each has a part in many partitions, so with more of
+them a step can take long enough to lose its locks."""
 
 
 class Coordinator:
@@ -107,11 +109,25 @@ class Coordinator:
         )
 
     async def _run_in_home(self, plan: CommitPlan, deadline: float) -> Applied:
-        """All results are the home's, so nobody waits for the other parts, which are claims."""
-        async with self._large_commands if len(plan.wanted) > 1 else nullcontext():
+        """All results are the home's. The other parts are claims."""
+        if len(plan.wanted) <= SMALL_COMMAND_CLAIMS_MAX:
             applied, _ = await self._decide(plan, deadline)
-        if (decision := self._decision_in(read_outcome(applied))).parts:
-            self._finish_later(decision.parts, decision.fate, then=lambda: self._forget(plan.home, decision))
+            await self.with_results(plan.home, read_outcome(applied), deadline)
+            return applied
+        clock = self._router.clock
+        try:
+            # An attempt that begins too late would take its locks in vain, and leave its outcome in doubt.
+            async with asyncio.timeout((deadline - clock.now()) / 2):
+                await self._large_commands.acquire()
+        except TimeoutError:
+            message = "too many batches wait to claim the values of unique indexes; nothing was applied"
+            raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "50"}) from None
+        try:
+            applied, _ = await self._decide(plan, deadline)
+            # The finishes are half of the work, so they belong to the turn.
+            await self._finish(plan.home, self._decision_in(read_outcome(applied)), min(deadline, self._finish_by()))
+        finally:
+            self._large_commands.release()
         return applied
 
     async def _decide(self, plan: CommitPlan, deadline: float) -> tuple[Applied, Command]:
@@ -163,7 +179,7 @@ class Coordinator:
             applied = await router.propose(home, command, deadline)
         except (TryAgain, RingholdError) as error:
             if command is None or not isinstance(error, InDoubt):  # else only the home can tell
-                self._finish_later(parts.names, FATE_ABORT)
+                self._abort_later(parts.names)
             if command is None or not isinstance(error, KeysLocked):
                 raise
             plan.learn_conflict()
@@ -176,7 +192,7 @@ class Coordinator:
         decision = self._decision_in(outcome)
         is_own, committed = decision.attempt == parts.attempt, {part.id for part in decision.parts}
         left = [name for name in parts.names if name.id not in committed and not (is_own and name.group == home)]
-        self._finish_later(left, FATE_ABORT)
+        self._abort_later(left)
         if outcome.verdict is Verdict.NEEDS_CLAIMS:
             plan.learn_claims(report_in(applied, Verdict.NEEDS_CLAIMS))
         if outcome.verdict in (Verdict.NEEDS_CLAIMS, Verdict.ATTEMPT_ENDED):
@@ -192,11 +208,9 @@ class Coordinator:
         decision = self._decision_in(outcome)
         if not any(part.positions for part in decision.parts):
             if decision.parts:
-                self._finish_later(decision.parts, decision.fate, then=lambda: self._forget(home, decision))
+                self._in_background(self._finish(home, decision, self._finish_by()))
             return outcome
-        finished = await run_all(self._router, finish_commands(decision.parts, decision.fate), deadline)
-        if all(isinstance(each, Applied) for each in finished):
-            self._forget(home, decision)
+        finished = await self._finish(home, decision, deadline)
         shares: list[tuple[bytes, Sequence[OperationResult]]] = [(decision.positions, outcome.results)]
         for part, applied in zip(decision.parts, finished, strict=True):
             if part.positions and isinstance(applied, RingholdError):
@@ -220,19 +234,26 @@ class Coordinator:
             raise unreadable("the decision", ValueError("it names no partition of the cluster"))
         return decision
 
+    async def _finish(self, home: int, decision: Decision, deadline: float) -> list[Applied | RingholdError]:
+        """Bring a decision to its parts, and return their outcomes."""
+        finished = await run_all(self._router, finish_commands(decision.parts, decision.fate), deadline)
+        if finished and all(isinstance(each, Applied) for each in finished):
+            self._forget(home, decision)
+        return finished
+
     def _forget(self, home: int, decision: Decision) -> None:
         self._finished.setdefault(home, deque(maxlen=FORGOTTEN_MAX)).append(decision.attempt)
 
-    def _finish_later(self, parts: Sequence[PartName], fate: Fate, then: Callable[[], None] = lambda: None) -> None:
-        """Finish parts without keeping the caller. `then` is called if all of them have answered."""
+    def _abort_later(self, parts: Sequence[PartName]) -> None:
+        if parts:
+            self._in_background(run_all(self._router, finish_commands(parts, FATE_ABORT), self._finish_by()))
 
-        async def finish() -> None:
-            deadline = self._router.clock.now() + FINISH_S_MAX * self._timeout_factor
-            if all(isinstance(each, Applied) for each in await run_all(self._router, commands, deadline)):
-                then()
+    def _in_background(self, finishing: Coroutine[Any, Any, object]) -> None:
+        self._supervisor.spawn_request("transaction_finish", finishing, lambda: None)
 
-        if commands := finish_commands(parts, fate):
-            self._supervisor.spawn_request("transaction_finish", finish(), lambda: None)
+    def _finish_by(self) -> float:
+        """The deadline of finishes whose results nobody needs."""
+        return self._router.clock.now() + FINISH_S_MAX * self._timeout_factor
 
 
 class PartUnfinished(Unavailable):

@@ -1,6 +1,7 @@
 """Writes under a unique index: which are refused, and when a value is free again (P16)."""
 
 import asyncio
+from contextlib import AsyncExitStack
 from typing import Any
 
 import pytest
@@ -10,6 +11,7 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.errors import DuplicateValue
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.gateway.transactions.coordinator import LARGE_COMMANDS_MAX, SMALL_COMMAND_CLAIMS_MAX
 from ringhold.node.storage.keyspace import PREFIX_BYTES, Kind, kind_range
 from ringhold.ring.access import Permissions, Right
 from ringhold.ring.topology import group_of_partition
@@ -116,6 +118,25 @@ async def test_the_operations_of_a_batch_fail_one_by_one() -> None:
             with pytest.raises(DuplicateValue) as caught:
                 await put(cluster, b"third", text)
             assert caught.value.other_key == holder
+
+
+@virtual_time
+async def test_batches_with_many_claims_take_turns() -> None:
+    """One that gets no turn in time is refused without any effect, and a single write needs none."""
+    async with small_cluster() as cluster:
+        await declare(cluster)
+        gateway = cluster.nodes["a"].gateway
+        keys = [cluster.key_in(0, number) for number in range(SMALL_COMMAND_CLAIMS_MAX + 1)]
+        request = kv_pb2.BatchRequest(operations=[{"set": record(key, str(at))} for at, key in enumerate(keys)])
+        async with AsyncExitStack() as turns:
+            for _ in range(LARGE_COMMANDS_MAX):
+                await turns.enter_async_context(gateway.coordinator._large_commands)
+            await put(cluster, cluster.key_in(1), "single")
+            refused = await gateway.batch(request, cluster.deadline)
+        assert {each.error.reason for each in refused.results} == {"OVERLOADED"}
+        assert [await value(cluster, key) for key in keys] == [None] * len(keys)
+        assert {each.error.reason for each in (await gateway.batch(request, cluster.deadline)).results} == {""}
+        await settled(cluster)
 
 
 @virtual_time
