@@ -1,8 +1,8 @@
 """Runs a real cluster through faults of networks and disks: `python -m chaos`, from the folder tests/, as root.
 
-Clients with two endpoints each read, write, query, scan and watch all the time. Prints a table with the effect of each
-fault on them. Returns 1 if a result contradicts the others, if a write is lost, if a node has stopped, or if a fault of
-the network makes an operation fail.
+Clients with two endpoints each read, write, query, scan, watch and run transactions all the time. Prints a table with
+the effect of each fault on them. Returns 1 if a result contradicts the others, if a write is lost, if a node has
+stopped, or if a fault of the network makes an operation fail.
 """
 
 import argparse
@@ -19,7 +19,7 @@ from pathlib import Path
 
 from simulation.history import Completion, History
 from support.history_checks import check_final_state, log_tails
-from support.load import Load, running_load
+from support.load import Failure, Load, running_load
 from support.nodes import NodeProcess, metrics_of, running_nodes, wait_until
 
 from ringhold import Client, Tls
@@ -30,10 +30,28 @@ from .disk import faulty_disk
 from .faults import FAULTS, GRPC_PORT, HTTP_PORT, LINK_FAULTS, Cluster, Machine
 from .network import Host, Network, enter_namespaces
 from .readers import Readers, running_readers
+from .transactions import CLIENTS, Transactions, running_transactions
 
 RECOVERY_TIMEOUT_S = 90.0
 OPERATIONS_BETWEEN = 10
 """How many operations each client completes between two faults."""
+
+
+@dataclass(frozen=True, slots=True)
+class Clients:
+    """The clients of all kinds."""
+
+    load: Load
+    readers: Readers
+    transactions: Transactions
+
+    @property
+    def failures(self) -> list[Failure]:
+        return [*self.load.failures, *self.readers.failures, *self.transactions.failures]
+
+    def wait_until_served(self) -> None:
+        self.load.wait_for(OPERATIONS_BETWEEN, RECOVERY_TIMEOUT_S)
+        self.transactions.wait_for(OPERATIONS_BETWEEN, RECOVERY_TIMEOUT_S)
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,17 +84,18 @@ def successes(history: History) -> Iterator[tuple[float, float]]:
     yield from ((page.invoked, page.returned) for page in history.pages)
 
 
-def effect_of(fault: str, load: Load, readers: Readers, begin: float, end: float) -> Effect:
-    served = [each for each in (*successes(load.history), *readers.scans) if begin <= each[1] <= end]
-    failures = [*load.failures, *readers.failures]
+def effect_of(fault: str, clients: Clients, begin: float, end: float) -> Effect:
+    history, readers = clients.load.history, clients.readers
+    calls = (*successes(history), *readers.scans, *clients.transactions.successes())
+    served = [each for each in calls if begin <= each[1] <= end]
     moments = sorted([begin, *(returned for _, returned in served), end])
     return Effect(
         fault,
         len(served),
-        Counter(str(failure.error.reason) for failure in failures if begin <= failure.at <= end),
+        Counter(str(failure.error.reason) for failure in clients.failures if begin <= failure.at <= end),
         max(later - earlier for earlier, later in pairwise(moments)),
         max((returned - invoked for invoked, returned in served), default=0.0),
-        readers.watch_delay_s(load.history, begin, end),
+        readers.watch_delay_s(history, begin, end),
     )
 
 
@@ -127,20 +146,20 @@ def wait_for_direct_connections(nodes: Sequence[NodeProcess]) -> None:
     )
 
 
-def run_fault(name: str, cluster: Cluster, load: Load, readers: Readers, seconds: float) -> Effect:
+def run_fault(name: str, cluster: Cluster, clients: Clients, seconds: float) -> Effect:
     """Raises AssertionError if an operation fails under a fault of the network."""
     begin = time.monotonic()
     with FAULTS[name](cluster):
         time.sleep(seconds)
     for machine in cluster.machines:
         machine.node.wait_until_ready()
-    load.wait_for(OPERATIONS_BETWEEN, RECOVERY_TIMEOUT_S)
-    effect = effect_of(name, load, readers, begin, time.monotonic())
+    clients.wait_until_served()
+    effect = effect_of(name, clients, begin, time.monotonic())
     assert not (effect.failures and name in LINK_FAULTS), effect
     return effect
 
 
-def run_strangers(cluster: Cluster, load: Load, readers: Readers, seconds: float) -> Effect:
+def run_strangers(cluster: Cluster, clients: Clients, seconds: float) -> Effect:
     """Let strangers attack all ports. Raises AssertionError if an operation fails."""
     addresses = [address for machine in cluster.machines for address in (machine.node.grpc, machine.node.http)]
     command = [sys.executable, "-m", "chaos.strangers", "--seconds", str(seconds), *addresses]
@@ -148,9 +167,11 @@ def run_strangers(cluster: Cluster, load: Load, readers: Readers, seconds: float
         command.append("--tls")
     begin = time.monotonic()
     subprocess.run([*cluster.network.add_host("strangers").command_prefix, *command], check=True)
-    load.wait_for(OPERATIONS_BETWEEN, RECOVERY_TIMEOUT_S)
-    effect = effect_of("strangers", load, readers, begin, time.monotonic())
-    failures = [str(failure) for failure in load.failures if failure.at >= begin]
+    clients.wait_until_served()
+    effect = effect_of("strangers", clients, begin, time.monotonic())
+    failures = [
+        str(failure) for failure in (*clients.load.failures, *clients.transactions.failures) if failure.at >= begin
+    ]
     assert not failures, "\n".join(["strangers caused failures:", *failures])
     return effect
 
@@ -175,27 +196,31 @@ def run(folder: Path, arguments: argparse.Namespace) -> None:
             with (
                 running_load(endpoints, history, arguments.seed, tls) as load,
                 running_readers(endpoints, tls) as readers,
+                running_transactions(endpoints, arguments.transactors, arguments.seed, tls) as transactions,
             ):
-                load.wait_for(OPERATIONS_BETWEEN, RECOVERY_TIMEOUT_S)
+                clients = Clients(load, readers, transactions)
+                clients.wait_until_served()
                 wait_for_direct_connections(nodes)
                 print(HEADER, flush=True)
                 for name in arguments.faults:
                     if arguments.settle:
                         wait_for_preferred_leaders(nodes[1].grpc, tls)
-                    print(run_fault(name, cluster, load, readers, arguments.seconds), flush=True)
+                    print(run_fault(name, cluster, clients, arguments.seconds), flush=True)
                 if arguments.strangers:
-                    print(run_strangers(cluster, load, readers, arguments.strangers), flush=True)
-            for failure in (*load.failures, *readers.failures):
+                    print(run_strangers(cluster, clients, arguments.strangers), flush=True)
+            for failure in clients.failures:
                 print(failure, file=sys.stderr)
             restart(nodes)
             check_final_state(nodes, history)
+            transactions.read_all([node.grpc for node in nodes], tls)
         except AssertionError as error:
             error.add_note(log_tails(nodes))
             raise
     if porcupine.is_available():
         wrong = porcupine.violations(history)
         assert not wrong, f"Porcupine: {wrong}"
-        print(f"Porcupine has checked {len(history.mutations) + len(history.reads):,} operations")
+        print(f"Porcupine has checked {len(history.mutations) + len(history.reads):,} operations on single keys")
+        print(porcupine.check_transactions(transactions.histories))
     else:
         print("PORCUPINE HAS NOT CHECKED THE HISTORY: the command go is missing")
 
@@ -206,6 +231,9 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=20.0, help="duration of each fault (default: %(default)s)")
     parser.add_argument(
         "--strangers", type=float, default=0.0, metavar="SECONDS", help="then let strangers attack all ports"
+    )
+    parser.add_argument(
+        "--transactors", type=int, default=CLIENTS, help="clients that run transactions (default: %(default)s)"
     )
     parser.add_argument("--settle", action="store_true", help="before each fault, wait until leaderships have returned")
     parser.add_argument("--tls", action="store_true", help="encrypt all connections")

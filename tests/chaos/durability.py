@@ -2,8 +2,9 @@
 
 In each round some or all of the three nodes are killed and restarted, and then everything is read through every
 gateway. No acknowledged write may be lost, no old value may return, and every index entry must have its record. Some
-records are written only once, right before the nodes are killed, and are read again at the end. Prints a report and
-returns 1 if there is a violation.
+records are written only once, right before the nodes are killed, and are read again at the end. If Go is installed,
+other clients run transactions throughout, which Porcupine judges. Prints a report and returns 1 if there is a
+violation.
 """
 
 import argparse
@@ -27,8 +28,12 @@ from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
 
 from ringhold import Client, Incomplete, RingholdError, Set, Unavailable
 
+from . import porcupine
+from .transactions import CLIENTS, Transactions, running_transactions
+
 NODES = 3
 OPERATIONS_BEFORE_MAX = 40
+TRANSACTION_STEPS_BEFORE = 10
 ALL_CHANCE = 0.3
 AGAIN_CHANCE = 0.2
 ONCE_PER_ROUND = 20
@@ -48,11 +53,13 @@ class Tally:
     unknown: int = 0
     checked: int = 0
     seconds: float = 0.0
+    transactions: str = "no transactions were checked"
     wrong: list[str] = field(default_factory=list)
 
     def lines(self) -> Iterator[str]:
         yield f"{self.rounds} rounds in {self.seconds:.0f} s; {self.kills} kills, {self.kills_of_all} times all at once"
         yield f"{self.acknowledged} writes acknowledged, {self.refused} refused, {self.unknown} of unknown outcome"
+        yield self.transactions
         yield f"{self.checked} reads to check them; violations: {len(self.wrong)}"
         yield from self.wrong
 
@@ -60,9 +67,10 @@ class Tally:
 class Rounds:
     """Runs the rounds on one cluster. Each round starts with the state that the last one has read."""
 
-    def __init__(self, nodes: Sequence[NodeProcess], rng: Random) -> None:
-        self.tally = Tally()
+    def __init__(self, nodes: Sequence[NodeProcess], transactions: Transactions, tally: Tally, rng: Random) -> None:
+        self.tally = tally
         self._nodes = nodes
+        self._transactions = transactions
         self._endpoints = [node.grpc for node in nodes]
         self._rng = rng
         self._values = count()
@@ -83,6 +91,7 @@ class Rounds:
         history = self._history_so_far()
         with running_load(self._endpoints, history, seed=self._rng.randrange(2**32)) as load:
             load.wait_for(self._rng.randint(5, OPERATIONS_BEFORE_MAX), PROGRESS_TIMEOUT_S)
+            self._transactions.wait_for(TRANSACTION_STEPS_BEFORE, PROGRESS_TIMEOUT_S)
             fresh = self._write_once()
             self._kill_and_restart()
             load.wait_for(1, PROGRESS_TIMEOUT_S)
@@ -194,18 +203,22 @@ def reaches_all_leaders(node: NodeProcess) -> bool:
     return True
 
 
-def durability(folder: Path, engine: str, rounds: int, seed: int) -> Tally:
-    """Run the rounds on a cluster of three nodes."""
-    nodes = node_processes(folder, NODES, ["--engine", engine])
+def durability(folder: Path, engine: str, rounds: int, seed: int, transactors: int = 0) -> Tally:
+    """Run the rounds on a cluster of three nodes. `transactors` are clients that run transactions, and need Go."""
+    nodes, tally = node_processes(folder, NODES, ["--engine", engine]), Tally()
+    endpoints = [node.grpc for node in nodes]
     with running_nodes(nodes):
-        found = Rounds(nodes, Random(seed))
         try:
-            found.run(rounds)
+            with running_transactions(endpoints, transactors, seed) as transactions:
+                Rounds(nodes, transactions, tally, Random(seed)).run(rounds)
+            if transactors:
+                transactions.read_all(endpoints)
+                tally.transactions = porcupine.check_transactions(transactions.histories)
         except (AssertionError, RingholdError) as error:
-            found.tally.wrong.append(f"round {found.tally.rounds} did not complete: {error!r}")
-        if found.tally.wrong:
-            found.tally.wrong.append(log_tails(nodes))
-    return found.tally
+            tally.wrong.append(f"in or after round {tally.rounds}: {type(error).__name__}: {error}")
+        if tally.wrong:
+            tally.wrong.append(log_tails(nodes))
+    return tally
 
 
 def main() -> int:
@@ -214,8 +227,9 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=200, help="how many (default: %(default)s)")
     parser.add_argument("--seed", type=int, default=0, help="determines which nodes are killed (default: %(default)s)")
     arguments = parser.parse_args()
+    transactors = CLIENTS if porcupine.is_available() else 0
     with tempfile.TemporaryDirectory() as folder:
-        tally = durability(Path(folder), arguments.engine, arguments.rounds, arguments.seed)
+        tally = durability(Path(folder), arguments.engine, arguments.rounds, arguments.seed, transactors)
     print(f"engine {arguments.engine}, seed {arguments.seed}:", *tally.lines(), sep="\n")
     return 1 if tally.wrong else 0
 

@@ -21,7 +21,7 @@ def test_clients_are_served_through_faults_and_attacks() -> None:
     skip_without("cc")
     if reason := why_unavailable():
         pytest.skip(f"this user may not create network namespaces: {reason}")
-    options = ["--faults", *FAULTS, "--seconds", SECONDS, "--strangers", STRANGERS_S, "--tls"]
+    options = ["--faults", *FAULTS, "--seconds", SECONDS, "--strangers", STRANGERS_S, "--tls", "--transactors", "0"]
     command = [sys.executable, "-m", "chaos", *options]
     run = subprocess.run(command, cwd=Path(__file__).parents[1], capture_output=True, text=True, check=False)
     assert run.returncode == 0, run.stdout + run.stderr

@@ -1,14 +1,18 @@
 """Unique indexes in the clients, the commands, REST, imports and restores, on a real node."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from itertools import count
+from threading import Event
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
 from support.command_line import runner_for
+from support.nodes import node_processes, running_nodes, wait_until
 
-from ringhold import AsyncClient, ChangeRefused, Client, Conflict, DuplicateValue, Index, Set
+from ringhold import AsyncClient, ChangeRefused, Client, Conflict, DuplicateValue, Index, Patch, Set
 from ringhold.api import backup
 
 
@@ -160,6 +164,51 @@ def test_a_restore_brings_back_swapped_values_and_the_index(client, run, tmp_pat
     restore(client, destination)
     with pytest.raises(DuplicateValue):
         client.set("u/3", value("x"))
+
+
+def test_a_backup_taken_during_swaps_is_unique_in_another_cluster(client, tmp_path):
+    """That has other partitions, and thus other claims. Each value is taken there until its record is deleted."""
+    keys, destination, stop, swaps = (
+        [f"u/{at}" for at in range(8)],
+        backup.BackupDestination(tmp_path / "b"),
+        Event(),
+        [],
+    )
+    declare(client)
+    client.batch([Set(key, value(key)) for key in keys])
+
+    def rotate():
+        for turn in count(1):
+            values = [keys[(at + turn) % len(keys)] for at in range(len(keys))]
+            client.transact().then(*(Patch(key, {"e": e}) for key, e in zip(keys, values, strict=True))).commit()
+            swaps.append(turn)
+            if stop.is_set():
+                return
+
+    with ThreadPoolExecutor(1) as thread:
+        rotating = thread.submit(rotate)
+        try:
+            wait_until(lambda: swaps or rotating.done(), "the first swap")
+            backup.create_backup(client, destination)
+        finally:
+            stop.set()
+        rotating.result()
+
+    with (
+        running_nodes(node_processes(tmp_path / "target", 1, ["--partitions", "8"])) as (node,),
+        Client(node.grpc, timeout=60) as other,
+    ):
+        assert backup.run_restore(other, backup.plan_restore(other, destination)).rejected == 0
+        assert [(each.name, each.state, each.unique) for each in other.index_definitions()] == [("u", "READY", True)]
+        restored = values_in(other)
+        assert sorted(restored.values()) == keys
+        for key, e in restored.items():
+            with pytest.raises(DuplicateValue) as caught:
+                other.set(key + "/heir", value(e))
+            assert caught.value.other_key == key.encode()
+            other.delete(key)
+            other.set(key + "/heir", value(e))
+            assert [each.key.decode() for each in other.find("u", e)] == [key + "/heir"]
 
 
 def test_a_backup_with_duplicates_loses_none_of_them(client, run, tmp_path):

@@ -6,8 +6,11 @@ import pytest
 from simulation.planted_bugs import ALL_BUGS
 from simulation.script_tables import TRANSACTION_SCRIPTS
 from simulation.transaction_crashes import SHAPES, all_crashes, outcome_of, run_transaction_crash
-from simulation.transaction_scenario import run_transactions
+from simulation.transaction_scenario import run_restores, run_transactions
 from simulation.transaction_scripts import run_transaction_script
+from simulation.transaction_workload import DOCUMENTS, NUMBERS, Backup
+
+from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord
 
 SHORT_TESTS = ("decision_forgotten_too_early", "void_claim_taken_without_a_check")
 SCRIPTS = dict.fromkeys(script for script, _ in TRANSACTION_SCRIPTS.values())
@@ -19,6 +22,16 @@ def test_transactions_are_strictly_serializable_under_faults():
     assert not result.violations, result.describe()
     for met in ("transaction committed", "transfer", "user written", "backup checked"):
         assert result.counts[met], met
+    backups = result.counts["backup checked"] + result.counts["backup checked under faults"]
+    assert result.counts["restored total checked"] == backups
+
+
+@pytest.mark.long
+def test_a_restore_of_half_a_transfer_is_noticed():
+    """The total is read from the cluster into which the backup was restored."""
+    values = dict.fromkeys(NUMBERS, b"100") | dict.fromkeys(DOCUMENTS, b'{"balance": 100}') | {NUMBERS[0]: b"99"}
+    records = {key: BackupRecord(key=key, value=value, version=50, create_version=1) for key, value in values.items()}
+    assert "is restored with the balances [99, 100" in run_restores([Backup([50], records)], 0).violations[0]
 
 
 @pytest.mark.long

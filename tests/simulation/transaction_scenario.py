@@ -23,6 +23,7 @@ from ringhold.ring.topology import partition_of_group
 
 from . import disk_nemesis, machines, seams
 from .applications import ApplicationClient, Observations
+from .bank_restores import BankRestorer
 from .checker import revision_of
 from .dependency_cycles import anomalies
 from .index_ledger import GROUPS, group_of
@@ -31,7 +32,7 @@ from .patches import patched
 from .sign_ups import ADDRESSES, IndexKeeper, Registrar
 from .simulator import FAULTS_S, HEALING_S_MAX, RunResult, Simulator, run_scenario
 from .transaction_ledger import USERS, TransactionLedger
-from .transaction_workload import LIST_PREFIX, Auditor, Banker, ListClient, Lists, elements_in
+from .transaction_workload import LIST_PREFIX, Auditor, Backup, Banker, ListClient, Lists, elements_in
 from .watchers import Watcher, check_sequence
 from .workload import WorkloadSettings
 
@@ -240,10 +241,38 @@ def run_with_ledger(
         return run_scenario(run, seed, stops_at_violation=stops_at_violation)
 
 
+def run_restores(backups: Sequence[Backup], seed: int) -> RunResult:
+    """Restore one backup after the other into a new cluster, without faults, and use what it has restored."""
+
+    async def scenario(simulator: Simulator, ledger: TransactionLedger) -> None:
+        cluster = TransactionCluster(simulator, ledger)
+        simulator.clients.append(restorer := BankRestorer("restorer", simulator, ledger))
+        cluster.expect_success()
+        await cluster.start()
+        for backup in backups:
+            await restorer.restore(backup)
+            await restorer.check_records(backup)
+            await restorer.check_an_address(backup.records)
+        await cluster.check_results()
+
+    return run_with_ledger(scenario, seed, stops_at_violation=True)
+
+
 def run_transactions(seed: int, *, faults_s: float = FAULTS_S, stops_at_violation: bool = False) -> RunResult:
-    """Run a seed of this scenario."""
+    """Run a seed of this scenario, and then restore all its backups."""
+    backups: list[Backup] = []
+
+    async def scenario(simulator: Simulator, ledger: TransactionLedger) -> None:
+        run = TransactionRun(simulator, ledger)
+        await run.run(faults_s)
+        backups.extend(run.auditor.backups)
+
     with patched(seams.constant(disk_nemesis, "CORRUPTIBLE_KINDS"), lambda kinds: kinds | DAMAGE_WEIGHTS):
-        result = run_with_ledger(
-            lambda *parts: TransactionRun(*parts).run(faults_s), seed, stops_at_violation=stops_at_violation
+        result = run_with_ledger(scenario, seed, stops_at_violation=stops_at_violation)
+    if not result.violations:
+        restored = run_restores(backups, seed)
+        result.counts.update({name: count for name, count in restored.counts.items() if name.startswith("restored ")})
+        result = replace(
+            result, violations=restored.violations, trace=[*result.trace, *restored.trace], tail=restored.tail
         )
     return replace(result, command=f"python -m simulation transactions --faults-s {faults_s:g}")

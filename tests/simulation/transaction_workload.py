@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import count
-from typing import Any
+from typing import Any, NamedTuple
 
 from ringhold import Compare, Get, Increment, InDoubt, KeyNotFound, Operation, Patch, RingholdError, Set
 from ringhold.api.client._core.calls import Call
@@ -348,11 +348,19 @@ class Banker(TransactionClient):
             self.require(is_live, f"the lease has expired within {result}")
 
 
+class Backup(NamedTuple):
+    """The revision of each partition, and all records."""
+
+    revisions: Sequence[int]
+    records: Mapping[bytes, BackupRecord]
+
+
 class Auditor(Archivist):
-    """Takes backups. Each is like a transaction that reads everything (P17)."""
+    """Takes `backups`. Each is like a transaction that reads everything (P17)."""
 
     def __init__(self, name: str, simulator: Simulator, ledger: TransactionLedger, lists: Lists) -> None:
         super().__init__(name, simulator, ledger)
+        self.backups: list[Backup] = []
         self._lists = lists
         self._taken = (0.0, 0.0)
 
@@ -372,3 +380,4 @@ class Auditor(Archivist):
         if len(set(addresses)) < len(addresses):
             self._ledger.report(f"a backup has the addresses {addresses}")
         self._lists.add_reads({key: found.get(key) for key in self._lists.keys}, *self._taken)
+        self.backups.append(Backup([each.revision for each in begun.partitions], found))

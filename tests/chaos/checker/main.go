@@ -1,4 +1,5 @@
-// Reads the operations on each key as JSON from stdin, and prints the keys that Porcupine does not find linearizable.
+// Reads the operations on each object as JSON from stdin, and prints the objects that Porcupine does not find
+// linearizable. The argument names their model: "register" or "records".
 package main
 
 import (
@@ -11,33 +12,48 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// An operation writes or has read Value, which is empty if there is no record.
-type operation struct {
-	IsWrite      bool
-	Value        string
-	Call, Return int64
+// An access writes or has read Value, which is empty if there is no record.
+type access struct {
+	IsWrite bool
+	Value   string
 }
 
 var register = porcupine.Model{
 	Init: func() any { return "" },
 	Step: func(state, input, _ any) (bool, any) {
-		each := input.(operation)
+		each := input.(access)
 		return each.IsWrite || each.Value == state, each.Value
 	},
 }
 
-func main() {
-	var keys map[string][]operation
-	if err := json.NewDecoder(os.Stdin).Decode(&keys); err != nil {
+func check[Input any](model porcupine.Model) {
+	var objects map[string][]struct {
+		Input        Input
+		Call, Return int64
+	}
+	decoder := json.NewDecoder(os.Stdin)
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(&objects); err != nil {
 		log.Fatal(err)
 	}
-	for key, operations := range keys {
+	for name, operations := range objects {
 		var history []porcupine.Operation
 		for _, each := range operations {
-			history = append(history, porcupine.Operation{Input: each, Call: each.Call, Return: each.Return})
+			history = append(history, porcupine.Operation{Input: each.Input, Call: each.Call, Return: each.Return})
 		}
-		if result := porcupine.CheckOperationsTimeout(register, history, time.Minute); result != porcupine.Ok {
-			fmt.Printf("%s: %s\n", key, result)
+		if result := porcupine.CheckOperationsTimeout(model, history, time.Minute); result != porcupine.Ok {
+			fmt.Printf("%s: %s\n", name, result)
 		}
+	}
+}
+
+func main() {
+	switch {
+	case len(os.Args) == 2 && os.Args[1] == "register":
+		check[access](register)
+	case len(os.Args) == 2 && os.Args[1] == "records":
+		check[transaction](records)
+	default:
+		log.Fatal("usage: checker register|records")
 	}
 }
