@@ -2,7 +2,7 @@
 
 import logging
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any
 
@@ -42,6 +42,23 @@ class RingholdBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
     def exception_safe_to_retry(self, exc: Exception) -> bool:
         """For `result_backend_always_retry`. Celery repeats only reads, and writes of whole values."""
         return isinstance(exc, Unavailable | Overloaded | Incomplete | InDoubt)
+
+    def wait_for(
+        self,
+        task_id: str,
+        timeout: float | None = None,
+        interval: float = 0.5,
+        no_ack: bool = True,
+        on_interval: Callable[[], object] | None = None,
+    ) -> Any:
+        """`on_interval` raises the error of a failed parent, which callers expect in place of the body's ChordError.
+
+        Celery calls it only between polls, and would miss a header and a body that fail within one interval.
+        """
+        meta = super().wait_for(task_id, timeout, interval, no_ack, on_interval)
+        if on_interval and meta["status"] in states.PROPAGATE_STATES:
+            on_interval()
+        return meta
 
     def get(self, key: bytes) -> bytes | None:
         record = self.client.get(key, default=None)

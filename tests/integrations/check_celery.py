@@ -31,12 +31,26 @@ WAIT = {"timeout": 120, "interval": 0.05}
 
 HOST_FILES = ("test_canvas.py", "test_group_chains.py", "test_tasks.py")
 """The other files in t/integration test the worker, the broker, the scheduler, or one other backend."""
+SUBSCRIPTIONS = "counts subscriptions in Redis"
 LEFT_OUT = {
+    "test_canvas.py::test_chord::test_error_propagates_from_chord": "Celery expects it to fail with Redis, too",
     "test_canvas.py::test_chord::test_chord_on_error": "reads the results of a chord from a sorted set of Redis",
-    "test_canvas.py::test_chord::test_redis_subscribed_channels_leak": "counts subscriptions in Redis",
-    "test_tasks.py::test_task_redis_result_backend::test_ignoring_result_no_": "counts subscriptions in Redis",
-    "test_tasks.py::test_task_redis_result_backend::test_asyncresult_": "count subscriptions in Redis",
+    "test_canvas.py::test_chord::test_redis_subscribed_channels_leak": SUBSCRIPTIONS,
+    "test_tasks.py::test_task_redis_result_backend::test_ignoring_result_no_subscriptions": SUBSCRIPTIONS,
+    "test_tasks.py::test_task_redis_result_backend::test_asyncresult_forget_cancels_subscription": SUBSCRIPTIONS,
+    "test_tasks.py::test_task_redis_result_backend::test_asyncresult_get_cancels_subscription": SUBSCRIPTIONS,
+    "test_tasks.py::test_task_replacement::test_replaced_task_nesting_level_0": "races its worker, also with Redis",
 }
+RUN_ALONE = (
+    *(
+        "test_canvas.py::test_chord::test_mutable_errback_called_by_chord_from_group_fail_multiple_on_body_failure"
+        f"[errback_{style}_style]"
+        for style in ("old", "new")
+    ),
+    "test_tasks.py::test_trace_log_arguments::test_task_success",
+    "test_tasks.py::test_trace_log_arguments::test_task_failed",
+)
+"""They give the worker a second for 42 tasks, or 10 ms for its log."""
 
 
 def site_environment(**variables: str) -> dict[str, str]:
@@ -64,29 +78,36 @@ def broker(folder):
         yield port
 
 
-def test_the_tests_of_celery(ringhold_cluster, tmp_path):
-    """Its integration tests of tasks, chains, groups and chords pass with its prefork worker."""
-    source = host_source("celery", ("t/__init__", "t/canvas_helpers", "t/integration/", "pyproject.toml"), tmp_path)
+def run_host_tests(source, endpoint, logs, *, selected, left_out):
+    """Shares the selected tests among one process for each log. Returns their exit codes."""
     command = [sys.executable, "-m", "pytest", "-v", "-ra", "--tb=short", "--disable-plugin-autoload"]
     command += ["-p", "rerunfailures", "-p", "timeout", "-p", "celery.contrib.pytest", "-p", "host_plugin"]
-    command += [f"t/integration/{file}" for file in HOST_FILES]
-    command += [f"--deselect=t/integration/{test}" for test in LEFT_OUT]
-    logs = [tmp_path / f"shard-{number}.log" for number in range(SHARDS)]
+    command += [f"t/integration/{each}" for each in selected]
     with ExitStack() as stack:
         shards = []
         for number, log in enumerate(logs):
-            port = stack.enter_context(broker(tmp_path))
+            port = stack.enter_context(broker(log.parent))
             environment = site_environment(
-                SHARD=f"{number}/{SHARDS}",
+                LEFT_OUT=" ".join(f"t/integration/{test}" for test in left_out),
+                SHARD=f"{number}/{len(logs)}",
                 TEST_BROKER=f"redis://127.0.0.1:{port}",
-                TEST_BACKEND=f"redislike+ringhold://{ringhold_cluster.endpoints[0]}",
+                TEST_BACKEND=f"redislike+ringhold://{endpoint}",
                 REDIS_HOST="127.0.0.1",  # where tasks report to the tests
                 REDIS_PORT=str(port),
+                WORKER_LOGLEVEL="INFO",  # some tests read the log
             )
             shards.append(stack.enter_context(process(command, log, env=environment, cwd=source)))
-        codes = [shard.wait() for shard in shards]
+        return [shard.wait() for shard in shards]
+
+
+def test_the_tests_of_celery(ringhold_cluster, tmp_path):
+    """Its integration tests of tasks, chains, groups and chords pass with its prefork worker."""
+    source = host_source("celery", ("t/__init__", "t/canvas_helpers", "t/integration/", "pyproject.toml"), tmp_path)
+    endpoint, logs = ringhold_cluster.endpoints[0], [tmp_path / f"shard-{number}.log" for number in range(SHARDS + 1)]
+    codes = run_host_tests(source, endpoint, logs[:-1], selected=HOST_FILES, left_out=[*LEFT_OUT, *RUN_ALONE])
+    codes += run_host_tests(source, endpoint, logs[-1:], selected=RUN_ALONE, left_out=[])
     print(output := "".join(log.read_text() for log in logs))
-    assert codes == [0] * SHARDS
+    assert codes == [0] * len(logs)
     assert sum(map(int, re.findall(r"(\d+) passed", output))) > 250
 
 

@@ -13,6 +13,6 @@ Inspect.__init__ = partialmethod(Inspect.__init__, limit=1)
 
 
 def pytest_collection_modifyitems(items):
-    """The tests mostly wait, so several processes share them."""
+    """The tests mostly wait, so several processes share them. --deselect would also drop tests with longer names."""
     number, total = map(int, os.environ["SHARD"].split("/"))
-    items[:] = items[number::total]
+    items[:] = [item for item in items if item.nodeid not in os.environ["LEFT_OUT"].split()][number::total]
