@@ -10,6 +10,7 @@ from ringhold.api.errors import DuplicateValue, Reason
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
 from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest
 
+from .index_ledger import group_of
 from .simulator import Simulator
 from .transaction_ledger import USER_PREFIX, USERS, TransactionLedger
 from .transaction_workload import TransactionClient, request_of, unchanged
@@ -87,11 +88,18 @@ class Registrar(TransactionClient):
         written = [(key, self._fields(key, rng.choice(ADDRESSES))) for key in rng.choices(USERS, k=4)]
         operations = [Delete(key) if rng.random() < 0.3 else Set(key, json.dumps(fields)) for key, fields in written]
         (call,) = self._core.batch(operations, None, self._settings.timeout_s).calls
-        for own, outcome in zip(written, await self._call(call), strict=True):
+        # The ledger sees only the ends of commands, and misses a value that a later operation of the batch removes.
+        so_far: dict[bytes, Mapping[str, str]] = {}
+        for (key, fields), operation, outcome in zip(written, operations, await self._call(call), strict=True):
             if isinstance(outcome, DuplicateValue):
-                self._check_refusal(outcome, [own], invoked)
+                other = outcome.other_key
+                held = so_far.get(other, {}) if group_of(other) == group_of(key) else {}
+                if held.get(outcome.index) != fields[outcome.index]:
+                    self._check_refusal(outcome, [(key, fields)], invoked)
             elif isinstance(outcome, RingholdError):
                 self._check_failure(outcome, InDoubt)
+            else:
+                so_far[key] = fields if isinstance(operation, Set) else {}
 
     async def delete_all(self) -> None:
         request, expected = DeleteRangeRequest(prefix=USER_PREFIX), [Reason.INCOMPLETE, Reason.REQUEST_EXPIRED]
