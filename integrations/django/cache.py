@@ -4,7 +4,7 @@ Values are converted by the serializer of Django's own backend for Redis, which 
 """
 
 import logging
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
 from typing import Any
 
@@ -15,12 +15,11 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
 from ...api.client import ConditionNotMet, Conflict, Delete, InvalidRequest, KeyNotFound, Reason, RingholdError, Set
+from ..batches import in_batches, raise_first_error
 from ..process_clients import process_client, ttl_of
 
 OPTIONS = {"prefix": "django/", "serializer": RedisSerializer, "timeout": 10.0}
 KEY_BYTES_MAX = 1024
-BATCH_OPERATIONS_MAX = 500
-BATCH_BYTES_MAX = 2 * 1024 * 1024
 TOO_LARGE = (Reason.VALUE_TOO_LARGE, Reason.BATCH_TOO_LARGE, Reason.MESSAGE_TOO_LARGE)
 
 logger = logging.getLogger(__name__)
@@ -84,18 +83,19 @@ class RingholdCache(BaseCache):
             self.delete_many(data, version)
             return []
         entries = [(key, self._stored_key(key, version), self._encode(value)) for key, value in data.items()]
-        rejected = []
-        for batch in batches(entries):
+        results: list[object] = []
+        for batch in in_batches(Set(stored_key, value, ttl=ttl) for _, stored_key, value in entries):
             try:
-                results = self.client.batch([Set(stored_key, value, ttl=ttl) for _, stored_key, value in batch])
+                results += self.client.batch(batch)
             except InvalidRequest as error:  # nothing was applied
-                results = [error for _ in batch]
-            for (key, stored_key, value), result in zip(batch, results, strict=True):
-                if isinstance(result, RingholdError) and result.reason not in TOO_LARGE:
-                    raise result
-                if isinstance(result, RingholdError) and not self._store(stored_key, value, ttl):
-                    self.client.delete(stored_key)
-                    rejected.append(key)
+                results += [error] * len(batch)
+        rejected = []
+        for (key, stored_key, value), result in zip(entries, results, strict=True):
+            if isinstance(result, RingholdError) and result.reason not in TOO_LARGE:
+                raise result
+            if isinstance(result, RingholdError) and not self._store(stored_key, value, ttl):
+                self.client.delete(stored_key)
+                rejected.append(key)
         return rejected
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
@@ -128,11 +128,8 @@ class RingholdCache(BaseCache):
         return self.client.delete(self._stored_key(key, version)) != 0
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
-        deletes = [Delete(self._stored_key(key, version)) for key in keys]
-        for first in range(0, len(deletes), BATCH_OPERATIONS_MAX):
-            for result in self.client.batch(deletes[first : first + BATCH_OPERATIONS_MAX]):
-                if isinstance(result, RingholdError):
-                    raise result
+        for batch in in_batches([Delete(self._stored_key(key, version)) for key in keys]):
+            raise_first_error(self.client.batch(batch))
 
     def clear(self) -> None:
         """Removes the entries of all caches with this option `prefix`, but no sessions and no other records."""
@@ -182,18 +179,3 @@ class RingholdCache(BaseCache):
             logger.warning("%r is not cached: %s", stored_key, error)
             return False
         return True
-
-
-def batches(entries: Iterable[tuple[Any, bytes, bytes]]) -> Iterator[list[tuple[Any, bytes, bytes]]]:
-    """Divides entries, which end with their stored key and value, into lists that fit into one request."""
-    batch: list[tuple[Any, bytes, bytes]] = []
-    batch_bytes = 0
-    for entry in entries:
-        entry_bytes = len(entry[1]) + len(entry[2])
-        if len(batch) == BATCH_OPERATIONS_MAX or (batch and batch_bytes + entry_bytes > BATCH_BYTES_MAX):
-            yield batch
-            batch, batch_bytes = [], 0
-        batch.append(entry)
-        batch_bytes += entry_bytes
-    if batch:
-        yield batch
