@@ -61,6 +61,8 @@ def serve_command(node: LocalNode, nodes: Sequence[LocalNode], secret_file: Path
     """The command of one of `nodes`, which form a cluster. The node stops when its stdin closes."""
     command = [sys.executable, "-P", "-m", "ringhold", "serve", "--stop-with-stdin", "--name", node.name]
     command += ["--data-dir", str(node.data_dir), "--grpc", node.grpc, "--http", node.http]
+    # The settings that it inherits may name other addresses, as those of the image do.
+    command += ["--advertise-grpc", node.grpc, "--advertise-http", node.http]
     command += ["--cluster-secret-file", str(secret_file)]
     if len(nodes) > 1:
         command += ["--seeds", ",".join(each.http for each in nodes), "--bootstrap-expect", str(len(nodes))]

@@ -22,7 +22,7 @@ STOP_S_MAX = 60.0
 class Dev:
     """A `ringhold dev` process. Its stderr is written to a file."""
 
-    def __init__(self, folder: Path, arguments: Sequence[str]) -> None:
+    def __init__(self, folder: Path, arguments: Sequence[str], **variables: str) -> None:
         self.log = folder / "dev.log"
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
@@ -30,7 +30,7 @@ class Dev:
                 stdout=subprocess.PIPE,
                 stderr=log,
                 stdin=subprocess.DEVNULL,
-                env=clean_environment(),
+                env=clean_environment() | variables,
             )
         assert self.process.stdout is not None
         word, _, endpoints = self.process.stdout.readline().decode().strip().partition(" ")
@@ -55,8 +55,10 @@ def clean_environment() -> dict[str, str]:
 
 
 @contextmanager
-def dev(folder: Path, *arguments: str, nodes: int = 3) -> Iterator[Dev]:
-    started = Dev(folder, ["--nodes", str(nodes), "--base-port", str(free_ports(2 * nodes)[0]), *arguments])
+def dev(folder: Path, *arguments: str, nodes: int = 3, **variables: str) -> Iterator[Dev]:
+    started = Dev(
+        folder, ["--nodes", str(nodes), "--base-port", str(free_ports(2 * nodes)[0]), *arguments], **variables
+    )
     try:
         yield started
     finally:
@@ -167,6 +169,13 @@ def test_dev_keeps_data(tmp_path: Path) -> None:
         assert second.stop(signal.SIGTERM) == 0
     ended = ringhold("dev", "--nodes", "1", "--data-dir", folder)
     assert (ended.returncode, ended.stderr.count(b"\n")) == (2, 1)
+
+
+def test_dev_in_the_image(tmp_path: Path) -> None:
+    """Its nodes reach each other, although the settings of the image advertise the default ports."""
+    settings = Path(__file__).parents[2] / "manifests" / "image.toml"
+    with dev(tmp_path, nodes=2, RINGHOLD_CONFIG=str(settings)) as started:
+        assert ringhold("set", "k", "v", endpoints=started.endpoints).returncode == 0
 
 
 def test_dev_survives_the_loss_of_a_node(tmp_path: Path) -> None:
