@@ -186,6 +186,7 @@ class LocalCluster:
 
     def _run(self, nodes: Sequence[LocalNode]) -> None:
         environment = {name: value for name, value in os.environ.items() if not name.startswith("RINGHOLD_")}
+        environment["SSL_CERT_FILE"] = os.devnull  # or importing aiohttp reads all authorities twice, which takes 0.1 s
         for name, value in self._settings.items():
             environment[f"RINGHOLD_{name.upper().replace('.', '__')}"] = str(value)
         for node in nodes:

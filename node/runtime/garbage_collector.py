@@ -13,5 +13,5 @@ def collect_rarely() -> None:
 
 def freeze_existing_objects() -> None:
     """Exclude all objects that are in use now, such as modules, from later collections."""
-    gc.collect()
+    gc.collect(0)  # imports leave hardly any older garbage, and a full collection takes a tenth of a node's start
     gc.freeze()
