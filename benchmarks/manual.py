@@ -110,7 +110,9 @@ def figures_and_facts(report: Report, heading: str) -> str:
 
 def transactions(report: Report) -> str:
     transfers = [row for row in report.rows if OURS in row.runs]
-    return f"{comparison(transfers, (OURS, ETCD, MONGODB), (OURS,))}\n\n{figures_and_facts(report, '')}"
+    figures = [each for each in report.figures if each.name != "transfer_hot_rate"]  # the facts have it for each system
+    ratios = figures_and_facts(replace(report, figures=figures), "")
+    return f"{comparison(transfers, (OURS, ETCD, MONGODB), (OURS,))}\n\n{ratios}"
 
 
 def figure_rows(report: Report, titles: Mapping[str, str]) -> Iterator[list[str]]:
