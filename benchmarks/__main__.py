@@ -126,6 +126,9 @@ def run_and_publish(table: str, plan: Plan, report: Report, console: Console) ->
         with tempfile.TemporaryDirectory(prefix="run-", dir=RESULTS) as folder:
             TABLES[table](report, plan, Path(folder), progress_printer(console, table))
     except (BenchmarkFailed, InvalidRun) as error:
+        if report.rows:  # a load can take an hour, and a run on its kept stores does not repeat it
+            report.facts["Incomplete"] = "the run failed after these rows"
+            report.publish(console, RESULTS)
         print(f"benchmark {table}: {error}", file=sys.stderr)
         return False
     report.publish(console, RESULTS)

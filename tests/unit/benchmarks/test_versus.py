@@ -3,15 +3,16 @@
 import json
 from collections import Counter
 from itertools import islice
+from pathlib import Path
 from random import Random
 
 import pytest
 
 from benchmarks import manual
-from benchmarks.__main__ import parse_arguments
+from benchmarks.__main__ import TABLES, parse_arguments, run_and_publish
 from benchmarks.errors import BenchmarkFailed
 from benchmarks.figures import Percentiles, Row, Run
-from benchmarks.report import Report
+from benchmarks.report import Report, wide_console
 from benchmarks.versus import comparison, records, transactions
 from benchmarks.versus.program import Task, call_at_once, call_in_turn, counts, loads, transfers
 from ringhold.node.config import PARTITIONS_DEFAULT
@@ -96,6 +97,21 @@ def test_pages_have_the_sections_of_the_stages() -> None:
     names += ("transactions",)
     assert manual.with_sections(manual.PAGE.read_text(), dict.fromkeys(names, "@new")).count("@new") == len(names)
     assert "@new" in manual.with_sections(manual.README.read_text(), {"headline": "@new"})
+
+
+def test_a_failed_run_keeps_its_finished_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The figure of a load is written, and marked, even if a store then fails to reopen."""
+
+    def load_and_fail(report: Report, *_: object) -> None:
+        report.rows.append(Row("load", "Load", {manual.OURS: [Run(500, 2.0, 1.0, Percentiles(1, 2, 3))]}))
+        raise BenchmarkFailed("not ready")
+
+    monkeypatch.setitem(TABLES, "comparison", load_and_fail)
+    monkeypatch.setattr("benchmarks.__main__.RESULTS", tmp_path)
+    assert not run_and_publish("comparison", manual.PLAN, Report("comparison", "", {}), wide_console())
+    (written,) = (json.loads(each.read_text()) for each in tmp_path.iterdir())
+    assert written["rows"][0]["systems"][manual.OURS]["medians"]["operations_per_s"] == 250
+    assert "Incomplete" in written["facts"]
 
 
 @pytest.mark.parametrize("option", ["--records=2001", "--records=0", "--seconds=nan", "--rounds=0", "--baseline=/none"])
