@@ -226,9 +226,8 @@ def comparison_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 
 
 def large_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    rows = frozenset(("get_1", "get_64", "set_1", "set_64", "page", "count"))
     systems = plan.systems or ("rocksdb", "sqlite", "etcd", "mongodb")
-    large = replace(plan, stored=plan.stored or LARGE_RECORDS, rows=rows, systems=systems)
+    large = replace(plan, stored=plan.stored or LARGE_RECORDS, systems=systems)
     report = measure("comparison", large, machine)
     write(PAGE, {"large": full_comparison(report.rows)}, origin(machine, [report]))
 
@@ -282,7 +281,7 @@ STAGES: Mapping[str, tuple[Callable[[Plan, Mapping[str, str]], None], set[str]]]
     "comparison": (comparison_stage, {"h2load", "rocksdict", "etcd", "aetcd", "mongod", "pymongo"}),
     "declared": (declared_stage, {"rocksdict"}),
     "transactions": (transactions_stage, {"rocksdict", "etcd", "aetcd", "mongod", "pymongo"}),
-    "large": (large_stage, {"rocksdict"}),
+    "large": (large_stage, {"h2load", "rocksdict"}),
     "backup": (backup_stage, {"rocksdict"}),
     "backup-memory": (backup_memory_stage, {"rocksdict"}),
     "rates": (rates_stage, {"h2load", "rocksdict"}),

@@ -26,8 +26,8 @@ from .errors import BenchmarkFailed
 
 NODES = 3
 HOST = "127.0.0.1"
-READY_TIMEOUT_S = 300.0
-"""etcd reads all its keys when it starts, which takes more than a minute with millions of them."""
+READY_TIMEOUT_S = 900.0
+"""etcd reads all its keys when it starts, which takes several minutes with millions of them."""
 STOP_TIMEOUT_S = 10.0
 POLL_INTERVAL_S = 0.01
 BLOCK_BYTES = 512
