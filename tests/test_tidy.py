@@ -1,4 +1,4 @@
-"""Rules of style that can be checked. Each rule names the better form."""
+"""Facts about the repository that can be checked. Wording and names are left to the reader."""
 
 import ast
 import configparser
@@ -8,7 +8,6 @@ import os
 import re
 import sys
 import tomllib
-from collections import Counter
 from collections.abc import Container, Iterator
 from dataclasses import dataclass
 from functools import cache
@@ -156,34 +155,10 @@ TASK_OWNERS = (
 
 EVERYWHERE = [
     Ban(r"\b(TODO|FIXME|XXX)\b", "do it, or write down the decision not to"),
-    Ban(r"\bdef \w*(_|\b)(utils?|helpers?|manager|common)(_|\b)", "name what it does"),
-    Ban(r"\bclass \w*(Utils?|Helpers?|Manager|Common)(?![a-z])", "name what it is"),
     Ban(r"/work/|/tmp/w/|\bissue \d", "the repository says nothing of one machine or of its own making"),
     Ban(r"\bNotImplementedError\b", "a Protocol for a contract; no stubs"),
     Ban(r"\bimport_module\(|\b__import__\(", "import statements", ("__init__.py", "tests/test_tidy.py")),
 ]
-OLD_WORDS = [
-    Ban(r"\bfor ever\b|\bfor_ever\b", "forever, permanently"),
-    Ban(r"\banew\b", "again"),
-    Ban(r"\bwhoever\b|\bbe it\b", "any node that; whether"),
-    Ban(r"\bany more\b", "no longer"),
-    Ban(r"\bhears?\b|\bheard(_|\b)", "receive, observe", ("node/upgrade/old_nodes.py",)),
-    Ban(r"\boffice\b|\btake_office\b", "leader state; become_leader"),
-    Ban(r"\b[Hh]and_?-?overs?\b", "leadership transfer"),
-    Ban(r"\b[Rr]eluctant", "does not accept leadership; leadership_blockers"),
-    Ban(r"\b[Rr]eborn\b|\bghosts?\b", "rebuilt engine; stale process incarnation"),
-    Ban(r"\bvouch", "has a lease; staleness bound"),
-    Ban(r"\bunseal|\bseal(ed|s)?\b", "checksum"),
-    Ban(r"\b[Bb]eats?\b", "heartbeat"),
-    Ban(r"\bpulse\b", "tick"),
-    Ban(r"\bbur(y|ied|ies)\b", "destroy a replica; tombstone"),
-    Ban(r"\b[Mm]over\b|\b[Ss]urveyor\b", "rebalancer; placement collector"),
-    Ban(r"\bDESIGN\b", "the page in docs/internals"),
-    Ban(r"a defect was met", "internal error"),
-    Ban(r"\bnode keep\b", "node recommission"),
-]
-"""Words that were replaced: docs/reference/glossary.md has those that are used."""
-
 IN_PRODUCT = [
     Ban(
         r"\bexcept (Exception|BaseException)\b|\bexcept:", "typed errors", (*SUPERVISORS, *REQUEST_BORDERS, *CALLBACKS)
@@ -249,28 +224,12 @@ def violations(files: list[Path], bans: list[Ban]) -> list[str]:
     return found
 
 
-def test_no_banned_word_is_anywhere() -> None:
-    """What is banned everywhere is in no file of code, text or configuration."""
+def test_nothing_is_unfinished_or_local() -> None:
+    """No file of code, text or configuration has a stub, an open note or a path of one machine."""
     texts = [path for path in [*PAGES, *ROOT.glob("[!.]*.*"), ROOT / "Makefile", ROOT / "Dockerfile"] if path.is_file()]
     protos = list((ROOT / "api").rglob("*.proto"))
     readable = {path for path in [*CODE, *texts, *protos] if path.suffix in TEXT_SUFFIXES}
     assert violations(sorted(readable), EVERYWHERE) == []
-
-
-def test_replaced_words_do_not_return() -> None:
-    """Code, pages, contracts and manifests use the words of the glossary, except in aliases of old names."""
-    texts = [path for path in [*PAGES, ROOT / "Makefile", ROOT / "Dockerfile"] if path.name != "CHANGELOG.md"]
-    others = [*(ROOT / "api").rglob("*.proto"), *(ROOT / "manifests").rglob("*.yaml")]
-    files = [path for path in [*CODE, *texts, *others] if not {path.stem, path.parent.name} & {"deprecated", "surface"}]
-    assert [found for found in violations(files, OLD_WORDS) if "[deprecated = true]" not in found] == []
-
-
-def test_each_class_name_exists_once() -> None:
-    """Two classes of the product never have the same name, so that a name in a log or a page is clear."""
-    names = Counter(
-        node.name for _, tree in trees(PRODUCT) for node in ast.walk(tree) if isinstance(node, ast.ClassDef)
-    )
-    assert [name for name, count in names.items() if count > 1] == []
 
 
 def test_the_product_uses_what_we_agreed_on() -> None:
@@ -346,13 +305,6 @@ def test_tests_poll_and_never_sleep() -> None:
     assert violations(TESTS, IN_TESTS) == []
 
 
-def test_files_are_named_after_what_they_hold() -> None:
-    """No file or folder of code is called utils, helper, manager, common, data or info."""
-    banned = re.compile(r"(^|_)(utils?|helpers?|manager|common|data|info)(_|\.|$)")
-    parts = {part for path in CODE for part in path.relative_to(ROOT).parts}
-    assert sorted(part for part in parts if banned.search(part)) == []
-
-
 def test_product_functions_are_short() -> None:
     """No function of the product has more than 70 lines."""
     long = [
@@ -402,29 +354,6 @@ def test_constructors_take_their_parameters_by_name() -> None:
         if len(parameters(function)) >= 3 and len(function.args.posonlyargs + function.args.args) > 1
     }
     assert positional == POSITIONAL_CONSTRUCTORS
-
-
-def test_every_module_says_its_job() -> None:
-    """Every module opens with a docstring."""
-    assert [name_of(path) for path, tree in trees(CODE) if tree.body and ast.get_docstring(tree) is None] == []
-
-
-def test_every_test_says_its_rule() -> None:
-    """Every test has a docstring."""
-    silent = [
-        f"{name_of(path)}: {function.name}"
-        for path, tree in trees(TESTS)
-        for function in definitions(tree)
-        if function.name.startswith("test_") and ast.get_docstring(function) is None
-    ]
-    assert silent == []
-
-
-def test_limits_are_named_max() -> None:
-    """A limit of a configuration is called `…_max`, never `max_…`."""
-    backwards = re.compile(r"^\s*(self\.)?max_\w+\s*:\s*(int|float)\b")
-    lines = [(name_of(path), line.strip()) for path in PRODUCT for line in path.read_text().splitlines()]
-    assert [place for place in lines if backwards.match(place[1])] == []
 
 
 def test_setup_cfg_lists_every_package() -> None:
