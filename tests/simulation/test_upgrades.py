@@ -129,7 +129,8 @@ async def old_node_joins_a_new_cluster(simulator, releases):
     await holds_within(3, lambda: joining.is_ready)
     releases.check_members()
     if not simulator.history.violations:
-        assert "feature level 2: this node needs a newer release" in joining.node.membership.bootstrap.waiting_for
+        waiting_for = joining.node.membership.bootstrap.waiting_for
+        assert f"feature level {FEATURE_LEVEL}: this node needs a newer release" in waiting_for
         assert any("node_admission_refused" in line for line in simulator.trace.lines)
         releases.upgrade_refused_nodes()
         await simulator.wait_until_healthy()

@@ -236,6 +236,7 @@ def test_a_pinned_level_raises_the_format_for_good(folder: DataFolder) -> None:
     path = folder.path / "identity.json"
     document = json.loads(path.read_text())
     assert document["format"] == 3
-    path.write_text(json.dumps(document | {"format": 4}))
-    with pytest.raises(FolderError, match=r"has storage format 4.*Start it with the newer release"):
+    assert folder.pin_level(3).format == 4
+    path.write_text(json.dumps(document | {"format": 5}))
+    with pytest.raises(FolderError, match=r"has storage format 5.*Start it with the newer release"):
         folder.identity()
