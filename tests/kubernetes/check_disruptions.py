@@ -11,6 +11,8 @@ from kubernetes.namespace import is_ready
 from kubernetes.places import REPOSITORY
 from support.releases import FORMAT_2
 
+from ringhold.ring.topology import FEATURE_LEVEL
+
 SLOW_SNAPSHOTS = "RINGHOLD_SNAPSHOT_BYTES_PER_S_MAX=100000"
 BALLAST_BYTES = 2_000_000
 """With slow snapshots, a new replica takes as long to fill as one of some GiB does by default."""
@@ -40,7 +42,7 @@ def test_upgrade_from_the_last_release(store, image):
     with store.writing():
         store.shell(upgrade_runbook("Kustomize"))
         store.wait_for_nodes(3)
-    assert versions_and_level(store) == ({image.partition(":")[2]}, 2)
+    assert versions_and_level(store) == ({image.partition(":")[2]}, FEATURE_LEVEL)
 
 
 def test_rest_by_the_name_of_the_service(store):

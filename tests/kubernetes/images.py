@@ -20,8 +20,13 @@ from kubernetes.places import REPOSITORY, STATE, image_folder
 PREFIX = "/opt/ringhold"
 IMPORT_ALL = """
 import pkgutil, ringhold
+left_out = (
+    "ringhold.integrations.",  # an image has none of their frameworks
+    "ringhold.node.cli.bench.",  # in release 8549a2d these two need hdrhistogram, and nodes never import them
+    "ringhold.node.cli.views.bench",
+)
 for module in pkgutil.walk_packages(ringhold.__path__, "ringhold."):
-    if not module.name.startswith("ringhold.integrations."):  # an image has none of their frameworks
+    if not module.name.startswith(left_out):
         pkgutil.resolve_name(module.name)
 """
 DEVICES = {"null": 3, "zero": 5, "random": 8, "urandom": 9}
