@@ -14,6 +14,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 PYTHON ?= python3
 SEEDS ?= $(shell sed -n 's/^SEEDS_TO_MEET_ALL = //p' tests/simulation/report.py)
+CI_SEEDS := 100
 CUTS ?= 2000
 ROUNDS ?= 200
 RUNS ?= 5
@@ -36,12 +37,21 @@ VERSION := $(shell sed -n 's/^version = //p' setup.cfg)
 INTERPRETER := $(shell for name in $(PYTHON) python3.14 python3.13 python3.12 python3.11; do \
 	$$name -c 'import sys, ensurepip, venv; sys.exit(sys.version_info < (3, 11))' >/dev/null 2>&1 \
 	&& echo $$name && break; done)
+ENVIRONMENT_PYTHON = $(INTERPRETER)
+
+# The newest such Python of another version. pyenv puts only its selected versions on the PATH.
+OTHER_PYTHON ?= $(shell own=$$($(INTERPRETER) -c 'import sys; print(sys.version_info[1])'); \
+	for minor in 14 13 12 11; do [ $$minor = $$own ] || \
+		for name in python3.$$minor "$$(pyenv root 2>/dev/null)"/versions/*/bin/python3.$$minor; do \
+			"$$name" -c 'import ensurepip, venv' >/dev/null 2>&1 && echo "$$name" && break 2; done; done)
 
 EXTRAS_checks := rocksdb,parquet,xlsx,s3,demo,otel,django,celery,langgraph,key-value,limits
 EXTRAS_demo := demo
 EXTRAS_scale := rocksdb
 EXTRAS_bench := rocksdb,parquet
 GROUPS_checks := --group lint --group test --group openapi
+EXTRAS_other-python := $(EXTRAS_checks)
+GROUPS_other-python := --group lint --group test
 GROUPS_scale := --group plots
 GROUPS_bench := --group bench
 EXTRAS_lowest := rocksdb,parquet,xlsx,s3,demo,otel,django,celery
@@ -66,6 +76,9 @@ CHECKS := .venv/checks/bin
 PYTEST := RINGHOLD_TEST_INSTALLED=1 $(CHECKS)/pytest --confcutdir=tests
 # Whole files side by side, those that take longest (tests/cluster) first.
 SIDE_BY_SIDE := --numprocesses=$(WORKERS) --dist=loadfile --no-loadscope-reorder
+# Without one of these, pytest runs only the tests that have no marker.
+TIERS_OF_CI := -m "not exhaustive"
+ALL_TIERS := -m ""
 
 # Builds the wheel from nothing (setuptools would ship what an earlier build left in build/lib).
 build_wheel = rm -rf build/lib build/bdist.* build/wheel/$(1) && \
@@ -75,13 +88,13 @@ reinstall = $(call build_wheel,$(1)) && \
 
 .PHONY: help
 help: ## This list.
-	@awk -F ':.*## ' '/^[a-z-]*:.*## / { printf "%-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]*:.*## / { printf "%-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .venv/%/ready: setup.cfg pyproject.toml constraints.txt
 	@test -n "$(INTERPRETER)" || { echo "Ringhold needs Python 3.11 or newer with its venv module (Debian: apt install" \
 		"python3-venv); neither $(PYTHON) nor python3.14 to python3.11 on the PATH is. Name one: make PYTHON=..." >&2; exit 1; }
 	rm -rf .venv/$*
-	$(INTERPRETER) -m venv .venv/$*
+	$(ENVIRONMENT_PYTHON) -m venv .venv/$*
 	.venv/$*/bin/python -m pip install -q --upgrade pip setuptools
 	$(call build_wheel,$*)
 	sed -n 's/^    \([a-z-]*\)>=/\1==/p' setup.cfg >build/lowest.txt
@@ -103,9 +116,13 @@ demo-scale: .venv/scale/ready ## From 1 node to 7 and back to 3 under load, with
 	$(call reinstall,scale)
 	.venv/scale/bin/python -m scripts.demo_scale $(DEMO_SCALE)
 
+# The checks of the source use one core, and the first tests mostly wait for their nodes. So both run side by side.
 .PHONY: test
-test: lint types layers ## Lint, types, layers and every test but the long ones, against the built wheel.
-	$(PYTEST) $(SIDE_BY_SIDE) tests
+test: installed ## Lint, types, layers and the tests without a marker, against the built wheel: about six minutes.
+	$(MAKE) --keep-going --old-file=installed lint layers types >build/source-checks.log 2>&1 & checks=$$!; status=0; \
+	$(PYTEST) $(SIDE_BY_SIDE) tests || status=$$?; \
+	if wait $$checks; then echo "Lint, layers and types have passed."; else status=$$?; cat build/source-checks.log; fi; \
+	exit $$status
 
 .PHONY: test-busy
 test-busy: ## make test, RUNS times in a row, next to one busy loop for each core.
@@ -114,13 +131,39 @@ test-busy: ## make test, RUNS times in a row, next to one busy loop for each cor
 	for _ in $$(seq $(RUNS)); do $(MAKE) test; done
 
 .PHONY: test-long
-test-long: installed docs ## The site, the tests marked `long`, properties with more examples, and 150 seeds of the simulator.
-	$(PYTEST) --numprocesses=$(WORKERS) --dist=worksteal -m long --durations=25 tests
-	$(PYTEST) --numprocesses=$(WORKERS) --hypothesis-profile=long --timeout=900 tests/property
-	$(PYTEST) --seeds=150 tests/simulation/test_seeds.py
+test-long: installed docs ## The rest of CI: the site, CI_SEEDS seeds of the simulator, and the tests marked `long`.
+	$(PYTEST) --seeds=$(CI_SEEDS) tests/simulation/test_seeds.py
+	$(PYTEST) $(SIDE_BY_SIDE) -m "long and not exhaustive" --durations=25 tests
+
+.PHONY: test-exhaustive
+test-exhaustive: installed ## The tests marked `exhaustive`, for which CI has no time.
+	$(PYTEST) --numprocesses=$(WORKERS) --dist=worksteal -m exhaustive --durations=25 tests
+
+.PHONY: test-properties
+test-properties: installed ## The properties with more examples, which are new in each run.
+	$(PYTEST) --numprocesses=$(WORKERS) $(TIERS_OF_CI) --hypothesis-profile=exhaustive --timeout=900 tests/property
+
+# What CI runs, then the stages that need other programs or versions, then larger doses of faults and random input.
+ALL_STAGES := test-tools test test-long test-exhaustive \
+	chart-test languages-test console-test backup-test integrations-test monitoring-test kubernetes-test image-test \
+	test-other-python test-lowest test-newest \
+	test-properties sim sim-links sim-crashes sim-indexes sim-backups sim-transactions \
+	upgrade-crashes power durability chaos openapi-check fuzz
+
+.PHONY: test-all
+test-all: ## Every test, in stages, with a summary: hours, on Debian as root (make test-all STAGES="chart-test sim").
+	CI=true $(INTERPRETER) scripts/stages.py $(or $(STAGES),$(ALL_STAGES))
+
+.PHONY: test-other-python
+test-other-python: .venv/other-python/ready ## The tests of make test with a second version of Python (OTHER_PYTHON=python3.13).
+	$(call reinstall,other-python)
+	RINGHOLD_TEST_INSTALLED=1 .venv/other-python/bin/pytest --confcutdir=tests $(SIDE_BY_SIDE) tests
+
+.venv/other-python/ready: ENVIRONMENT_PYTHON = $(or $(OTHER_PYTHON),$(error No second version of Python 3.11 or newer \
+	is on the PATH or known to pyenv. Name one: make OTHER_PYTHON=...))
 
 test_versions = $(call reinstall,$(1)) && \
-	RINGHOLD_TEST_INSTALLED=1 .venv/$(1)/bin/pytest --confcutdir=tests $(SIDE_BY_SIDE) tests/unit tests/property
+	RINGHOLD_TEST_INSTALLED=1 .venv/$(1)/bin/pytest --confcutdir=tests $(SIDE_BY_SIDE) $(TIERS_OF_CI) tests/unit tests/property
 
 .PHONY: test-lowest
 test-lowest: .venv/lowest/ready ## Unit and property tests with the oldest dependencies that setup.cfg allows.
@@ -156,7 +199,7 @@ layers: installed ## The import rules between the layers.
 
 .PHONY: coverage
 coverage: installed ## Which lines and branches the unit tests, properties and simulations reach.
-	RINGHOLD_TEST_INSTALLED=1 $(CHECKS)/python scripts/measure_coverage.py $(SIDE_BY_SIDE)
+	RINGHOLD_TEST_INSTALLED=1 $(CHECKS)/python scripts/measure_coverage.py $(SIDE_BY_SIDE) $(TIERS_OF_CI)
 
 .PHONY: mutants
 mutants: .venv/mutants/ready ## Small changes to raft/ and statemachine/ that no test notices (make mutants MUTANTS="*log*").
@@ -173,7 +216,7 @@ scenarios: installed ## Renew the expected output of the Raft scenarios; git dif
 
 .PHONY: upgrade-crashes
 upgrade-crashes: installed ## Kill `ringhold upgrade` at every step, on both engines.
-	$(PYTEST) --numprocesses=$(WORKERS) -m long --every-step --timeout=900 tests/releases/test_upgrade_crashes.py
+	$(PYTEST) --numprocesses=$(WORKERS) -m "long or exhaustive" --every-step --timeout=900 tests/releases/test_upgrade_crashes.py
 
 .PHONY: release-fixtures
 release-fixtures: installed ## Let the earlier releases write the data folders in tests/releases/fixtures again.
@@ -181,7 +224,7 @@ release-fixtures: installed ## Let the earlier releases write the data folders i
 
 .PHONY: sim
 sim: installed ## The simulator over the first SEEDS seeds (make sim SEEDS=300).
-	$(PYTEST) --seeds=$(SEEDS) tests/simulation
+	$(PYTEST) --seeds=$(SEEDS) tests/simulation/test_seeds.py
 
 .PHONY: sim-bugs
 sim-bugs: installed ## Plant each known bug; print the first seed of the simulator that detects it.
@@ -282,7 +325,7 @@ surface: installed ## Record what a release offers to programs, in tests/surface
 
 .PHONY: openapi-check
 openapi-check: installed ## Test a node against api/openapi.json with all checks of schemathesis, for ten minutes.
-	$(PYTEST) -m long --capture=no --timeout=1200 --schemathesis-seconds=600 tests/cluster/test_openapi.py
+	$(PYTEST) $(ALL_TIERS) --capture=no --timeout=1200 --schemathesis-seconds=600 tests/cluster/test_openapi.py
 
 .PHONY: docs
 docs: .venv/docs/ready ## Build the manual as a site in build/site, with search and the Python API; a warning is an error.
@@ -296,7 +339,7 @@ image: ## Build the container image ringhold:VERSION (make image BASE_IMAGE=... 
 	$(DOCKER) build $(BASE_IMAGE:%=--build-arg BASE_IMAGE=%) --tag ringhold:$(VERSION) .
 
 .PHONY: image-test
-image-test: installed ## Build the image without Docker, run it and check it (Debian, as root; first make image-tools).
+image-test: installed image-tools ## Build the image without Docker, run it and check it (Debian, as root).
 	BASE_IMAGE="$(BASE_IMAGE)" $(PYTEST) --timeout=1500 tests/image/checks.py
 
 # Pairs COMMAND:PACKAGE of conda-forge. The control plane runs with a feature gate that later versions may lack.
@@ -323,7 +366,7 @@ chart-test: installed kubernetes-tools ## Render the Helm chart and compose.yaml
 	$(WITH_KUBERNETES_TOOLS) env $(PYTEST) tests/chart/check_rendering.py
 
 .PHONY: release
-release: release-check test languages-test dist dist-test ## Check this commit, build its files into dist/ and run them. Publishes nothing.
+release: release-check test-all dist dist-test ## Check this commit, build its files into dist/ and run them. Publishes nothing.
 
 .PHONY: release-check
 release-check: ## Fail if changes are uncommitted, or if the changelog has no date for this version.

@@ -27,8 +27,11 @@ QUICK_GO_BUILDS = "'-gcflags=all=-N -l -dwarf=false' -ldflags=-w"
 """Tools in Go are built without optimisations and debug information, which saves a third of the time."""
 
 # Deadlines fail on a busy machine. Failures print how to reproduce them.
-settings.register_profile("quick", deadline=None, print_blob=True, suppress_health_check=[HealthCheck.too_slow])
-settings.register_profile("long", parent=settings.get_profile("quick"), max_examples=1_000)
+# The examples are fixed, so that a commit has one verdict. `make test-properties` draws new ones.
+settings.register_profile(
+    "quick", deadline=None, print_blob=True, suppress_health_check=[HealthCheck.too_slow], derandomize=True
+)
+settings.register_profile("exhaustive", parent=settings.get_profile("quick"), max_examples=1_000, derandomize=False)
 settings.load_profile("quick")
 
 

@@ -1,0 +1,50 @@
+"""`make test-all` runs every stage whatever the others did, and has a stage for every file of tests."""
+
+import re
+import subprocess
+import sys
+from fnmatch import fnmatch
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[3]
+
+
+def run_stages(folder: Path, *targets: str) -> tuple[int, dict[str, str]]:
+    """The exit code, and the verdicts in the summary."""
+    (folder / "Makefile").write_text("good:\n\t@echo fine\nbad:\n\t@echo broken >&2; false\n")
+    command = [sys.executable, ROOT / "scripts" / "stages.py", *targets]
+    ended = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
+    return ended.returncode, dict(re.findall(r"^(\w+) +\d+:\d\d  (.*)", ended.stdout, re.MULTILINE))
+
+
+def test_a_failed_stage_fails_the_run_but_does_not_end_it(tmp_path: Path) -> None:
+    code, verdicts = run_stages(tmp_path, "bad", "misspelt", "good")
+    assert code == 1
+    assert verdicts == {
+        "bad": "FAILED, see build/stages/bad.log",
+        "misspelt": "FAILED, see build/stages/misspelt.log",
+        "good": "passed",
+        "all": "1 of 3 passed",
+    }
+    assert "broken" in (tmp_path / "build/stages/bad.log").read_text()
+
+
+def test_a_run_passes_only_with_a_stage(tmp_path: Path) -> None:
+    assert run_stages(tmp_path, "good") == (0, {"good": "passed", "all": "1 of 1 passed"})
+    assert run_stages(tmp_path) == (1, {})
+
+
+def test_files_that_pytest_does_not_collect_are_in_a_stage() -> None:
+    """Only the tests of a release's files are not, because `make release` builds these after all stages."""
+    makefile = (ROOT / "Makefile").read_text().replace("\\\n", " ")
+    variables = dict(re.findall(r"^(\w+) [:?]= (.*)", makefile, re.MULTILINE))
+    recipes = dict(re.findall(r"^([a-z-]+):.*## .*\n((?:\t.*\n)*)", makefile, re.MULTILINE))
+    commands = "".join(recipes[stage] for stage in [*variables["ALL_STAGES"].split(), "dist-test"])
+    expanded = re.sub(r"\$\((\w+)\)", lambda name: variables.get(name[1], ""), commands)
+    patterns = re.findall(r"tests/[\w/*]+\.py", expanded)
+    files = [
+        str(path.relative_to(ROOT)) for path in ROOT.glob("tests/*/*check*.py") if "\ndef test_" in path.read_text()
+    ]
+    uncollected = [name for name in files if "/test_" not in name]
+    assert uncollected
+    assert [name for name in uncollected if not any(fnmatch(name, pattern) for pattern in patterns)] == []
