@@ -27,6 +27,7 @@ from .datadir.folder import format_of_level
 from .gateway.gateway import Gateway, GatewayHost
 from .gateway.peer_service import PeerHandler, PeerService, at_once, in_task
 from .gateway.routing.retries import RetryConfig
+from .indexes.claim_audit import ClaimAudit
 from .indexes.service import IndexService
 from .membership.cluster_membership import ClusterMembership
 from .membership.feature_levels import PinLevel
@@ -153,7 +154,7 @@ class RunningNode:
         self._connect_services(context)
 
     def _connect_replicas(self, context: NodeContext) -> None:
-        """The parts that keep the replicas of this node: Raft, their disk, their copies, and the search for damage."""
+        """The parts that keep the replicas of this node: Raft, their disk and their copies."""
         settings, engine, clock = self.settings, context.engine, context.clock
         self.replication = Replication(
             process=NodeProcess(settings.node.id, settings.generation),
@@ -178,15 +179,6 @@ class RunningNode:
         self.snapshots = Snapshots(
             context=context, replica_set=replica_set, latency=latency, fetch=fetch, disk_reserve=reserve
         )
-        self.scrubber = Scrubber(
-            engine=engine,
-            replica_set=replica_set,
-            latency=latency,
-            store=self.topology_store,
-            clock=clock,
-            log=context.log,
-            bytes_per_s=settings.scrub_bytes_per_s,
-        )
 
     def _connect_services(self, context: NodeContext) -> None:
         """The parts that answer requests: those of clients, of operators, and of other nodes."""
@@ -208,7 +200,7 @@ class RunningNode:
                 timeout_factor=settings.timeout_factor,
             )
         )
-        router, leader, members = self.gateway.router, self.gateway.leader, self.membership.gossip.members
+        router, members = self.gateway.router, self.membership.gossip.members
         self.rebalancing = rebalancing = Rebalancing(
             context=context,
             membership=self.membership,
@@ -226,17 +218,31 @@ class RunningNode:
         self.indexes = IndexService(
             context=context, replication=replication, router=router, transactions=self.gateway.coordinator
         )
+        self.claim_audit = ClaimAudit(context=context, router=router, coordinator=self.gateway.coordinator)
+        self.scrubber = Scrubber(
+            context=context,
+            replica_set=replication.replica_set,
+            latency=replication.command_latency,
+            claims=self.claim_audit,
+            bytes_per_s=settings.scrub_bytes_per_s,
+        )
         self.backups = BackupService(context=context, replication=replication, router=router)
         access = self.administration.access_commands
         self.topology_contact = TopologyContact(committed_epoch=access.committed_epoch, clock=context.clock)
+        self.peer_service = PeerService(self._peer_handlers(), self.supervisor)
+
+    def _peer_handlers(self) -> dict[str, PeerHandler]:
+        """What answers each kind of request from another node."""
+        router, leader, rebalancing = self.gateway.router, self.gateway.leader, self.rebalancing
         placements, changes = rebalancing.placements, rebalancing.topology_changes
-        handlers: dict[str, PeerHandler] = {
+        return {
             "read": leader.read,
             "propose": leader.propose,
             "query": in_task(leader.query),
             "history": in_task(leader.history),
             "catalog": in_task(self.indexes.catalogs.serve),
             "attempts": at_once(self.gateway.coordinator.serve_attempts),
+            "claims": at_once(self.claim_audit.lookup.serve),
             "relay": in_task(router.relay),
             "describe": at_once(lambda _: Reply(describe=self.describe())),
             "activity_limit": at_once(self.administration.activity_log.serve),
@@ -247,10 +253,9 @@ class RunningNode:
                 lambda sent: Reply(change_replicas=placements.change_replicas(sent.change_replicas))
             ),
             "change_topology": in_task(rebalancing.admin_commands.serve_forwarded),
-            "change_access": in_task(access.serve_forwarded),
+            "change_access": in_task(self.administration.access_commands.serve_forwarded),
             **self.backups.peer_handlers(),
         }
-        self.peer_service = PeerService(handlers, self.supervisor)
 
     async def start(self, peer_server: RequestServer | None = None) -> None:
         """Start all loops. `is_ready` becomes true when the node serves requests.

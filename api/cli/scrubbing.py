@@ -32,6 +32,7 @@ class ScrubReport:
     bytes: int = 0
     seconds: float = 0.0
     uncounted: int = 0
+    uncompared: int = 0
     damage: list[Damage] = field(default_factory=list)
     rebuilding: Sequence[str] = ()
     error: RingholdError | None = None
@@ -52,6 +53,7 @@ def scrub_node(options: ClientOptions, address: str, name: str, rate: int) -> Sc
             request, metadata = ScrubRequest(node=name, bytes_per_s=rate), credentials(settings.read_token())
             for message in ClusterStub(channel).Scrub(request, metadata=metadata):
                 report.node, report.uncounted = message.node, message.groups_uncounted
+                report.uncompared = message.groups_uncompared
                 report.records, report.bytes, report.seconds = message.records, message.bytes, message.seconds
                 report.damage += message.damage
                 report.rebuilding = [unhealthy_text(result_of(UnhealthyReplica, each)) for each in message.unhealthy]
@@ -72,6 +74,7 @@ def scrub_view(reports: Sequence[ScrubReport]) -> OutputView:
             "damage": [{"where": damage_place(it), "what": it.description, "done": it.action} for it in each.damage],
             "rebuilding": each.rebuilding,
             "uncounted": each.uncounted,
+            "uncompared": each.uncompared,
         }
         for each in reports
     ]
@@ -98,6 +101,9 @@ def scrub_table(reports: Sequence[ScrubReport]) -> RenderableType:
         notes += [styled(f"{name}: {replica}", "yellow") for replica in report.rebuilding]
         if report.uncounted:
             notes.append(styled(f"{name}: {count_text(report.uncounted, 'group')} not counted", "dim"))
+        if report.uncompared:
+            skipped = f"the unique indexes of {count_text(report.uncompared, 'group')} were not checked"
+            notes.append(styled(f"{name}: {skipped}: a partition did not answer, or runs version 0.2.0", "yellow"))
     return stacked(table, *notes)
 
 

@@ -119,6 +119,7 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from node_problems(report)
     yield from replica_problems(report)
     yield from transaction_problems(report)
+    yield from duplicate_problems(report)
     if SYSTEM_GROUP not in report.led:
         yield DEGRADED, "NO_SYSTEM_LEADER", "the system group has no leader: the cluster can't be changed"
 
@@ -210,6 +211,13 @@ def transaction_problems(report: ClusterReport) -> Iterator[Problem]:
         keep = "1 part of a transaction keeps" if count == 1 else f"{count} parts of transactions keep"
         waits = f"the oldest, in partition {oldest.oldest_partition}, waits for partition {oldest.oldest_home}"
         yield DEGRADED, "TRANSACTIONS_STUCK", f"{keep} keys locked: {waits}"
+
+
+def duplicate_problems(report: ClusterReport) -> Iterator[Problem]:
+    names = sorted({name for each in report.descriptions.values() for name in each.scrub.indexes_with_duplicates})
+    if names:
+        have = counted(names, "unique index has", "unique indexes have")
+        yield DEGRADED, "INDEX_HAS_DUPLICATES", f"{have} a value in more than one record: {listed(names)}"
 
 
 def missing_nodes(topology: Topology) -> Iterator[Problem]:

@@ -77,6 +77,7 @@ def describe_node(
             bytes=scrubber.bytes_read,
             damage_found=scrubber.damage_found,
             is_running=scrubber.is_request_running,
+            indexes_with_duplicates=scrubber.claims.indexes_with_duplicates,
         ),
         unreachable_peers=[
             UnreachablePeer(node_id=node_id, address=peer.address, error=peer.error)

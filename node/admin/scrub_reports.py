@@ -44,6 +44,7 @@ class ScrubReports:
             is_done=scrub_pass.is_done,
             unhealthy=encode_unhealthy_replicas(self._unhealthy()) if scrub_pass.is_done else (),
             groups_uncounted=scrub_pass.groups_uncounted,
+            groups_uncompared=scrub_pass.groups_uncompared,
         )
 
 

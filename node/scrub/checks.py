@@ -68,6 +68,8 @@ class DamagedPart(Enum):
     VOTE = auto()
     REPLICA = auto()
     NODE = auto()
+    CLAIM = auto()
+    DUPLICATE = auto()
 
 
 class ScrubFinding(NamedTuple):

@@ -8,19 +8,17 @@ import asyncio
 from collections.abc import AsyncGenerator, Generator
 from contextlib import aclosing, closing
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
-from ...api.errors import Conflict, Reason, Unavailable
+from ...api.errors import Conflict, Reason, RingholdError, Unavailable
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
-from ..own_records.topology_store import TopologyStore
+from ..context import NodeContext
 from ..replication.command_latency import CommandLatency
 from ..replication.replicas import ReplicaSet
 from ..runtime.clock import Clock
-from ..runtime.events import EventLog
 from ..storage import keyspace
-from ..storage.engine import Engine
 from ..storage.replica_records import GONE, HEALTHY
 from .checks import (
     DamagedPart,
@@ -53,6 +51,22 @@ DAMAGE_REPORTED_MAX = 100
 
 REWRITTEN = "rewritten from memory"
 
+CLAIM_ACTIONS = {
+    DamagedPart.CLAIM: "the claim is restored",
+    DamagedPart.DUPLICATE: "kept: change or delete one of the two records",
+}
+
+
+class ClaimChecks(Protocol):
+    """The checks that need other partitions."""
+
+    @property
+    def indexes_with_duplicates(self) -> list[str]:
+        """The unique indexes in which `compare` has found duplicates that still exist."""
+
+    def compare(self, group: int) -> AsyncGenerator[ScrubStep, None]:
+        """Compare the unique entries of a replica with their claims, and correct these. Raises RingholdError."""
+
 
 class Damage(NamedTuple):
     """A damaged record and how it was handled. `group` is None for a record of the node itself."""
@@ -72,6 +86,7 @@ class ScrubPass:
     records: int = 0
     bytes: int = 0
     groups_uncounted: int = 0
+    groups_uncompared: int = 0
     damage_found: int = 0
     unreported_damage: list[Damage] = field(default_factory=list)
     seconds: float = 0.0
@@ -102,26 +117,25 @@ class Scrubber:
     def __init__(
         self,
         *,
-        engine: Engine,
+        context: NodeContext,
         replica_set: ReplicaSet,
         latency: CommandLatency,
-        store: TopologyStore,
-        clock: Clock,
-        log: EventLog,
+        claims: ClaimChecks,
         bytes_per_s: int,
     ) -> None:
         self.bytes_read = 0
         """Bytes that were read since the process started."""
         self.damage_found = 0
         """Damaged records that were found since the process started."""
-        self._engine = engine
+        self.claims = claims
+        self._engine = context.engine
         self._replica_set = replica_set
         self._latency = latency
-        self._store = store
-        self._clock = clock
-        self._log = log
+        self._store = context.topology_store
+        self._clock = context.clock
+        self._log = context.log
         self._bytes_per_s = bytes_per_s
-        self._created_at = clock.now()
+        self._created_at = context.clock.now()
         self._last_pass_at: float | None = None
         self._requested: ScrubPass | None = None
         self._is_free = asyncio.Event()
@@ -197,8 +211,8 @@ class Scrubber:
         """One scrub. Each step is a slice."""
         throttle = ScrubThrottle(self._clock, bytes_per_s)
         for group in (None, *sorted(self._replica_set.records)):
-            with closing(self._group_steps(scrub_pass, group)) as steps:
-                for step in steps:
+            async with aclosing(self._checks_of(scrub_pass, group)) as steps:
+                async for step in steps:
                     scrub_pass.records += step.records
                     scrub_pass.bytes += step.bytes
                     scrub_pass.seconds = self._clock.now() - scrub_pass.started_at
@@ -211,6 +225,23 @@ class Scrubber:
         self._end(scrub_pass)
         yield
 
+    async def _checks_of(self, scrub_pass: ScrubPass, group: int | None) -> AsyncGenerator[ScrubStep, None]:
+        """The slices of one group: first its own rows, and then its unique entries against their claims."""
+        with closing(self._group_steps(scrub_pass, group)) as local_steps:
+            for step in local_steps:
+                yield step
+        if group is None or group == SYSTEM_GROUP or self._replica_set.records[group].status != HEALTHY:
+            return
+        try:
+            async with aclosing(self.claims.compare(group)) as steps:
+                async for step in steps:
+                    for finding in step.findings:
+                        # `damage_found` of the node does not count these, because they say nothing about its disk.
+                        self._report(scrub_pass, Damage(group, finding.description, CLAIM_ACTIONS[finding.part]))
+                    yield step
+        except RingholdError:
+            scrub_pass.groups_uncompared += 1
+
     def _end(self, scrub_pass: ScrubPass) -> None:
         scrub_pass.is_done = True
         self._last_pass_at = self._clock.now()
@@ -222,6 +253,7 @@ class Scrubber:
             duration_s=round(scrub_pass.seconds, 1),
             damage_found=scrub_pass.damage_found,
             groups_uncounted=scrub_pass.groups_uncounted,
+            groups_uncompared=scrub_pass.groups_uncompared,
         )
 
     def _group_steps(self, scrub_pass: ScrubPass, group: int | None) -> Generator[ScrubStep, None, None]:
@@ -261,10 +293,14 @@ class Scrubber:
         if action is None:
             return
         self.damage_found += 1
+        self._report(scrub_pass, Damage(group, finding.description, action))
+
+    def _report(self, scrub_pass: ScrubPass, damage: Damage) -> None:
         scrub_pass.damage_found += 1
         if scrub_pass.damage_found <= DAMAGE_REPORTED_MAX:
-            scrub_pass.unreported_damage.append(Damage(group, finding.description, action))
-            self._log("damage_found", where=place_of(group), description=finding.description, action=action)
+            scrub_pass.unreported_damage.append(damage)
+            where = place_of(damage.group)
+            self._log("damage_found", where=where, description=damage.description, action=damage.action)
 
     def _repair(self, group: int | None, finding: ScrubFinding) -> str | None:
         """Repair the damage and return what was done. None if the value is no longer damaged or no longer needed."""

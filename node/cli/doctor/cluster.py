@@ -21,6 +21,7 @@ HEALTH_ADVICE = {
     "TOO_FEW_NODES": "Add nodes, or lower the replication factor with `ringhold cluster set rf=N`.",
     "SYNC_STUCK": "Check the device of its data directory.",
     "TRANSACTIONS_STUCK": "Give the partition that they wait for a leader; then they finish by themselves.",
+    "INDEX_HAS_DUPLICATES": "`ringhold scrub --all` names the records. Change or delete one of each pair.",
     "NAME_TAKEN": "Stop the new node, unless it is meant to replace the other.",
 }
 

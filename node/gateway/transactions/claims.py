@@ -15,7 +15,7 @@ from ...statemachine.steps import CANDIDATES_MAX, CLAIMS_PER_PART_MAX, GRANTS_MA
 from ...statemachine.unique_entries import TOO_MANY_CLAIMS, duplicate_refusal
 from ..records import unreadable
 from .parts import AttemptParts, Preparation, TryAgain
-from .plans import CommitPlan, group_of_key, refuse
+from .plans import CommitPlan, ProbedClaim, group_of_key, refuse
 
 Item = TypeVar("Item")
 
@@ -61,11 +61,13 @@ class Claiming:
         """Add the claims of a command that is no transaction. Its home refuses the operations that would duplicate."""
         wanted = {entry: keys[:CANDIDATES_MAX] for entry, keys in islice(self._plan.wanted.items(), GRANTS_MAX)}
         await self._lock(wanted)
-        holders = await self._probe(self._other_candidates(wanted))
+        holders = await self._probe({*self._other_candidates(wanted), *self._plan.suspects})
         grants = [Grant(entry=entry) for entry in self._plan.wanted if entry not in wanted]
         claimed: dict[bytes, Sequence[bytes]] = {}
         for entry, keys in wanted.items():
-            found = holders.get(entry, [])
+            self._plan.probed_claims[entry] = ProbedClaim(self._stored[entry], holders.get(entry, []))
+            # Only suspects can exceed the size of a claim. One holder in it is enough to refuse any other record.
+            found = sorted(holders.get(entry, []), key=lambda key: key not in self._stored[entry])[:CANDIDATES_MAX]
             # A holder in the home may lose the entry within the command, so only the home can tell.
             elsewhere = [key for key in found if group_of_key(key, self._partitions) != self._plan.home]
             claimed[entry] = found if elsewhere else [*keys, *found]

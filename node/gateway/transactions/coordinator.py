@@ -27,7 +27,7 @@ from ..records import unreadable
 from ..routing.router import Router
 from .attempts import prepare_attempt
 from .parts import AttemptParts, TryAgain, finish_commands, given_up, report_in, run_all
-from .plans import CommitPlan, group_of_key, plan_command, plan_loss
+from .plans import CommitPlan, ProbedClaim, group_of_key, plan_command, plan_loss
 
 STEP_S_MAX = 2.0
 """An attempt whose step takes longer counts as dead, and may lose its locks. It exceeds the time of a failover."""
@@ -101,12 +101,15 @@ class Coordinator:
         plan.learn_claims(report_in(verdict, Verdict.NEEDS_CLAIMS))
         return await self._run_in_home(plan, deadline)
 
-    async def collect_claims(self, group: int, entries: Iterable[bytes], deadline: float) -> None:
-        """Remove the keys that lack their value from these claims of a group. Raises RingholdError."""
+    async def collect_claims(
+        self, home: int, entries: Iterable[bytes], deadline: float, *, suspects: Sequence[tuple[bytes, bytes]] = ()
+    ) -> dict[bytes, ProbedClaim]:
+        """Let each claim name just those of its keys and `suspects` that have the value. Raises RingholdError."""
         command = Command(b"claims/" + self._rng.randbytes(16), owner=b"")
-        await self._run_in_home(
-            CommitPlan(home=group, command=command, keys=(), wanted={each: [] for each in entries}), deadline
-        )
+        wanted: dict[bytes, list[bytes]] = {each: [] for each in entries}
+        plan = CommitPlan(home=home, command=command, keys=(), wanted=wanted, suspects=suspects)
+        await self._run_in_home(plan, deadline)
+        return plan.probed_claims
 
     async def _run_in_home(self, plan: CommitPlan, deadline: float) -> Applied:
         """All results are the home's. The other parts are claims."""

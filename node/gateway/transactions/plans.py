@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 import msgspec
 from xxhash import xxh3_64_digest
@@ -44,6 +45,13 @@ class PartitionShare(msgspec.Struct, frozen=True):
     positions: tuple[bytes, bytes]
 
 
+class ProbedClaim(NamedTuple):
+    """The keys that a claim named when an attempt locked it, and the keys whose records had its value."""
+
+    named: Sequence[bytes]
+    holders: Sequence[bytes]
+
+
 @dataclass(slots=True, kw_only=True)
 class CommitPlan:
     """What the attempts of one request have in common, and what they have learned.
@@ -72,6 +80,10 @@ class CommitPlan:
     """Unless it is a transaction: the entries to claim, each with the keys that may gain it."""
     probed_keys: dict[bytes, None] = field(default_factory=dict)
     """Records whose probes have met a lock. They are locked with the others."""
+    suspects: Sequence[tuple[bytes, bytes]] = ()
+    """(entry, key) of records that are probed even if the claim of the wanted entry does not name them."""
+    probed_claims: dict[bytes, ProbedClaim] = field(default_factory=dict)
+    """By wanted entry: what the latest attempt has found."""
 
     @property
     def may_wait(self) -> bool:

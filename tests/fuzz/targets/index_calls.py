@@ -1,4 +1,4 @@
-"""The service Indexes, and the requests of other nodes for catalogs, on a whole node."""
+"""The service Indexes, and the requests of other nodes for catalogs and claims, on a whole node."""
 
 from contextlib import suppress
 
@@ -7,7 +7,7 @@ from fuzz.targets.index_commands import catalog
 from support.simulated_cluster import cluster, put
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CatalogRequest, Request
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CatalogRequest, ClaimsRequest, Request
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import CreateIndexRequest, DropIndexRequest, ListDefinitionsRequest
 from ringhold.node.gateway.routing.failures import PEER_ERRORS
 
@@ -39,6 +39,8 @@ async def check(data: bytes) -> None:
                     case 4:
                         request = CatalogRequest(group=choices.byte() % 3, catalog=catalog(choices).SerializeToString())
                         await node.indexes.catalogs.serve(Request(catalog=request, timeout_ms=100))
+                    case _ if name == "b":
+                        node.claim_audit.lookup.serve(Request(claims=choices.message(ClaimsRequest)))
                     case _:
                         request = choices.message(CatalogRequest)
                         await node.indexes.catalogs.serve(Request(catalog=request, timeout_ms=100))

@@ -5,6 +5,7 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from itertools import pairwise
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 from simulation.loop import simulate
@@ -39,18 +40,29 @@ from ringhold.ring.placement import initial_topology
 GROUP = 3
 
 
+class NoUniqueIndexes:
+    """These replicas have no gateway. simulation/test_claim_audit.py covers the checks that span partitions."""
+
+    indexes_with_duplicates = ()
+
+    async def compare(self, group):
+        for step in ():
+            yield step
+
+
 def scrubber(
     engine: Engine, replication: Replication, *, bytes_per_s: int = 0, store: TopologyStore | None = None
 ) -> Scrubber:
     logged: list[str] = []
     store = store or TopologyStore(node_id="n1", engine=MemoryEngine(), publish=ignore)
+    context = SimpleNamespace(
+        engine=engine, topology_store=store, clock=LoopClock(), log=lambda event, /, **_: logged.append(event)
+    )
     scrubs = Scrubber(
-        engine=engine,
+        context=context,
         replica_set=replication.replica_set,
         latency=replication.command_latency,
-        store=store,
-        clock=LoopClock(),
-        log=lambda event, /, **_: logged.append(event),
+        claims=NoUniqueIndexes(),
         bytes_per_s=bytes_per_s,
     )
     scrubs.logged = logged  # type: ignore[attr-defined]

@@ -1,0 +1,148 @@
+"""The part of a scrub that spans partitions: it compares the entries of unique indexes with their claims (P16).
+
+Version 0.2.0 could commit an entry without its claim, and `ringhold recover` can lose claims. Such a value is not
+protected, and two records may have it. See docs/internals/transactions.md.
+"""
+
+from collections.abc import AsyncGenerator, Iterator, Sequence
+from contextlib import aclosing, suppress
+from typing import NamedTuple
+
+from ...api.errors import RingholdError
+from ..context import NodeContext
+from ..gateway.routing.router import Router
+from ..gateway.transactions.coordinator import Coordinator
+from ..scrub.checks import DamagedPart, ScrubFinding, ScrubStep, abbreviate, size_of
+from ..statemachine.catalog import READY, definitions_in, load_catalog
+from ..storage.checksums import Damaged
+from ..storage.keyspace import PREFIX_BYTES, Bounds, index_range, split_index_key
+from .claim_lookup import ENTRIES_MAX, ClaimLookup, HeldEntry
+
+STEP_S_MAX = 3.0
+
+RECHECK_S = 5.0
+"""How soon `health` notices that a duplicate is corrected. Each check costs a small transaction."""
+
+PAGE_PAUSE_S = 0.02
+"""Between two pages of the search for the next duplicate, which no scrub throttles."""
+
+
+class IndexPart(NamedTuple):
+    """The entries of one unique index in one group."""
+
+    group: int
+    name: str
+
+    @property
+    def bounds(self) -> Bounds:
+        return index_range(self.group, self.name, Bounds(b"", b""))
+
+
+class ClaimAudit:
+    """Restores missing claims, and knows which unique indexes have duplicates in the replicas of this node.
+
+    It keeps only the first duplicate of each index in each group. When that is corrected, it looks for the next one.
+    """
+
+    def __init__(self, *, context: NodeContext, router: Router, coordinator: Coordinator) -> None:
+        self.lookup = ClaimLookup(context=context, router=router)
+        self._context = context
+        self._coordinator = coordinator
+        self._first_duplicates: dict[IndexPart, bytes] = {}
+        """The stored key of an index entry whose value another record has too."""
+        self._is_rechecking = False
+
+    @property
+    def indexes_with_duplicates(self) -> list[str]:
+        return sorted({part.name for part in self._first_duplicates})
+
+    async def compare(self, group: int) -> AsyncGenerator[ScrubStep, None]:
+        """Compare all unique entries of a replica. Raises RingholdError if their claims can't be read or locked."""
+        for name in self._unique_indexes(group):
+            part = IndexPart(group, name)
+            is_first = True
+            async with aclosing(self._compare_from(part, part.bounds.start)) as steps:
+                async for step in steps:
+                    if is_first and (duplicate := first_duplicate(step)):
+                        is_first = False
+                        self._watch(part, duplicate)
+                    yield step
+
+    def _unique_indexes(self, group: int) -> list[str]:
+        try:
+            catalog = load_catalog(self._context.engine, group)
+        except Damaged:
+            return []  # the scrub of the replica's rows reports it
+        return [each.name for each in definitions_in(catalog, (READY,)) if each.unique]
+
+    async def _compare_from(self, part: IndexPart, start: bytes) -> AsyncGenerator[ScrubStep, None]:
+        while rows := self._context.engine.scan(start, part.bounds.end, limit=ENTRIES_MAX):
+            stored_keys = dict(held_entries([stored_key for stored_key, _ in rows]))
+            doubtful = await self.lookup.doubtful(list(stored_keys), self._deadline())
+            findings = await self._examine(part, {each: stored_keys[each] for each in doubtful}) if doubtful else []
+            yield ScrubStep(len(rows), size_of(rows), findings)
+            start = rows[-1][0] + b"\x00"
+
+    async def _examine(self, part: IndexPart, suspects: dict[HeldEntry, bytes]) -> list[ScrubFinding]:
+        """Lock the claims and the records, which shows what is true, and correct the claims. Raises RingholdError."""
+        entries = sorted({entry for entry, _ in suspects})
+        probed = await self._coordinator.collect_claims(part.group, entries, self._deadline(), suspects=list(suspects))
+        findings = []
+        for (entry, key), stored_key in suspects.items():
+            claim = probed[entry]
+            if key not in claim.holders:
+                continue  # this replica was behind, or the record has changed since
+            record = f"the record of {abbreviate(key)}"
+            if others := [other for other in claim.holders if other != key]:
+                description = f"{record} has the same value in unique index {part.name} as {abbreviate(others[0])}"
+                findings.append(ScrubFinding(DamagedPart.DUPLICATE, description, stored_key))
+            elif key not in claim.named:
+                description = f"{record} has a value in unique index {part.name} without its claim"
+                findings.append(ScrubFinding(DamagedPart.CLAIM, description, stored_key))
+        return findings
+
+    def _watch(self, part: IndexPart, duplicate: bytes) -> None:
+        self._first_duplicates[part] = duplicate
+        if not self._is_rechecking:
+            self._is_rechecking = True
+            self._context.supervisor.spawn("duplicate_recheck", self._recheck_all())
+
+    async def _recheck_all(self) -> None:
+        while self._first_duplicates:
+            await self._context.clock.sleep(RECHECK_S)
+            for part, duplicate in list(self._first_duplicates.items()):
+                with suppress(RingholdError):  # the duplicate stays reported until the partitions answer again
+                    following = await self._next_duplicate(part, duplicate)
+                    if self._first_duplicates[part] != duplicate:
+                        continue  # a scrub has found another one meanwhile
+                    if following is None:
+                        del self._first_duplicates[part]
+                    else:
+                        self._first_duplicates[part] = following
+        self._is_rechecking = False
+
+    async def _next_duplicate(self, part: IndexPart, start: bytes) -> bytes | None:
+        """The first duplicate from a stored key on. Raises RingholdError."""
+        if part.name not in self._unique_indexes(part.group):
+            return None
+        async with aclosing(self._compare_from(part, start)) as steps:
+            async for step in steps:
+                if duplicate := first_duplicate(step):
+                    return duplicate
+                await self._context.clock.sleep(PAGE_PAUSE_S)
+        return None
+
+    def _deadline(self) -> float:
+        return self._context.clock.now() + STEP_S_MAX * self._context.settings.timeout_factor
+
+
+def held_entries(stored_keys: Sequence[bytes]) -> Iterator[tuple[HeldEntry, bytes]]:
+    """What each row of an index says, with its stored key."""
+    for stored_key in stored_keys:
+        with suppress(ValueError):  # the scrub of the replica's rows reports a key that can't be read
+            key = split_index_key(stored_key)[3]
+            yield (stored_key[PREFIX_BYTES : len(stored_key) - len(key)], key), stored_key
+
+
+def first_duplicate(step: ScrubStep) -> bytes | None:
+    return min((each.stored_key for each in step.findings if each.part is DamagedPart.DUPLICATE), default=None)

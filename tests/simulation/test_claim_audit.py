@@ -1,0 +1,122 @@
+"""The scrub compares the entries of unique indexes with their claims, and `health` reports duplicates (P16)."""
+
+import asyncio
+from contextlib import contextmanager
+
+import pytest
+from simulation.test_index_builds import damage_on, soon
+from simulation.test_unique_builds import built, holder_of, numbered, store
+from support.simulated_cluster import cluster
+from support.virtual_time import pass_time, virtual_time
+
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Claim
+from ringhold.api.proto.ringhold.v1.indexes_pb2 import DropIndexRequest
+from ringhold.node.indexes import claim_audit
+from ringhold.node.statemachine.steps import CANDIDATES_MAX
+from ringhold.node.statemachine.unique_entries import UniqueEntries
+
+
+@contextmanager
+def claims_are_lost():
+    """Leaves on all replicas what version 0.2.0 could leave: entries without their claims."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(UniqueEntries, "store_claim", lambda self, claim, staged: None)
+        yield
+
+
+async def store_without_claims(node, values):
+    await pass_time(0.5)  # earlier writes store their claims after their responses
+    with claims_are_lost():
+        for key, value in values.items():
+            await store(node, {key: value})
+            await pass_time(0.5)  # until all replicas have finished the parts
+
+
+async def problems_of(node):
+    status = await node.administration.status.status(soon(node))
+    return [(each.reason, each.message) for each in status.problems]
+
+
+DUPLICATES = [("INDEX_HAS_DUPLICATES", "1 unique index has a value in more than one record: i")]
+
+
+@virtual_time
+async def test_a_missing_claim_is_restored():
+    """Afterwards the value is protected again, and no second scrub finds anything."""
+    async with cluster() as made:
+        await built(node := made.node(0))
+        await store(node, numbered(20))
+        await store_without_claims(node, {b"unclaimed": "x"})
+        assert await damage_on(node) == ["the record of b'unclaimed' has a value in unique index i without its claim"]
+        assert await holder_of(node, "x") == b"unclaimed"
+        assert (await damage_on(made.node(1)), await problems_of(node), node.scrubber.damage_found) == ([], [], 0)
+
+
+@virtual_time
+async def test_duplicates_are_reported_until_the_last_one_is_corrected(monkeypatch):
+    """They are on different pages of one partition, and any node shows the report."""
+    monkeypatch.setattr(claim_audit, "ENTRIES_MAX", 2)
+    async with cluster() as made:
+        await built(node := made.node(0))
+        await store(node, {b"{p}%d" % number: f"v{number}" for number in range(6)})
+        await store(node, {b"{p}first": "a", b"{p}last": "z"})
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(UniqueEntries, "claim", lambda self, entry, staged: Claim())
+            await store_without_claims(node, {b"{p}first twin": "a", b"{p}last twin": "z"})
+        assert sorted(await damage_on(node)) == [
+            "the record of b'{p}first twin' has the same value in unique index i as b'{p}first'",
+            "the record of b'{p}last twin' has the same value in unique index i as b'{p}last'",
+        ]
+        assert await problems_of(made.node(2)) == DUPLICATES
+        await store(node, {b"{p}first": None})
+        await pass_time(2 * claim_audit.RECHECK_S)
+        assert (await problems_of(node), await holder_of(node, "a")) == (DUPLICATES, b"{p}first twin")
+        await store(node, {b"{p}last twin": "other"})
+        await pass_time(2 * claim_audit.RECHECK_S)
+        assert (await problems_of(node), await damage_on(node)) == ([], [])
+
+
+@virtual_time
+async def test_more_duplicates_than_a_claim_can_name_are_found_and_a_drop_ends_the_report():
+    """Nothing is deleted, and the value is refused to further records."""
+    async with cluster(1) as made:
+        await built(node := made.node(0))
+        keys = [b"k%d" % number for number in range(CANDIDATES_MAX + 3)]
+        await store_without_claims(node, dict.fromkeys(keys, "same"))
+        await damage_on(node)
+        assert len([each for each in await damage_on(node) if "has the same value" in each]) == len(keys)
+        assert await holder_of(node, "same") in keys
+        assert DUPLICATES[0] in await problems_of(node)
+        await node.indexes.drop(DropIndexRequest(name="i"), soon(node))
+        await pass_time(2 * claim_audit.RECHECK_S)
+        assert DUPLICATES[0] not in await problems_of(node)
+
+
+@virtual_time
+async def test_values_that_move_during_a_scrub_are_no_finding():
+    """A claim changes a moment after its record, and a follower is behind."""
+    async with cluster() as made:
+        await built(node := made.node(0))
+
+        async def move_the_value():
+            for number in range(30):
+                await store(node, {b"k%d" % (number % 5): "x"})
+                await store(node, {b"k%d" % (number % 5): None})
+
+        moving = asyncio.ensure_future(move_the_value())
+        while not moving.done():
+            assert await damage_on(made.node(1)) == []
+            await pass_time(0.003)
+        moving.result()
+
+
+@virtual_time
+async def test_a_scrub_says_which_groups_it_could_not_compare():
+    """Other nodes do not know the request, like those of version 0.2.0."""
+    async with cluster() as made:
+        await built(node := made.node(0))
+        await store(node, numbered(20))
+        for number in (1, 2):
+            del made.node(number).peer_service.handlers["claims"]
+        *_, last = [each async for each in node.scrubber.scrub(0)]
+        assert (last.is_done, last.damage_found, last.groups_uncompared > 0) == (True, 0, True)
