@@ -12,7 +12,7 @@ from .expiry import ReadTime
 from .locks import Locks
 from .operations import READ, REFUSE, Operation, ParsedCommand, split_transaction
 from .staged import StagedBatch
-from .unique_entries import UniqueEntries
+from .unique_entries import UniqueEntries, check_parts_granted
 
 NO_EFFECT = bytes([UNCHANGED])
 
@@ -67,8 +67,9 @@ class Branches:
         if own_refusal or elsewhere.refusal:
             self._state.ParseFromString(before)
             return branch + first_refusal(own_refusal, len(effects) - 1, elsewhere)
-        if self._state.has_unique_index:
+        if self._state.has_unique_index or elsewhere.gained:  # another partition may have adopted an index earlier
             try:
+                check_parts_granted(elsewhere, decide.grants)
                 self._unique.check_transaction(tentative, staged, decide.grants)
             except NotApplied:
                 self._state.ParseFromString(before)

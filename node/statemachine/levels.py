@@ -19,6 +19,9 @@ INDEXES_LEVEL = 2
 TRANSACTIONS_LEVEL = 2
 """Transactions over partitions."""
 
+CHECKED_GRANTS_LEVEL = 3
+"""A decision lists the unique entries that its parts gain, and the home rejects it unless each has a grant."""
+
 BACKUPS_LEVEL = 2
 """Instants, restoring, and the right to make backups."""
 

@@ -35,6 +35,9 @@ GRANTS_MAX = 1_024
 CANDIDATES_MAX = 4
 """The new entries of one command, and its keys that may compete for one. They bound attempts and claims."""
 
+GAINED_MAX = GRANTS_MAX + 1
+"""The gained entries that a branch lists. Among so many one lacks its grant, so further ones would change nothing."""
+
 KEYS_PER_PART_MAX = 2 * GRANTS_MAX
 PARTS_MAX = 2 * GRANTS_MAX
 FORGOTTEN_MAX = 256
@@ -103,6 +106,7 @@ def is_valid_report(report: Report) -> bool:
 def _is_valid_branch(branch: Branch, attempt: bytes) -> bool:
     return (
         len(branch.parts) <= PARTS_MAX
+        and len(branch.gained) <= GAINED_MAX
         and branch.refused_at <= MUTATIONS_PER_COMMAND_MAX
         and (not branch.refusal or is_refusal(branch.refusal))
         and _are_parts_of(branch.parts, attempt)

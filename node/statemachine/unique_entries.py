@@ -6,7 +6,9 @@ A record may gain an entry only in a command whose attempt has locked its claim.
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeAlias
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import Claim, Grant, GroupState, Report, UniqueEntry
+from xxhash import xxh3_64_intdigest
+
+from ...api.proto.ringhold.storage.v1.records_pb2 import Branch, Claim, Grant, GroupState, Report, UniqueEntry
 from ..storage.checksums import Damaged, add_checksum, decode_message
 from ..storage.keyspace import END, PREFIX_BYTES, Kind, escape, prefix
 from .catalog import MAINTAINED, load_catalog
@@ -136,6 +138,21 @@ class UniqueEntries:
             raise Damaged("the group has more claims than its state says")
         self._state.claims = count
         staged.changes[place] = add_checksum(Claim(keys=claim.keys).SerializeToString()) if claim.keys else None
+
+
+def gain_digest(entry: bytes, key: bytes) -> int:
+    """Stands for an entry of a record in `Branch.gained`. Logs contain it, so it must never change."""
+    return xxh3_64_intdigest(entry + key)
+
+
+def check_parts_granted(branch: Branch, grants: Iterable[Grant]) -> None:
+    """Raises NotApplied unless each entry that a part in another partition gains has a grant.
+
+    A finish can't be refused, so the decision is the last step that can keep such an entry out of the index.
+    """
+    granted = {gain_digest(grant.entry, key) for grant in grants for key in grant.keys}
+    if not granted.issuperset(branch.gained):
+        raise NotApplied(Verdict.NEEDS_CLAIMS, Report().SerializeToString())
 
 
 def is_settled(grant: Grant, key: bytes) -> bool:

@@ -58,6 +58,7 @@ TRANSACTION_SCRIPTS: Mapping[str, tuple[transaction_scripts.TransactionScript, s
     "claim_not_locked": (transaction_scripts.two_users_want_one_address, "both have the email"),
     "void_claim_taken_without_a_check": (transaction_scripts.two_users_want_one_address, "both have the email"),
     "build_ignores_older_parts": (transaction_scripts.index_is_created_before_the_finish, "has no entry in the index"),
+    "refused_branch_commits_without_claims": (transaction_scripts.home_changes_its_mind, "both have the email"),
 }
 """The same for the bugs of transactions, whose scripts have a cluster of their own kind."""
 

@@ -27,6 +27,7 @@ from ringhold.node.gateway.queries.coverage import PageQuestion
 from ringhold.node.gateway.routing.leader_cache import LeaderCache
 from ringhold.node.gateway.routing.retries import Attempts
 from ringhold.node.gateway.routing.router import Router
+from ringhold.node.gateway.transactions import attempts
 from ringhold.node.gateway.transactions.claims import Claiming
 from ringhold.node.gateway.transactions.coordinator import Coordinator
 from ringhold.node.gateway.watch.core import positions
@@ -118,7 +119,10 @@ def constant(module: ModuleType, name: str) -> Seam:
     return Seam(module, name)
 
 
+ATTEMPTS_ADD_GAINED = used_by(attempts, attempts.add_gained)
+ATTEMPTS_BIND_HOME = used_by(attempts, attempts.bind_home)
 ATTEMPTS_HANDLE_FAILURE = method(Attempts.handle_failure)
+ATTEMPTS_UNIQUE_CHANGES = used_by(attempts, attempts.unique_changes)
 BACKUP_LEADER_HOLD = method(BackupLeader.hold)
 BACKUP_LEADER_RELEASE = method(BackupLeader.release)
 BRANCHES_READ = method(Branches._read)

@@ -180,6 +180,29 @@ def build_ignores_older_parts() -> Iterator[None]:
         yield
 
 
+@contextmanager
+def refused_branch_commits_without_claims() -> Iterator[None]:
+    """A branch that the home refuses when it is prepared gets no claims, and the home may accept it when it decides."""
+
+    def bind_comparisons(decide: Any, _plan: Any, report: Any) -> None:
+        decide.comparisons_fail |= report.comparisons_fail
+
+    def claim_nothing_if_refused(original: Any) -> Any:
+        def unique_changes(shares: Any, reports: Any, *, is_otherwise: bool) -> Any:
+            if any((each.otherwise if is_otherwise else each.then).refusal for each in reports.values()):
+                return [], set()
+            return original(shares, reports, is_otherwise=is_otherwise)
+
+        return unique_changes
+
+    with (
+        patched(seams.ATTEMPTS_BIND_HOME, lambda _: bind_comparisons),
+        patched(seams.ATTEMPTS_UNIQUE_CHANGES, claim_nothing_if_refused),
+        patched(seams.ATTEMPTS_ADD_GAINED, lambda _: lambda *_: None),
+    ):
+        yield
+
+
 TRANSACTION_BUGS = (
     decision_forgotten_too_early,
     read_passes_a_lock,
@@ -196,4 +219,5 @@ TRANSACTION_BUGS = (
     locked_record_expires,
     marker_ignores_committed_parts,
     build_ignores_older_parts,
+    refused_branch_commits_without_claims,
 )

@@ -12,7 +12,7 @@ from typing import Any, TypeAlias
 from ringhold import Increment, Set
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.config import ClientConfig
-from ringhold.api.errors import DuplicateValue
+from ringhold.api.errors import DuplicateValue, Reason
 from ringhold.node.statemachine.operations import Command
 
 from .index_ledger import group_of
@@ -195,6 +195,19 @@ async def index_is_created_before_the_finish(cluster: StoppedCluster) -> None:
         await cluster.keeper.create("phone")
         await asyncio.sleep(MOMENT_S)
     await cluster.wait_for_index("phone")
+
+
+async def home_changes_its_mind(cluster: StoppedCluster) -> None:
+    """It refuses a branch when it is prepared, and another write then makes the branch's condition hold."""
+    registrar = cluster.registrar
+    holder, user = apart(USERS)
+    key, other = lists_in(group_of(holder), 2)
+    cluster.simulator.history.other_keys.update((key, other))
+    await registrar.sign_up(holder, ADDRESSES[0])
+    revision = (await registrar._transact(request_of([Set(other, "{}")]))).results[0]
+    then = [Set(key, "{}"), Set(key, "{}", if_version=revision + 2), Set(user, json.dumps({"email": ADDRESSES[0]}))]
+    async with cluster.stopped(registrar._transact(request_of(then), Reason.CONDITION_NOT_MET), "decide", times=1):
+        await registrar._mutate_key(Set(other, "{}"))
 
 
 def run_transaction_script(script: TransactionScript, seed: int = 0) -> RunResult:

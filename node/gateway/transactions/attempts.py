@@ -1,60 +1,103 @@
-"""The first phase of an attempt: it takes all locks, and builds the command that decides in the home."""
+"""The first phase of an attempt: it takes all locks, and builds the command that decides in the home.
+
+Whatever a participant has reported travels in that command, so that the home cannot come to another result than the
+one for which the claims were taken. See docs/internals/transactions.md.
+"""
+
+from collections.abc import Mapping
 
 import msgspec
 
 from ....api.proto.ringhold.storage.v1.records_pb2 import Report, TransactionStep
+from ....ring.topology import Topology
+from ...statemachine.levels import CHECKED_GRANTS_LEVEL
 from ...statemachine.operations import Command
 from .claims import Claiming
 from .parts import AttemptParts, Preparation
-from .plans import CommitPlan, add_report, group_of_key, unique_changes
+from .plans import CommitPlan, add_findings, add_gained, add_report, group_of_key, unique_changes
 
 
-async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, partitions: int) -> Command:
-    """Raises TryAgain and RingholdError."""
+async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, topology: Topology) -> Command:
+    """Prepare all parts, and return the command that decides. Raises TryAgain and RingholdError."""
     step = TransactionStep(attempt=parts.attempt, is_read_only=plan.is_read_only)
     decide = step.decide
-    decide.attempt_anchor_ms, decide.fingerprint = parts.anchor_ms, plan.fingerprint
+    decide.attempt_anchor_ms = parts.anchor_ms
+    decide.fingerprint = plan.fingerprint
     decide.comparisons_fail = plan.has_lost
+    if plan.shares:
+        decide.then.positions, decide.otherwise.positions = plan.shares[plan.home].positions
+
     reports: dict[int, Report] = {}
-    preparations = record_preparations(plan, partitions)
+    preparations = record_preparations(plan, topology.partitions)
     for each, (name, report) in zip(preparations, await parts.prepare_all(preparations), strict=True):
-        if each.share is not None:
-            reports[each.group] = report
-            if each.group != plan.home:
-                add_report(decide, name, each.share, report)
-    # The home's keys are the last in the order of locks, or the attempt has them already.
-    step.may_wait = plan.may_wait and all(each.group < plan.home for each in preparations) and not plan.wanted
-    claiming = Claiming(plan=plan, parts=parts, partitions=partitions)
+        if each.share is None:
+            continue
+        reports[each.group] = report
+        if each.group != plan.home:
+            add_report(decide, name, each.share, report)
+            if topology.feature_level >= CHECKED_GRANTS_LEVEL:
+                add_gained(decide, report)
+
+    # The home's keys may be waited for only if they come after all locks that the attempt will hold by then.
+    is_home_last = all(each.group < plan.home for each in preparations) and not plan.wanted
+    step.may_wait = plan.may_wait and is_home_last
+
+    claiming = Claiming(plan=plan, parts=parts, partitions=topology.partitions)
+    gains_entries = any(report.then.gained or report.otherwise.gained for report in reports.values())
     if plan.wanted:
         decide.grants.extend(await claiming.claim_for_command(decide.then))
-    elif any(report.then.gained or report.otherwise.gained for report in reports.values()):
+    elif gains_entries or plan.prepares_home:
         if plan.home not in reports:  # only with its report is the branch known
             plan.prepares_home = True
             own = Preparation(plan.home, TransactionStep.Prepare(), plan.shares[plan.home])
             reports[plan.home] = (await parts.prepare([own], may_wait=step.may_wait))[0].report
-        is_otherwise = any(report.comparisons_fail for report in reports.values())
-        if (changes := unique_changes(plan.shares, reports, is_otherwise=is_otherwise)) is not None:
-            decide.grants.extend(
-                await claiming.claim_for_branch(*changes, decide.otherwise if is_otherwise else decide.then)
-            )
-    if plan.shares:
-        decide.then.positions, decide.otherwise.positions = plan.shares[plan.home].positions
+        bind_home(decide, plan, reports[plan.home])
+        await claim_for_chosen_branch(decide, plan, reports, claiming)
+
     command = msgspec.structs.replace(plan.command, step=step)
     if plan.is_read_only:  # so that a retry reads again, and no rows need to be kept for it
-        command.request_id, command.anchor_ms = parts.attempt + b"/", 0
+        command.request_id = parts.attempt + b"/"
+        command.anchor_ms = 0
     return command
 
 
+def bind_home(decide: TransactionStep.Decide, plan: CommitPlan, report: Report) -> None:
+    """Make the home keep to what it has reported, because a branch that it has refused gets no claims.
+
+    The home evaluates its operations again when it decides, and may then accept them: it computes the patches of only
+    one branch, its definitions may have changed, and its writes get other versions.
+    """
+    add_findings(decide, plan.shares[plan.home], report)
+
+
+async def claim_for_chosen_branch(
+    decide: TransactionStep.Decide, plan: CommitPlan, reports: Mapping[int, Report], claiming: Claiming
+) -> None:
+    """Add the grants of the branch that the comparisons choose, unless a part refuses it."""
+    assert reports.keys() == plan.shares.keys(), "the branch is known only when all partitions have reported"
+    branch = decide.otherwise if decide.comparisons_fail else decide.then
+    if not branch.refusal:
+        gained, lost = unique_changes(plan.shares, reports, is_otherwise=decide.comparisons_fail)
+        decide.grants.extend(await claiming.claim_for_branch(gained, lost, branch))
+
+
 def record_preparations(plan: CommitPlan, partitions: int) -> list[Preparation]:
-    """The parts that lock records, in the order of their groups."""
+    """The parts that lock records, in the order of locks.
+
+    Two attempts could wait for each other unless all take their locks in one order. That order is: the records by the
+    number of their group, and then the claims by group and entry (claims.py). A step may wait only for locks that come
+    after all that its attempt holds. Any other step gives up at once, and the attempt with it.
+    """
     locks: dict[int, TransactionStep.Prepare] = {group: TransactionStep.Prepare() for group in plan.shares}
     for key in plan.probed_keys:
         locks.setdefault(group_of_key(key, partitions), TransactionStep.Prepare()).read_keys.append(key)
     own = locks.setdefault(plan.home, TransactionStep.Prepare())
     if not plan.shares:
         own.written_keys.extend(plan.keys)
-    # The command that decides needs no locks. An ordered attempt still takes them if it waits for later ones.
-    keeps_order = plan.is_ordered and bool(plan.wanted or own.read_keys or max(locks) > plan.home)
-    if not (plan.prepares_home or keeps_order) or not plan.keys:
+    # The home normally takes no locks, because it evaluates and commits in one command. But that command comes last,
+    # so an attempt that waits for its locks must take the home's in their turn if any lock comes after them.
+    has_later_locks = bool(plan.wanted or own.read_keys) or max(locks) > plan.home
+    locks_home = plan.prepares_home or (plan.is_ordered and has_later_locks)
+    if not (locks_home and plan.keys):
         del locks[plan.home]
     return [Preparation(group, locks[group], plan.shares.get(group)) for group in sorted(locks)]

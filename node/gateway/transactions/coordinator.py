@@ -176,7 +176,7 @@ class Coordinator:
         parts = AttemptParts(plan=plan, anchor_ms=anchor_ms, router=router, rng=self._rng, deadline=deadline)
         self._running[parts.attempt], command = parts, None
         try:
-            command = await prepare_attempt(plan, parts, self._topology().partitions)
+            command = await prepare_attempt(plan, parts, self._topology())
             assert command.step is not None
             command.step.finished.extend(self._finished.pop(home, ()))
             applied = await router.propose(home, command, deadline)

@@ -28,6 +28,8 @@ from ...statemachine.operations import (
     split_operation,
     split_transaction,
 )
+from ...statemachine.steps import GAINED_MAX
+from ...statemachine.unique_entries import gain_digest
 
 CONFLICTS_WITHOUT_WAITING = 2
 """Of a transaction that compares versions. After more it waits like any other, so that it is not overtaken forever."""
@@ -172,16 +174,36 @@ def group_of_key(key: bytes, partitions: int) -> int:
 
 def add_report(decide: TransactionStep.Decide, part: PartName, share: PartitionShare, report: Report) -> None:
     """Add what a part in another partition than the home has found."""
-    decide.comparisons_fail |= report.comparisons_fail
-    branches = zip((decide.then, decide.otherwise), (report.then, report.otherwise), share.positions, strict=True)
-    for branch, found, positions in branches:
+    add_findings(decide, share, report)
+    for branch, found, positions in zip(branches_of(decide), branches_in(report), share.positions, strict=True):
         if positions:
             branch.parts.add(group=part.group, id=part.id, anchor_ms=part.anchor_ms, positions=positions)
-        if found.refusal:
-            refuse(branch, position_in(positions, found.refused_at), found.refusal)
         branch.read_bytes += min(found.read_bytes, READ_BYTES_MAX)
         if branch.read_bytes > READ_BYTES_MAX and positions:
             refuse(branch, positions[-1], encode_effect(READS_TOO_LARGE, 0))
+
+
+def add_findings(decide: TransactionStep.Decide, share: PartitionShare, report: Report) -> None:
+    """Add whether the comparisons of a part fail, and which branches it refuses."""
+    decide.comparisons_fail |= report.comparisons_fail
+    for branch, found, positions in zip(branches_of(decide), branches_in(report), share.positions, strict=True):
+        if found.refusal:
+            refuse(branch, position_in(positions, found.refused_at), found.refusal)
+
+
+def add_gained(decide: TransactionStep.Decide, report: Report) -> None:
+    """Tell the home which unique entries a part would add, so that it commits no branch without their grants."""
+    for branch, found in zip(branches_of(decide), branches_in(report), strict=True):
+        room = GAINED_MAX - len(branch.gained)
+        branch.gained.extend(gain_digest(each.entry, each.key) for each in found.gained[:room])
+
+
+def branches_of(decide: TransactionStep.Decide) -> tuple[Branch, Branch]:
+    return decide.then, decide.otherwise
+
+
+def branches_in(report: Report) -> tuple[Report.OfBranch, Report.OfBranch]:
+    return report.then, report.otherwise
 
 
 def refuse(branch: Branch, position: int, refusal: bytes) -> None:
@@ -192,14 +214,14 @@ def refuse(branch: Branch, position: int, refusal: bytes) -> None:
 
 def unique_changes(
     shares: Mapping[int, PartitionShare], reports: Mapping[int, Report], *, is_otherwise: bool
-) -> tuple[list[UniqueEntry], set[tuple[bytes, bytes]]] | None:
-    """The entries that a branch adds, in order, and (entry, key) of those that it removes. None if it is refused."""
+) -> tuple[list[UniqueEntry], set[tuple[bytes, bytes]]]:
+    """The entries that a branch adds, in order, and (entry, key) of those that it removes."""
     gained: list[UniqueEntry] = []
     lost: set[tuple[bytes, bytes]] = set()
     for group, report in reports.items():
-        found, positions = report.otherwise if is_otherwise else report.then, shares[group].positions[is_otherwise]
-        if found.refusal:
-            return None
+        found = branches_in(report)[is_otherwise]
+        positions = shares[group].positions[is_otherwise]
+        assert not found.refusal, "a part that refuses a branch does not report all its changes"
         gained += (
             UniqueEntry(entry=each.entry, key=each.key, position=position_in(positions, each.position))
             for each in found.gained

@@ -2,16 +2,19 @@
 
 import asyncio
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from typing import Any
 
 import pytest
 from support.small_cluster import PARTITIONS, REQUEST_LOST, SmallCluster, small_cluster
-from support.transacting import abandon, declare, lose, settled, states, transact, value
+from support.transacting import abandon, declare, lose, settled, states, steps_in, transact, value
 from support.virtual_time import virtual_time
 
-from ringhold.api.errors import DuplicateValue
+from ringhold.api.errors import DuplicateValue, RingholdError
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.gateway.transactions import attempts
 from ringhold.node.gateway.transactions.coordinator import LARGE_COMMANDS_MAX, SMALL_COMMAND_CLAIMS_MAX
+from ringhold.node.statemachine.operations import parse_command
 from ringhold.node.storage.keyspace import PREFIX_BYTES, Kind, kind_range
 from ringhold.ring.access import Permissions, Right
 from ringhold.ring.topology import group_of_partition
@@ -93,6 +96,70 @@ async def test_a_transaction_is_judged_by_its_end(partition: int) -> None:
             with pytest.raises(DuplicateValue) as caught:
                 await put(cluster, b"third", text)
             assert caught.value.other_key == holder
+
+
+async def commit_what_the_home_refuses_at_first(cluster: SmallCluster, key: bytes, text: str) -> None:
+    """The patches of both branches are too much work together, and the home computes only one when it decides."""
+    documents = [cluster.key_in(0, number) for number in range(1, 5)]
+    for each in documents:
+        await cluster.store(kv_pb2.SetRequest(key=each, value=b'{"text":"%b"}' % (b"x" * 900_000)))
+    patches = [{"patch": {"key": each, "merge": b'{"seen":true}'}} for each in documents]
+    await transact(
+        cluster,
+        when=[{"key": each, "condition": {"present": True}} for each in (documents[0], key)],
+        then=patches[:3],
+        otherwise=[patches[3], {"set": record(key, text)}],
+    )
+
+
+@pytest.mark.parametrize("level", [2, 3])
+@virtual_time
+async def test_a_branch_that_the_home_has_refused_stays_refused(level: int) -> None:
+    """The gateway has taken no claims for it, so the value that it writes in another partition may be a duplicate."""
+    async with small_cluster() as cluster:
+        cluster.topology = replace(cluster.topology, feature_level=level)
+        await declare(cluster)
+        await put(cluster, cluster.key_in(2), "x")
+        key = cluster.key_in(1)
+        with pytest.raises(RingholdError) as caught:
+            await commit_what_the_home_refuses_at_first(cluster, key, "x")
+        assert caught.value.reason == "PATCHES_TOO_LARGE"
+        assert await value(cluster, key) is None
+        await settled(cluster)
+
+
+@pytest.mark.parametrize("level", [2, 3])
+@virtual_time
+async def test_a_decision_lists_what_its_parts_gain_only_at_level_3(level: int) -> None:
+    """A replica of level 2 would not check the list, and could then differ from the others."""
+    async with small_cluster() as cluster:
+        cluster.topology = replace(cluster.topology, feature_level=level)
+        await declare(cluster)
+        listed = []
+
+        def note(_source: str, _target: str, request: Any) -> None:
+            if "decide" in steps_in(request):
+                listed.append(len(parse_command(request.propose.commands[0]).step.decide.then.gained))
+
+        cluster.request_faults = note
+        await transact(
+            cluster, then=[{"delete": {"key": cluster.key_at("b")}}, {"set": record(cluster.key_at("c"), "x")}]
+        )
+        assert listed == [level - 2]
+
+
+@virtual_time
+async def test_the_home_rejects_an_entry_of_a_part_that_has_no_grant(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The check does not rely on the gateway, which here takes no claims at all."""
+    monkeypatch.setattr(attempts, "unique_changes", lambda *_, **__: ([], set()))
+    async with small_cluster() as cluster:
+        await declare(cluster)
+        await put(cluster, cluster.key_in(2), "x")
+        home, key = cluster.key_in(0), cluster.key_in(1)
+        with pytest.raises(RingholdError, match="nothing was applied"):
+            await transact(cluster, within_s=1, then=[{"set": {"key": home, "value": b"1"}}, {"set": record(key, "x")}])
+        assert [await value(cluster, each) for each in (home, key)] == [None, None]
+        await settled(cluster)
 
 
 @virtual_time

@@ -189,18 +189,20 @@ class PartName(_message.Message):
     def __init__(self, group: _Optional[int] = ..., id: _Optional[bytes] = ..., anchor_ms: _Optional[int] = ..., positions: _Optional[bytes] = ...) -> None: ...
 
 class Branch(_message.Message):
-    __slots__ = ("parts", "positions", "refusal", "refused_at", "read_bytes")
+    __slots__ = ("parts", "positions", "refusal", "refused_at", "read_bytes", "gained")
     PARTS_FIELD_NUMBER: _ClassVar[int]
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
     REFUSAL_FIELD_NUMBER: _ClassVar[int]
     REFUSED_AT_FIELD_NUMBER: _ClassVar[int]
     READ_BYTES_FIELD_NUMBER: _ClassVar[int]
+    GAINED_FIELD_NUMBER: _ClassVar[int]
     parts: _containers.RepeatedCompositeFieldContainer[PartName]
     positions: bytes
     refusal: bytes
     refused_at: int
     read_bytes: int
-    def __init__(self, parts: _Optional[_Iterable[_Union[PartName, _Mapping]]] = ..., positions: _Optional[bytes] = ..., refusal: _Optional[bytes] = ..., refused_at: _Optional[int] = ..., read_bytes: _Optional[int] = ...) -> None: ...
+    gained: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, parts: _Optional[_Iterable[_Union[PartName, _Mapping]]] = ..., positions: _Optional[bytes] = ..., refusal: _Optional[bytes] = ..., refused_at: _Optional[int] = ..., read_bytes: _Optional[int] = ..., gained: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Decision(_message.Message):
     __slots__ = ("attempt", "fate", "parts", "positions", "log_time_ms")
