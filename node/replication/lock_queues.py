@@ -5,6 +5,7 @@ fill the log with the verdict LOCKED, and some would never get their turn. See d
 """
 
 import asyncio
+from collections import Counter, defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -22,6 +23,7 @@ from ..storage.engine import WriteBatch
 from ..storage.keyspace import row_key
 from .pending import WAIT_SHARE, AnchorOutOfRange, Applied, NotLeader, keys_locked
 from .replicas import ReplicaSet
+from .transaction_shares import TransactionShares, exceeds_share, share_used_up
 
 WAITING_KEYS_MAX = 8_192
 BYTES_PER_KEY = 2 * KIB
@@ -34,6 +36,7 @@ class LockWaiter:
 
     command: ParsedCommand
     wanted: Wanted
+    size: int
     weight: int
     propose: Callable[[], asyncio.Future[Applied]]
     outcome: asyncio.Future[Applied]
@@ -53,6 +56,7 @@ class LockQueue:
 
     waiters: list[LockWaiter] = field(default_factory=list)
     weight: int = 0
+    weight_by_user: Counter[bytes | None] = field(default_factory=Counter)
     awaited: dict[LockName, bool] = field(default_factory=dict)
     acquiring: Locks = field(default_factory=Locks)
     leaving: set[bytes] = field(default_factory=set)
@@ -60,8 +64,18 @@ class LockQueue:
     def add(self, waiter: LockWaiter) -> None:
         self.waiters.append(waiter)
         self.weight += waiter.weight
+        self.weight_by_user[waiter.command.owner] += waiter.weight
         for name, writes in waiter.wanted.items():
             self.awaited[name] = writes or self.awaited.get(name, False)
+
+    def check_room(self, waiter: LockWaiter) -> None:
+        """Raises Overloaded if the queue is full, or if the user has its share of it."""
+        if self.weight >= WAITING_KEYS_MAX:
+            raise Overloaded(Reason.OVERLOADED, "too many commands wait for locked keys", {"retry_after_ms": "100"})
+        user = waiter.command.owner
+        own = self.weight_by_user[user]
+        if user and own and exceeds_share(own + waiter.weight, self.weight + waiter.weight, WAITING_KEYS_MAX):
+            raise share_used_up(user, "commands that wait for locked keys")
 
     def blocks(self, waiter: LockWaiter, held: Locks) -> bool:
         """Whether a command must wait for a lock, or behind a waiter."""
@@ -86,6 +100,7 @@ class LockQueues:
         """The number of commands that have had to wait."""
         self._replica_set = replica_set
         self._clock = clock
+        self._shares: defaultdict[int, TransactionShares] = defaultdict(TransactionShares)
 
     def submit(
         self,
@@ -110,18 +125,17 @@ class LockQueues:
             shared = [name for name, writes in wanted.items() if not writes and name in held.holders]
             wanted.update((key, True) for key in shared if self._has_outlived_ttl(group, machine, key))
         outcome, until = asyncio.get_running_loop().create_future(), self._clock.now() + timeout_s * WAIT_SHARE
-        waiter = LockWaiter(command, wanted, len(wanted) + size // BYTES_PER_KEY, propose, outcome, until)
+        waiter = LockWaiter(command, wanted, size, len(wanted) + size // BYTES_PER_KEY, propose, outcome, until)
         if not queue.blocks(waiter, held) or self._has_verdict(machine, command):
             if command.step is None:
                 return propose()
-            self._start(group, queue, waiter)
+            self._start(group, machine, queue, waiter)
             if queue.waiters and not command.step.HasField("prepare"):
                 self._take_turns(group)
         elif command.step is not None and not command.step.may_wait:
             raise keys_locked()
-        elif queue.weight >= WAITING_KEYS_MAX:
-            raise Overloaded(Reason.OVERLOADED, "too many commands wait for locked keys", {"retry_after_ms": "100"})
         else:
+            queue.check_room(waiter)
             self.waits += 1
             self.by_group.setdefault(group, queue).add(waiter)
         return waiter.outcome
@@ -159,9 +173,16 @@ class LockQueues:
         except Damaged:
             return True  # applying it reports the damage
 
-    def _start(self, group: int, queue: LockQueue, waiter: LockWaiter) -> None:
+    def _start(self, group: int, machine: RecordStateMachine, queue: LockQueue, waiter: LockWaiter) -> None:
         """Propose a command. A step stays pending if its caller goes, so that the queue learns when it is applied."""
-        pending, command = waiter.propose(), waiter.command
+        command, shares = waiter.command, self._shares[group]
+        try:
+            shares.check(command, waiter.size, machine.parts, machine.state.prepared_bytes)
+        except Overloaded:
+            if not self._has_verdict(machine, command):  # a retry must get its outcome, and takes no room
+                raise
+        pending = waiter.propose()
+        shares.add(command, waiter.size, machine.parts, pending)
         pending.add_done_callback(partial(pass_on, waiter.outcome))
         if command.step is None:
             waiter.outcome.add_done_callback(lambda _: pending.cancel())
@@ -187,6 +208,7 @@ class LockQueues:
         """Propose each waiter that nothing blocks any longer, in their order."""
         queue, machine, now = self.by_group[group], self._led_machine(group), self._clock.now()
         waiters, queue.waiters, queue.awaited, queue.weight = queue.waiters, [], {}, 0
+        queue.weight_by_user.clear()
         for waiter in waiters:
             if waiter.outcome.done():
                 continue
@@ -194,7 +216,7 @@ class LockQueues:
                 waiter.outcome.set_exception(self._replica_set.not_leader(group))
             elif not queue.blocks(waiter, machine.parts.locks):
                 try:
-                    self._start(group, queue, waiter)
+                    self._start(group, machine, queue, waiter)
                 except (NotLeader, AnchorOutOfRange, RingholdError) as error:
                     waiter.outcome.set_exception(error)
             elif now >= waiter.until:
