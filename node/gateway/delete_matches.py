@@ -2,6 +2,9 @@
 
 As in delete_range.py, the token determines the commands completely. So a repeated page finds their outcomes (P3), and
 reports the same number.
+
+The pages follow the order of the index, and a write can move the only matching entry of a record behind the position.
+So a deletion that has taken several pages passes over its selection again.
 """
 
 import asyncio
@@ -25,7 +28,8 @@ from ...ring.topology import Topology, group_of_partition
 from ..statemachine.entry_conditions import encode_conditions
 from ..statemachine.levels import not_enabled, owner_at
 from ..statemachine.operations import DELETE_MATCHING, Command, encode_operation
-from ..storage.keyspace import entry_range
+from ..statemachine.queries import QuerySpec
+from ..storage.keyspace import AFTER_END, END, entry_range
 from .outcomes import applied_outcome
 from .queries.coverage import Coverage
 from .queries.index_query import index_page
@@ -36,15 +40,25 @@ KEYS_PER_PAGE_MAX = 256
 TOKEN_KEY_BYTES_MAX = 24 * KIB
 """A token must fit into a URL."""
 
+PASSES_MAX = 8
+"""Ends a deletion whose selection writers fill as fast as it is emptied. Usually the second pass finds nothing."""
+
 
 class PendingKeys(msgspec.Struct, array_like=True):
-    """The content of a page token: the keys to delete, each after its anchor, and the token of the next matches."""
+    """The content of a page token: the keys to delete, each after its anchor, and the token of the next matches.
+
+    `passes` counts the completed passes, and `has_found` says whether the present one has found a record. After its
+    last page, `is_repeated` says whether another one follows. Tokens of release 0.2.0 lack these three.
+    """
 
     request_id: Annotated[bytes, msgspec.Meta(max_length=REQUEST_ID_BYTES)]
     keys: Annotated[
         list[tuple[Annotated[int, msgspec.Meta(ge=1, le=2**62)], bytes]], msgspec.Meta(max_length=KEYS_PER_PAGE_MAX)
     ]
     following: bytes
+    passes: Annotated[int, msgspec.Meta(ge=0, le=PASSES_MAX)] = 0
+    has_found: bool = True
+    is_repeated: bool = False
 
 
 def affected_prefixes(user: Permissions | None, key_prefix: bytes) -> tuple[bytes, ...]:
@@ -53,6 +67,12 @@ def affected_prefixes(user: Permissions | None, key_prefix: bytes) -> tuple[byte
     return tuple(
         max(each, key_prefix) for each in readable if each.startswith(key_prefix) or key_prefix.startswith(each)
     )
+
+
+def is_one_value(spec: QuerySpec) -> bool:
+    """Whether all matches have the same index value. Then they are in the order of their keys, and none can move."""
+    start, end = spec.bounds
+    return start.endswith(END) and end == start.removesuffix(END) + AFTER_END
 
 
 class MatchDeletes:
@@ -115,13 +135,21 @@ class MatchDeletes:
             probe = replace(spec, bounds=NOTHING, ranges=(), limit=1)
             await self._coverage.gather(plan.groups[:1], probe, query, deadline)
             count = await self._delete(position, operand, topology, deadline, user)
-        if request.page_token and not position.following:
+        if request.page_token and not position.following and not position.is_repeated:
             return kv_pb2.DeleteMatchesResponse(count=count)
         query.page_token, query.limit = position.following, min(KEYS_PER_PAGE_MAX, limits.page_items_max, fitting)
-        page = await find(plan._replace(spec=replace(spec, bytes_max=TOKEN_KEY_BYTES_MAX)))
-        if not page.matches and not page.next_page_token:
-            return kv_pb2.DeleteMatchesResponse(count=count)
+        # Every entry of a record must find it: one that is its first by now may lie behind the position.
+        every_entry = replace(spec, where=plan.spec.where, once=False, bytes_max=TOKEN_KEY_BYTES_MAX)
+        page = await find(plan._replace(spec=every_entry), identity=plan._replace(spec=spec).identity())
         following = await self._pending_keys(page, topology, deadline)
+        is_first_page = not position.following
+        following.passes = min(PASSES_MAX, position.passes + (not page.next_page_token))
+        following.has_found = bool(page.matches) or (position.has_found and not is_first_page)
+        # A pass of one page has read each partition at one moment (P4), so it has seen every match.
+        if not page.next_page_token and not is_first_page and not is_one_value(spec):
+            following.is_repeated = following.passes == 1 or (following.has_found and following.passes < PASSES_MAX)
+        if not following.keys and not following.following and not following.is_repeated:
+            return kv_pb2.DeleteMatchesResponse(count=count)
         token = page_token.encode(msgspec.msgpack.encode(following), checksum)
         return kv_pb2.DeleteMatchesResponse(count=count, next_page_token=token)
 

@@ -12,7 +12,7 @@ from ....ring.access import Permissions, Right
 from ....ring.topology import Topology, group_of_partition
 from ...runtime.event_loop import next_slice
 from ...statemachine.encoding import decode_row
-from ...statemachine.queries import QuerySpec
+from ...statemachine.queries import Edges, QuerySpec
 from ...storage import keyspace
 from ..leader.local_query import MATCHES_PER_SLICE, max_behind_ms
 from ..records import fill_record, incomplete_error, is_stale
@@ -31,11 +31,16 @@ async def index_page(
     deadline: float,
     user: Permissions | None,
     plan: Plan,
+    *,
+    identity: Sequence[Edges] = (),
 ) -> kv_pb2.GetByIndexResponse:
-    """Return one page of the matches that the user may read. Raises InvalidRequest, and as `Coverage.gather`."""
+    """Return one page of the matches that the user may read. Raises InvalidRequest, and as `Coverage.gather`.
+
+    Its tokens are bound to `identity`, or else to that of the plan.
+    """
     limits, bounds, groups = coverage.limits, plan.spec.bounds, plan.groups
     checksum = page_token.query_checksum(
-        request.index, request.WhichOneof("match") or "", *plan.identity(), descending=request.descending
+        request.index, request.WhichOneof("match") or "", *(identity or plan.identity()), descending=request.descending
     )
     prefixes = None if user is None or user.allows(Right.READ) else user.prefixes[Right.READ]
     if prefixes and request.HasField("equals") and plan.definition is None:

@@ -19,7 +19,7 @@ from ringhold.api.index_values import UntypedText
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.delete_matches import PendingKeys
+from ringhold.node.gateway.delete_matches import PASSES_MAX, PendingKeys
 from ringhold.node.gateway.routing.failures import to_failure
 from ringhold.ring.access import Permissions, Right
 
@@ -81,6 +81,61 @@ async def test_only_records_that_still_match_are_deleted():
         left = await gateway.scan(kv_pb2.ScanRequest(prefix=b"", keys_only=True), cluster.deadline)
         assert count == 299
         assert {each.key for each in left.records} == {b"other", b"k1", *(b"k%d" % n for n in range(300, 310))}
+
+
+def numbered_matches(count, first=0):
+    return [set_request(f"k{number}", "", {"i": "m"}) for number in range(first, first + count)]
+
+
+async def delete_all(cluster, between_pages, change_token=bytes):
+    """Delete the whole index i, and call a function before each page but the first. Returns the number of pages."""
+    request = kv_pb2.DeleteMatchesRequest(query={"index": "i", "range": {}}, whole_index=True)
+    pages = 1
+    while token := (await cluster.nodes["a"].gateway.delete_matches(request, cluster.deadline)).next_page_token:
+        request.page_token = change_token(token)
+        await between_pages(pages)
+        pages += 1
+    return pages
+
+
+async def stored_keys(cluster):
+    page = await cluster.nodes["a"].gateway.scan(kv_pb2.ScanRequest(prefix=b"", keys_only=True), cluster.deadline)
+    return [each.key for each in page.records]
+
+
+def as_of_release_0_2(token):
+    """Its tokens have three fields, so its gateways make a single pass."""
+    checksum = token[1 : page_token.HEADER_BYTES]
+    fields = msgspec.msgpack.decode(page_token.decode_position(token, checksum))
+    return page_token.encode(msgspec.msgpack.encode(fields[:3]), checksum)
+
+
+@pytest.mark.parametrize(("entries", "change_token"), [(["a", "z"], as_of_release_0_2), (["a"], bytes)])
+@virtual_time
+async def test_a_record_that_matches_throughout_is_deleted(entries, change_token):
+    """It gains an entry behind the position, which the same pass copes with, or its only entry moves there."""
+    async with small_cluster("a", limits=Limits(page_items_max=4)) as cluster:
+        await cluster.store(*numbered_matches(10), set_request("x", "", {"i": "z"}))
+
+        async def move(page):
+            if page == 1:
+                await cluster.store(set_request("x", "", {"i": entries}))
+
+        await delete_all(cluster, move, change_token)
+        assert await stored_keys(cluster) == []
+
+
+@virtual_time
+async def test_a_deletion_ends_although_writers_refill_its_selection():
+    async with small_cluster("a", limits=Limits(page_items_max=4)) as cluster:
+        await cluster.store(*numbered_matches(6))
+
+        async def refill(page):
+            await cluster.store(*(set_request(f"n{page}/{each}", "", {"i": f"a{999 - page}"}) for each in range(4)))
+            assert page < 999
+
+        assert await delete_all(cluster, refill) > PASSES_MAX
+        assert not any(key.startswith(b"k") for key in await stored_keys(cluster))
 
 
 @virtual_time
