@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from functools import cached_property
 from operator import attrgetter
 from typing import Any, TypeAlias
 
@@ -161,13 +162,15 @@ AccessOperation: TypeAlias = User | Role | Token | DeleteUser | DeleteAllUsers |
 class Permissions:
     """All rights of one user. `prefixes` are those for which each right is granted.
 
-    Each limit is the highest among the user's roles that have it; 0 if none does.
+    Each limit is the highest among the user's roles that have it; 0 if none does. `reserved_names` is the same for all
+    users: the prefixes of names for which somebody may declare indexes, each with the prefixes that those users write.
     """
 
     user: str
     prefixes: Mapping[Right, tuple[bytes, ...]]
     requests_per_s_max: int = 0
     written_bytes_per_s_max: int = 0
+    reserved_names: Mapping[bytes, tuple[bytes, ...]] = field(default_factory=dict, repr=False)
 
     def allows(self, right: Right, subject: bytes = b"") -> bool:
         """Whether the user has a right for `subject`: a key, or the name of an index.
@@ -177,6 +180,18 @@ class Permissions:
         (True, False)
         """
         return subject.startswith(self.prefixes[right])
+
+    def would_take_name(self, name: bytes, key: bytes) -> bool:
+        """Whether an explicit entry of a record would use a name of other users, who can't even remove the entry.
+
+        >>> user = Permissions("a", {Right.QUERY: (), Right.INDEX: ()}, reserved_names={b"b_": (b"b/",)})
+        >>> user.would_take_name(b"b_email", b"a/1"), user.would_take_name(b"b_email", b"b/1")
+        (True, False)
+        """
+        is_reserved = name.startswith(tuple(self.reserved_names))
+        if not is_reserved or self.allows(Right.QUERY, name) or self.allows(Right.INDEX, name):
+            return False
+        return not any(name.startswith(names) and key.startswith(keys) for names, keys in self.reserved_names.items())
 
 
 @dataclass(frozen=True, slots=True)
@@ -277,9 +292,28 @@ class PermissionsByUser(Mapping[str, Permissions]):
                     permissions_of(user, (grant for role in roles for grant in role.grants)),
                     requests_per_s_max=max((role.requests_per_s_max for role in roles), default=0),
                     written_bytes_per_s_max=max((role.written_bytes_per_s_max for role in roles), default=0),
+                    reserved_names=self._reserved_names,
                 )
             self._known[user] = replace(self._of_roles[names], user=user)
         return self._known[user]
+
+    @cached_property
+    def _reserved_names(self) -> dict[bytes, tuple[bytes, ...]]:
+        """The right for all names reserves none, and neither does that of a user who may write nothing."""
+        names_of: dict[str, set[bytes]] = {}
+        keys_of: dict[str, set[bytes]] = {}
+        for name, role in self._roles_by_name.items():
+            names_of[name] = {each.prefix for each in role.grants if each.right is Right.INDEX and each.prefix}
+            keys_of[name] = {each.prefix for each in role.grants if each.right is Right.WRITE}
+        # Pairs of roles come first, because many users with large roles would make the product of their grants slow.
+        pairs = {
+            (one, other) for roles in set(self._roles.values()) for one in roles if names_of[one] for other in roles
+        }
+        reserved: dict[bytes, set[bytes]] = {}
+        for one, other in pairs:
+            for names in names_of[one] if keys_of[other] else ():
+                reserved.setdefault(names, set()).update(keys_of[other])
+        return {names: tuple(sorted(keys)) for names, keys in reserved.items()}
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._roles)

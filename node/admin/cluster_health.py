@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TypeAlias
 
+from ...api.errors import format_key
 from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member, MemberState
@@ -23,6 +24,7 @@ NAMES_SHOWN_MAX = 8
 Problem: TypeAlias = tuple[cluster_pb2.ClusterHealth, str, str]
 """(health, reason for programs, message for people)."""
 
+HEALTHY = cluster_pb2.CLUSTER_HEALTH_HEALTHY
 DEGRADED = cluster_pb2.CLUSTER_HEALTH_DEGRADED
 NOT_SERVING = cluster_pb2.CLUSTER_HEALTH_NOT_SERVING
 
@@ -110,7 +112,7 @@ def judge_health(report: ClusterReport) -> tuple[cluster_pb2.ClusterHealth, list
     Moves and nodes that are joining, leaving or cordoned are no problem while every partition has its replicas.
     """
     problems = sorted(find_problems(report), key=lambda problem: -problem[0])
-    health = problems[0][0] if problems else cluster_pb2.CLUSTER_HEALTH_HEALTHY
+    health = problems[0][0] if problems else HEALTHY
     return health, [cluster_pb2.HealthProblem(reason=reason, message=message) for _, reason, message in problems]
 
 
@@ -120,6 +122,7 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from replica_problems(report)
     yield from transaction_problems(report)
     yield from duplicate_problems(report)
+    yield from failed_index_problems(report)
     if SYSTEM_GROUP not in report.led:
         yield DEGRADED, "NO_SYSTEM_LEADER", "the system group has no leader: the cluster can't be changed"
 
@@ -218,6 +221,15 @@ def duplicate_problems(report: ClusterReport) -> Iterator[Problem]:
     if names:
         have = counted(names, "unique index has", "unique indexes have")
         yield DEGRADED, "INDEX_HAS_DUPLICATES", f"{have} a value in more than one record: {listed(names)}"
+
+
+def failed_index_problems(report: ClusterReport) -> Iterator[Problem]:
+    """The cluster stays healthy, or one user's bad record would stop whatever waits for health, such as an upgrade."""
+    names = sorted({name for each in report.descriptions.values() for name in each.failed_indexes})
+    if names:
+        have = counted(names, "index has", "indexes have")
+        shown = listed([format_key(name.encode()) for name in names])
+        yield HEALTHY, "INDEX_FAILED", f"{have} failed, and can't be queried or keep values unique: {shown}"
 
 
 def missing_nodes(topology: Topology) -> Iterator[Problem]:

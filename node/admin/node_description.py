@@ -1,7 +1,7 @@
 """Describes this node for the status of the cluster. Each node collects the descriptions of all others (status.py)."""
 
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -16,6 +16,8 @@ from ..replication.groups import Groups
 from ..replication.replication import Replication
 from ..scrub.scrubber import Scrubber
 from ..statemachine.records import RecordStateMachine
+from ..storage.checksums import Damaged
+from ..storage.engine import Reader
 from .status import find_unhealthy_replicas
 from .waiting_transactions import count_transactions
 
@@ -92,8 +94,18 @@ def describe_node(
         fullest_outcomes_user=fullest.user,
         last_backup=backup.SerializeToString(),
         last_backup_index=backup_index,
+        failed_indexes=find_failed_indexes(groups, led, replication.replica_set.engine),
         transactions=count_transactions(replication, led, settings.timeout_factor),
     )
+
+
+def find_failed_indexes(groups: Groups, led: Sequence[int], engine: Reader) -> list[str]:
+    names: set[str] = set()
+    for machine in map(groups.state_machine, led):
+        if isinstance(machine, RecordStateMachine):
+            with suppress(Damaged):  # the scrub reports a damaged catalog, and so does the next write
+                names.update(machine.indexes.failed_names(engine))
+    return sorted(names)
 
 
 def find_fullest_table(groups: Groups, led: Sequence[int]) -> FullestTable:

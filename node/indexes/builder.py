@@ -19,6 +19,7 @@ from ..statemachine.records import RecordStateMachine
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Reader
+from .expired_records import is_expired, remove_expired
 from .unique_steps import claim_entries
 
 STEP_RECORDS_MAX = 64
@@ -90,15 +91,19 @@ class IndexBuilder:
             if (index := next_unfinished(load_catalog(engine, group))) is None:
                 return False
             step = next_step(engine, group, stamp, index)
+            unfit = [record.key for record in step.records if record.problem]
+            expired = [key for key in unfit if is_expired(key, group, self._context, self._router)]
         except Damaged as error:
             if self._replication.replica_set.rebuild_from_peers(group, f"a row is damaged: {error}"):
                 return False
             raise RingholdError(Reason.NO_HEALTHY_REPLICA, str(error)) from error  # the only copy; the scrub reports it
+        if expired:  # a step ignores the problem of a record that is gone
+            await remove_expired(expired, group, self._context, self._router)
         if index.entry.is_unique:
             timeout_s = CLAIMING_S_MAX * self._context.settings.timeout_factor
             await claim_entries(step, group, self._router, self._context.rng, timeout_s)
-            if not self._has_work(group):
-                return False
+        if not self._has_work(group):
+            return False
         command, now_ms = encode_index_command(IndexCommand(step=step)), self._groups.log_time_ms(group)
         applied = self._replication.proposals.propose(group, command, now_ms, max(1, len(step.records)))
         self.records += step.examined

@@ -14,12 +14,16 @@ from ..peers.exchange import RequestLost
 from ..replication.pending import LeadershipLost, only_copy_damaged
 from ..replication.replicas import ReplicaSet
 from ..statemachine.catalog import decode_catalog, encode_index_command, load_catalog, parse_catalog
+from ..statemachine.declared_indexes import key_of_entry
 from ..statemachine.levels import INDEXES_LEVEL, not_enabled
 from ..storage.checksums import Damaged
 from ..storage.keyspace import Bounds, index_range
 from .builder import IndexBuilder
+from .expired_records import is_expired, remove_expired
 
 GROUPS_AT_ONCE = 32
+REMOVED_AT_ONCE = 16
+"""Expired records with entries under a requested name. Their rows are read without a pause (P8)."""
 
 
 class Catalogs:
@@ -59,9 +63,13 @@ class Catalogs:
         request = CatalogRequest(catalog=catalog.SerializeToString(), expected_version=expected_version)
         return await self._catalogs(groups, request, deadline)
 
-    async def has_entries(self, groups: Iterable[int], name: str, deadline: float) -> bool:
+    async def keys_with_entries(self, groups: Iterable[int], name: str, deadline: float) -> list[bytes]:
+        """One key from each group in which a live record has an entry under the name; b"" from a node of 0.2.0.
+
+        The other groups remove their expired records that have such entries.
+        """
         replies = await self._ask_all(groups, CatalogRequest(name=name), deadline)
-        return any(reply.has_entries for reply in replies.values())
+        return sorted(reply.key_with_entry for reply in replies.values() if reply.has_entries)
 
     async def _catalogs(self, groups: Iterable[int], request: CatalogRequest, by: float) -> dict[int, GroupCatalog]:
         replies = await self._ask_all(groups, request, by)
@@ -114,19 +122,30 @@ class Catalogs:
                     await self._router.proposals.propose(group, self._command(request), groups.log_time_ms(group))
                 if not groups.has_read_lease(group):
                     await groups.confirm_leadership(group)
+                key = await self._live_key_with_entry(group, request.name) if request.name else None
+            if not groups.is_leader(group):
+                raise self._replica_set.not_leader(group)
+            stored = load_catalog(engine, group)
         except (TimeoutError, LeadershipLost) as error:
             raise RequestLost("no majority has answered in time") from error
-        if not groups.is_leader(group):
-            raise self._replica_set.not_leader(group)
-        try:
-            stored = load_catalog(engine, group)
         except Damaged as error:
             if self._replica_set.rebuild_from_peers(group, str(error)):
                 raise self._replica_set.not_leader(group) from error
             raise only_copy_damaged(group, error) from error
         self._builder.wake(group)
-        found = request.name and engine.scan(*index_range(group, request.name, Bounds(b"", b"")), limit=1)
-        return CatalogReply(catalog=stored.SerializeToString(), has_entries=bool(found))
+        return CatalogReply(catalog=stored.SerializeToString(), has_entries=key is not None, key_with_entry=key)
+
+    async def _live_key_with_entry(self, group: int, name: str) -> bytes | None:
+        """Removes the expired records that come before it. Raises NotLeader and Damaged."""
+        context, router = self._context, self._router
+        while router.groups.is_leader(group):
+            entries = context.engine.scan(*index_range(group, name, Bounds(b"", b"")), limit=REMOVED_AT_ONCE)
+            keys = sorted({key_of_entry(stored_key) for stored_key, _ in entries})
+            live = next((key for key in keys if not is_expired(key, group, context, router)), None)
+            if live is not None or not keys:
+                return live
+            await remove_expired(keys, group, context, router)
+        raise self._replica_set.not_leader(group)
 
     def _command(self, request: CatalogRequest) -> bytes:
         """A command that a replica can't read would stop it (P11)."""

@@ -1,17 +1,18 @@
 """Brings the catalog of the system group to all partitions, and removes the definitions that all of them have dropped.
 
 The leader of the system group does this until nothing is left to do. Each step is a compare-and-set or idempotent, so
-gateways may do the same at any time.
+gateways may do the same at any time. It also tells all partitions when a build has failed in one of them.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from ...api.errors import RingholdError
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupCatalog
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..replication.groups import Groups
-from ..statemachine.catalog import BUILDING, DROPPED, DROPPING
+from ..statemachine.catalog import BUILDING, DROPPED, DROPPING, has_failed
+from ..statemachine.levels import FAILED_INDEXES_LEVEL
 from .catalogs import Catalogs
 
 ROUND_S_MAX = 5.0
@@ -83,9 +84,24 @@ class CatalogCoordinator:
             copies |= await catalogs.offer(behind, catalog, deadline)
             left = {index.entry.id for copy in copies.values() for index in copy.indexes if index.state != DROPPED}
             kept = [entry for entry in catalog.entries if not entry.is_dropped or entry.id in left]
-            if len(kept) == len(catalog.entries):
+            may_mark = self._context.topology_store.topology.feature_level >= FAILED_INDEXES_LEVEL
+            failed = newly_failed(kept, copies.values()) if may_mark else []
+            if len(kept) == len(catalog.entries) and not failed:
                 return catalog, list(copies.values())
+            for entry in failed:
+                entry.has_failed = True
             await self.replace(catalog, kept, deadline)
+
+
+def newly_failed(entries: Iterable[CatalogEntry], copies: Collection[GroupCatalog]) -> list[CatalogEntry]:
+    """The indexes whose build has failed, although the catalog does not say so yet.
+
+    The build ends in all partitions first, so that it reports all records that must be corrected.
+    """
+    indexes = [index for copy in copies for index in copy.indexes]
+    failed = {index.entry.id for index in indexes if has_failed(index)}
+    failed -= {index.entry.id for index in indexes if index.state == BUILDING}
+    return [entry for entry in entries if entry.id in failed and not entry.has_failed and not entry.is_dropped]
 
 
 def is_behind(copy: GroupCatalog, catalog: Catalog) -> bool:

@@ -1,9 +1,9 @@
 """The service Indexes: creates, lists and drops declared indexes. Any gateway serves it."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
-from ...api.errors import DataLoss, Reason, Unavailable, error_for, format_key
-from ...api.index_definitions import DEFINITIONS_MAX, IndexDefinition
+from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for, format_key
+from ...api.index_definitions import IndexDefinition
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupCatalog
 from ...api.proto.ringhold.v1 import indexes_pb2 as pb2
@@ -13,11 +13,12 @@ from ..context import NodeContext
 from ..gateway.routing.router import Router
 from ..gateway.transactions.coordinator import Coordinator
 from ..replication.replication import Replication
-from ..statemachine.catalog import BUILDING, DROPPING, FAILED, NAME_TAKEN, definition_of
+from ..statemachine.catalog import BUILDING, DROPPING, NAME_TAKEN, definition_of, has_failed
 from .builder import IndexBuilder
 from .catalogs import Catalogs
 from .claim_collector import ClaimCollector
 from .coordinator import CatalogCoordinator
+from .rights import check_drop, check_new_index, may_see
 
 FAILURES_SHOWN_MAX = 10
 LIST_WAIT_S_MAX = 2.0
@@ -44,17 +45,16 @@ class IndexService:
         sent = request.definition
         wanted = IndexDefinition.parse(name := sent.name, sent.prefix, sent.fields, sent.unique)
         self.catalogs.check_enabled()
-        coordinator, may_retry = self.coordinator, True
+        coordinator, may_retry, user = self.coordinator, True, self._permissions(author)
         while True:
             catalog, copies = await coordinator.reconcile(deadline)
             entry = next((each for each in catalog.entries if each.name == name), None)
             if entry is None:
-                if len(catalog.entries) >= DEFINITIONS_MAX:
-                    raise error_for(Reason.CHANGE_REFUSED, f"a cluster has at most {DEFINITIONS_MAX} declared indexes")
-                if await self.catalogs.has_entries(coordinator.partitions, name, deadline):
+                check_new_index(user, sent.prefix, catalog)
+                if keys := await self.catalogs.keys_with_entries(coordinator.partitions, name, deadline):
                     if (await coordinator.reconcile(deadline))[0] != catalog:
                         continue  # they may be those of the same index, which another caller has just created
-                    raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} has explicit entries: choose another name")
+                    raise name_taken(name, keys, user)
                 entry = CatalogEntry(
                     id=catalog.version + 1, name=name, prefix=sent.prefix, fields=sent.fields, is_unique=sent.unique
                 )
@@ -66,25 +66,28 @@ class IndexService:
                 raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} is still being dropped: try again later")
             if definition_of(entry) != wanted:
                 raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} has another definition: drop it first")
-            index = describe(entry, copies, self._permissions(author))
+            index = describe(entry, copies, user)
             if not may_retry or index.state != pb2.INDEX_STATE_FAILED:
                 return pb2.CreateIndexResponse(index=index)
+            if any(each.state == NAME_TAKEN and each.entry.id == entry.id for copy in copies for each in copy.indexes):
+                # This removes the expired records with explicit entries, for which the index would fail again.
+                await self.catalogs.keys_with_entries(coordinator.partitions, name, deadline)
             entry.attempt += 1
+            entry.has_failed = False
             may_retry = not await coordinator.replace(catalog, catalog.entries, deadline)
 
     async def drop(
         self, request: pb2.DropIndexRequest, deadline: float, author: Author | None = None
     ) -> pb2.DropIndexResponse:
         self.catalogs.check_enabled()
-        dropped_id = 0
+        dropped_id, user = 0, self._permissions(author)
         while True:
             catalog, _ = await self.coordinator.reconcile(deadline)
             entry = next((each for each in catalog.entries if each.name == request.name), None)
+            if user is not None and not dropped_id:
+                check_drop(user, request.name, entry, self._all_permissions())
             if entry is None or entry.is_dropped or dropped_id not in (0, entry.id):
                 return pb2.DropIndexResponse(existed=bool(dropped_id) or entry is not None)
-            if (user := self._permissions(author)) is not None and not user.allows(Right.READ, entry.prefix):
-                message = f"user {user.user} does not have the right {Right.READ} for all keys of the index"
-                raise error_for(Reason.PERMISSION_DENIED, message, {"right": Right.READ})
             entry.is_dropped, dropped_id = True, entry.id
             if await self.coordinator.replace(catalog, catalog.entries, deadline):
                 self._context.log("index_dropped", index=entry.name)
@@ -99,7 +102,7 @@ class IndexService:
             indexes=[
                 describe(entry, copies, user, silent)
                 for entry in sorted(catalog.entries, key=lambda each: each.name)
-                if user is None or any(user.allows(right, entry.name.encode()) for right in (Right.QUERY, Right.INDEX))
+                if user is None or may_see(user, entry)
             ]
         )
 
@@ -122,13 +125,24 @@ class IndexService:
             author.user, permissions_of(author.user, ())
         )
 
+    def _all_permissions(self) -> Iterator[Permissions]:
+        yield from self._context.topology_store.topology.access.permissions().values()
+
+
+def name_taken(name: str, keys: Sequence[bytes], user: Permissions | None) -> RingholdError:
+    """The error for a name under which these records have explicit entries."""
+    readable = [key for key in keys if key and (user is None or user.allows(Right.READ, key))]
+    where = f"such as one of the record {format_key(readable[0])}" if readable else "which an administrator can find"
+    message = f"index {name!r} has explicit entries, {where}: remove them, or choose another name"
+    return error_for(Reason.CHANGE_REFUSED, message)
+
 
 def describe(
     entry: CatalogEntry, copies: Sequence[GroupCatalog], user: Permissions | None, silent: int = 0
 ) -> pb2.DeclaredIndex:
     """The state of an index in the whole cluster, of whose partitions `silent` did not answer.
 
-    It is FAILED only when all others have ended their builds.
+    It is FAILED only when all others have ended their builds. Its numbers count only records that the user may read.
     """
     parts = [index for copy in copies for index in copy.indexes if index.entry.id == entry.id]
     described = pb2.DeclaredIndex(
@@ -140,18 +154,25 @@ def describe(
         described.state = pb2.INDEX_STATE_DROPPING
     elif len(parts) < len(copies) or any(part.state in (BUILDING, DROPPING) for part in parts):
         described.state = pb2.INDEX_STATE_BUILDING
-    elif any(part.state in (FAILED, NAME_TAKEN) for part in parts):
+    elif any(map(has_failed, parts)):
         described.state = pb2.INDEX_STATE_FAILED
     else:
         described.state = pb2.INDEX_STATE_UNKNOWN if silent else pb2.INDEX_STATE_READY
-    for part in parts:
-        total = part.records_total if part.state in (BUILDING, DROPPING) else 0
-        described.records_done += part.records_done
-        described.records_total += max(total, part.records_done)
-        described.records_failed += part.records_failed
 
     def may_read(key: bytes) -> bool:
         return user is None or user.allows(Right.READ, key)
+
+    for part in parts:
+        # The record that has taken the name may be outside of the prefix.
+        if may_read(entry.prefix) and part.state != NAME_TAKEN:
+            total = part.records_total if part.state in (BUILDING, DROPPING) else 0
+            described.records_done += part.records_done
+            described.records_total += max(total, part.records_done)
+            described.records_failed += part.records_failed
+        else:
+            described.records_failed += sum(may_read(each.key) for each in part.failures)
+    if not may_read(b"") and any(part.state in (BUILDING, DROPPING) for part in parts):
+        described.records_total = 0  # the estimate is the number of all records, under any prefix
 
     readable = [each for part in parts for each in part.failures if may_read(each.key)]
     for each in sorted(readable, key=lambda each: each.key)[:FAILURES_SHOWN_MAX]:

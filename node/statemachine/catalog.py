@@ -26,7 +26,10 @@ VERSION_MAX = 2**62
 BUILDING, READY, FAILED = LocalIndex.STATE_BUILDING, LocalIndex.STATE_READY, LocalIndex.STATE_FAILED
 NAME_TAKEN, DROPPING, DROPPED = LocalIndex.STATE_NAME_TAKEN, LocalIndex.STATE_DROPPING, LocalIndex.STATE_DROPPED
 MAINTAINED = (BUILDING, READY, FAILED)
-"""The states in which writes derive entries."""
+"""The states in which a write replaces the entries of its record."""
+DERIVING = (BUILDING, READY)
+"""The states in which leaders derive entries, and refuse the records that do not fit. Nobody can query a failed index,
+and its next build visits every record, so a write only takes the record out of it."""
 
 _parse_definition = lru_cache(maxsize=4 * DEFINITIONS_MAX)(IndexDefinition.parse)
 """Each step of a build reads the whole catalog, on every replica."""
@@ -43,6 +46,10 @@ def definitions_in(catalog: GroupCatalog, states: Container[int]) -> list[IndexD
 
 def has_unique_index(catalog: GroupCatalog) -> bool:
     return any(each.entry.is_unique and each.state in MAINTAINED for each in catalog.indexes)
+
+
+def has_failed(index: LocalIndex) -> bool:
+    return index.state in (FAILED, NAME_TAKEN)
 
 
 def next_unfinished(catalog: GroupCatalog) -> LocalIndex | None:

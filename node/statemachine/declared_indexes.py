@@ -20,6 +20,7 @@ from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader
 from .catalog import (
     BUILDING,
+    DERIVING,
     DROPPED,
     DROPPING,
     FAILED,
@@ -27,6 +28,7 @@ from .catalog import (
     NAME_TAKEN,
     READY,
     definitions_in,
+    has_failed,
     has_unique_index,
     load_catalog,
     next_unfinished,
@@ -60,6 +62,7 @@ class DeclaredIndexes:
         self._row_prefix = keyspace.prefix(keyspace.Kind.ROW, group)
         self._index_prefix = keyspace.prefix(keyspace.Kind.INDEX, group)
         self._derivation: tuple[int, Deriver, frozenset[str]] | None = None
+        self._failed_names: list[str] | None = None
 
     def derivation(self, engine: Reader) -> tuple[Deriver, frozenset[str]]:
         """What derives entries under the present stamp, and the declared names. Raises Damaged.
@@ -71,8 +74,15 @@ class DeclaredIndexes:
             if not stored.indexes:
                 raise Damaged("the catalog of indexes is missing")
             names = frozenset(index.entry.name for index in stored.indexes if index.state != NAME_TAKEN)
-            self._derivation = self._state.catalog_stamp, Deriver(definitions_in(stored, MAINTAINED)), names
+            self._derivation = self._state.catalog_stamp, Deriver(definitions_in(stored, DERIVING)), names
         return self._derivation[1:]
+
+    def failed_names(self, engine: Reader) -> list[str]:
+        """The indexes that have failed here. The engine must have all that was applied. Raises Damaged."""
+        if self._failed_names is None:
+            indexes = load_catalog(engine, self._group).indexes if self._state.catalog_stamp else ()
+            self._failed_names = [index.entry.name for index in indexes if has_failed(index)]
+        return self._failed_names
 
     def apply(self, command: IndexCommand, staged: StagedBatch) -> None:
         """Raises Damaged."""
@@ -81,6 +91,7 @@ class DeclaredIndexes:
             self._step(stored, command.step, staged)
         elif command.catalog.version >= stored.catalog.version:
             self._adopt(stored, command.catalog, staged)
+        self._failed_names = None
         self._state.has_unfinished_index = next_unfinished(stored) is not None
         self._state.has_unique_index = has_unique_index(stored)
         staged.changes[keyspace.catalog_key(self._group)] = add_checksum(stored.SerializeToString())
@@ -103,7 +114,7 @@ class DeclaredIndexes:
                     indexes[index.entry.name] = self._begin(index.entry, DROPPING)
                 elif index.state == DROPPING:
                     indexes[index.entry.name] = index
-            elif index.state in (FAILED, NAME_TAKEN) and entry.attempt != index.entry.attempt:
+            elif has_failed(index) and entry.attempt != index.entry.attempt:
                 is_own = index.state == FAILED
                 indexes[entry.name] = self._begin(entry, BUILDING) if is_own else self._declare(entry, staged)
             elif index.state != DROPPED:
@@ -117,6 +128,7 @@ class DeclaredIndexes:
                     LocalIndex(entry=entry, state=DROPPED) if is_gone else self._declare(entry, staged)
                 )
         adopted = GroupCatalog(catalog=catalog, indexes=indexes.values())
+        _share_failures(adopted)
         stored.CopyFrom(adopted)
         self._state.catalogs_adopted += 1
         self._state.catalog_stamp = self._state.catalogs_adopted if indexes else 0
@@ -124,7 +136,7 @@ class DeclaredIndexes:
     def _declare(self, entry: CatalogEntry, staged: StagedBatch) -> LocalIndex:
         """Begin a build, unless the name has entries, which can only be explicit ones, or a part may add some."""
         found = staged.scan(*keyspace.index_range(self._group, entry.name, keyspace.Bounds(b"", b"")), limit=1)
-        key = _key_of_entry(found[0][0]) if found else self._parts.key_with_explicit_entry(entry.name)
+        key = key_of_entry(found[0][0]) if found else self._parts.key_with_explicit_entry(entry.name)
         if key is None:
             return self._begin(entry, BUILDING)
         index = LocalIndex(entry=entry, state=NAME_TAKEN, records_failed=1)
@@ -151,6 +163,7 @@ class DeclaredIndexes:
         index.records_done += step.examined
         if not step.next:
             index.state = DROPPED if index.state == DROPPING else FAILED if index.records_failed else READY
+            self._derivation = None  # a failed index derives nothing, although the stamp stays
 
     def _index_record(self, index: LocalIndex, name: bytes, record: StepRecord, staged: StagedBatch) -> None:
         """Replace the entries of a record in one index. If it has changed since it was read, that write has done so."""
@@ -181,7 +194,16 @@ class DeclaredIndexes:
             staged.changes[self._index_prefix + entry + key] = b"" if entry in new else None
 
 
-def _key_of_entry(stored_key: bytes) -> bytes:
+def _share_failures(adopted: GroupCatalog) -> None:
+    """An index that has failed in another partition fails here too, so that it refuses no write."""
+    failed = {entry.id for entry in adopted.catalog.entries if entry.has_failed}
+    for index in adopted.indexes:
+        if index.state in DERIVING and index.entry.id in failed:
+            index.state = FAILED
+
+
+def key_of_entry(stored_key: bytes) -> bytes:
+    """Raises Damaged."""
     try:
         return keyspace.split_index_key(stored_key)[3]
     except ValueError as error:

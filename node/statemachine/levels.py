@@ -25,6 +25,9 @@ CHECKED_GRANTS_LEVEL = 3
 BACKUPS_LEVEL = 2
 """Instants, restoring, and the right to make backups."""
 
+FAILED_INDEXES_LEVEL = 3
+"""The catalog tells all partitions that an index has failed in one of them."""
+
 
 def owner_at(feature_level: int, user: Permissions | None) -> bytes | None:
     """The `Command.owner` for a request. `user` is None if the cluster has no users."""

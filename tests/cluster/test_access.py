@@ -157,11 +157,13 @@ def test_the_rules_survive_a_restart(tmp_path: Path) -> None:
 def test_an_index_needs_rights_for_its_name_and_its_records(
     front: NodeFront, nodes: Sequence[NodeProcess], root: str
 ) -> None:
-    """Users see only the definitions that they may use, and the audit log has each change."""
+    """Users see only the definitions that they may use or write under, and the audit log has each change."""
     with Client([nodes[0].grpc], token=root, timeout=30) as admin:
         admin.create_index("own_wide", fields=["a"], prefix="secret/")
         admin.create_index("foreign", fields=["a"], prefix="own/")
-        admin.admin.change_access(Role("own", (Grant(Right.READ, b"own/"), Grant(Right.INDEX, b"own_"))))
+        admin.admin.change_access(
+            Role("own", (Grant(Right.READ, b"own/"), Grant(Right.WRITE, b"own/"), Grant(Right.INDEX, b"own_")))
+        )
         token = admin.admin.create_user("indexer", roles=["own"])
     with client_over(front, nodes[0], token=token, timeout=30) as client:
         for call in (
@@ -173,7 +175,7 @@ def test_an_index_needs_rights_for_its_name_and_its_records(
             with pytest.raises(AccessDenied):
                 call()
         client.create_index("own_a", fields=["a"], prefix="own/")
-        assert [each.name for each in client.index_definitions()] == ["own_a", "own_wide"]
+        assert [each.name for each in client.index_definitions()] == ["foreign", "own_a", "own_wide"]
         assert client.drop_index("own_a")
     for method in ("Indexes/CreateIndex", "Indexes/DropIndex"):
 

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from ringhold import encode_index_value
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, LocalIndex
-from ringhold.node.statemachine.catalog import DROPPED, MAINTAINED, NAME_TAKEN, load_catalog
+from ringhold.node.statemachine.catalog import DERIVING, DROPPED, FAILED, MAINTAINED, NAME_TAKEN, load_catalog
 from ringhold.node.statemachine.encoding import DERIVED, UNCHANGED, decode_indexes, value_of
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
@@ -220,6 +220,9 @@ class Ledger:
             return
         maintained = {name: meaning for name, meaning in catalog.items() if meaning.state in MAINTAINED}
         expected = {(name, value) for name, each in maintained.items() for value in entries_in(name, each, key, state)}
+        # A failed index gets entries only from a write that was derived before the last step of its build.
+        failed = {name for name, each in maintained.items() if each.state == FAILED} - {name for name, _ in derived}
+        expected = {(name, value) for name, value in expected if name not in failed}
         if derived != expected:
             yield f"{state} is written with the entries {sorted(derived)}, not {sorted(expected)}"
 
@@ -255,6 +258,5 @@ def entries_in(name: str, meaning: Meaning, key: bytes, state: RecordState) -> d
 def must_be_refused(catalog: Meanings, key: bytes, state: RecordState) -> bool:
     """Whether a record has an explicit entry under a declared name, or does not fit a definition."""
     return any(name in catalog and catalog[name].state != NAME_TAKEN for name, _ in state.explicit) or any(
-        each.state in MAINTAINED and entries_under(each.definition, key, state.value) is None
-        for each in catalog.values()
+        each.state in DERIVING and entries_under(each.definition, key, state.value) is None for each in catalog.values()
     )

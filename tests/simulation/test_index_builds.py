@@ -188,16 +188,17 @@ async def test_an_explicit_entry_that_wins_the_race_for_a_name_fails_the_index()
     """The entry stays, no further ones are accepted elsewhere, and the index can be built once it is gone."""
     async with cluster() as made:
         node, key = made.node(0), made.key_of(0)
-        has_entries = node.indexes.catalogs.has_entries
+        keys_with_entries = node.indexes.catalogs.keys_with_entries
 
         async def write_after_the_check(*arguments):
-            answer = await has_entries(*arguments)
+            answer = await keys_with_entries(*arguments)
             command = Command(b"id", operations=encode_set(key, X, [("i", b"explicit")]), operation_count=1)
             await node.gateway.router.propose(group_of(key), command, soon(node))
             return answer
 
-        node.indexes.catalogs.has_entries = write_after_the_check
+        node.indexes.catalogs.keys_with_entries = write_after_the_check
         await create(node)
+        node.indexes.catalogs.keys_with_entries = keys_with_entries
         (index,) = await settled(node)
         assert (index.state, [each.key for each in index.failures]) == (INDEX_STATE_FAILED, [key])
         explicit = kv_pb2.SetRequest(key=made.key_of(1), indexes=[{"name": "i", "value": b"v"}])

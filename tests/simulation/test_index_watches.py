@@ -4,9 +4,10 @@ import asyncio
 from contextlib import closing, suppress
 
 import pytest
+from simulation.test_index_builds import settled
 from simulation.test_queries_like_sqlite import create
 from support.simulated_cluster import cluster, put
-from support.virtual_time import pass_time, virtual_time
+from support.virtual_time import virtual_time
 
 from ringhold import Conflict
 from ringhold.api.client._core.wire import query_request, watch_request
@@ -16,8 +17,8 @@ from ringhold.ring.access import Permissions, Right
 
 
 async def build(node, name, fields):
-    while await create(node, name, fields) == indexes_pb2.INDEX_STATE_BUILDING:
-        await pass_time(0.2)
+    await create(node, name, fields)
+    await settled(node)  # creating it again would repeat a failed build
 
 
 def add(stream, watch_id, entry, token=b""):

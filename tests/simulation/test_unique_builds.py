@@ -75,7 +75,7 @@ async def test_a_build_lists_duplicates_and_succeeds_after_their_correction():
         keys = [b"far", b"away", *(b"{near}%d" % number for number in range(CANDIDATES_MAX + 1))]
         await store(node := made.node(0), dict.fromkeys(keys, "x"))
         index = await built(node)
-        holder = await holder_of(node, "x")
+        holder = index.failures[0].other_key
         assert (index.state, index.records_failed) == (INDEX_STATE_FAILED, len(keys) - 1)
         assert [(each.key, each.other_key) for each in index.failures] == [
             (key, holder) for key in sorted(keys) if key != holder

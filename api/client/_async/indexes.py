@@ -63,7 +63,7 @@ class AsyncIndexMethods(AsyncPatchMethods):
         return bool(response.existed)
 
     async def index_definitions(self, *, timeout: Duration | None = None) -> list[DeclaredIndex]:
-        """Returns the declared indexes that the user may query or manage, with their state and progress."""
+        """Returns the declared indexes that the user may query or manage, and those on keys that it may write."""
         response = await self._run(self._core.bulk_read(ListDefinitionsRequest(), timeout))
         return [declared_index_of(each) for each in response.indexes]
 

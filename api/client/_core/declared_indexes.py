@@ -33,6 +33,8 @@ class DeclaredIndex:
     A build or a drop has passed `records_done` of at most about `records_total` records. `failures` has the keys of the
     first records that the build could not index, with the reasons, as far as the user may read them. For the
     duplicates among them, `other_keys` has the record with the same value, if the user may read that too.
+    The numbers leave out what the user may not read, so during a build `records_total` is 0 unless it may read
+    all keys.
     """
 
     name: str
@@ -91,4 +93,5 @@ def not_built(name: str, index: DeclaredIndex | None) -> Conflict:
     if index is None or index.state is DeclaredIndexState.DROPPING:
         return Conflict(Reason.INDEX_NOT_READY, f"index {name!r} was dropped during its build")
     first = "".join(f"; {format_key(key)}: {reason}" for key, reason in list(index.failures.items())[:3])
-    return Conflict(Reason.INDEX_NOT_READY, f"index {name!r} can't take {index.records_failed} of the records{first}")
+    count = index.records_failed or "some"  # the user may read none of them
+    return Conflict(Reason.INDEX_NOT_READY, f"index {name!r} can't take {count} of the records{first}")

@@ -22,6 +22,7 @@ HEALTH_ADVICE = {
     "SYNC_STUCK": "Check the device of its data directory.",
     "TRANSACTIONS_STUCK": "Give the partition that they wait for a leader; then they finish by themselves.",
     "INDEX_HAS_DUPLICATES": "`ringhold scrub --all` names the records. Change or delete one of each pair.",
+    "INDEX_FAILED": "Correct the records that `ringhold index list` names and create the index again, or drop it.",
     "NAME_TAKEN": "Stop the new node, unless it is meant to replace the other.",
 }
 

@@ -41,23 +41,24 @@ class IndexesServicer(object):
     def CreateIndex(self, request, context):
         """CreateIndex declares an index. It returns when all writes maintain it; existing records are indexed in the
         background. With the same definition it is idempotent, and starts a FAILED build again. It needs RIGHT_INDEX for the
-        name, and RIGHT_READ for the prefix.
+        name and RIGHT_READ for the prefix, and for a new index also RIGHT_WRITE.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListDefinitions(self, request, context):
-        """ListDefinitions returns the declared indexes for whose names the user has RIGHT_QUERY or RIGHT_INDEX. Partitions
-        that do not answer are left out of the state and the progress.
+        """ListDefinitions returns the declared indexes for whose names the user has RIGHT_QUERY or RIGHT_INDEX, and those
+        on keys that it may write. Partitions that do not answer are left out of the state and the progress.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DropIndex(self, request, context):
-        """DropIndex ends the queries of an index. Its entries are removed in the background; then its name is free. It needs
-        the same rights as CreateIndex, and is idempotent.
+        """DropIndex ends the queries of an index. Its entries are removed in the background; then its name is free. It is
+        idempotent, and needs RIGHT_INDEX for the name and RIGHT_READ for the prefix. If a user has these without
+        RIGHT_WRITE, then RIGHT_READ and RIGHT_WRITE for the prefix are enough too, with RIGHT_INDEX for any name.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

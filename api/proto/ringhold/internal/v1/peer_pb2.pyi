@@ -547,12 +547,14 @@ class CatalogRequest(_message.Message):
     def __init__(self, group: _Optional[int] = ..., catalog: _Optional[bytes] = ..., expected_version: _Optional[int] = ..., name: _Optional[str] = ...) -> None: ...
 
 class CatalogReply(_message.Message):
-    __slots__ = ("catalog", "has_entries")
+    __slots__ = ("catalog", "has_entries", "key_with_entry")
     CATALOG_FIELD_NUMBER: _ClassVar[int]
     HAS_ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    KEY_WITH_ENTRY_FIELD_NUMBER: _ClassVar[int]
     catalog: bytes
     has_entries: bool
-    def __init__(self, catalog: _Optional[bytes] = ..., has_entries: bool = ...) -> None: ...
+    key_with_entry: bytes
+    def __init__(self, catalog: _Optional[bytes] = ..., has_entries: bool = ..., key_with_entry: _Optional[bytes] = ...) -> None: ...
 
 class ClaimsRequest(_message.Message):
     __slots__ = ("entries", "keys")
@@ -656,7 +658,7 @@ class LedGroup(_message.Message):
     def __init__(self, group: _Optional[int] = ..., term: _Optional[int] = ..., log_time_ms: _Optional[int] = ...) -> None: ...
 
 class DescribeReply(_message.Message):
-    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index", "transactions")
+    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index", "failed_indexes", "transactions")
     LED_GROUPS_FIELD_NUMBER: _ClassVar[int]
     REPLICAS_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
@@ -679,6 +681,7 @@ class DescribeReply(_message.Message):
     FULLEST_OUTCOMES_USER_FIELD_NUMBER: _ClassVar[int]
     LAST_BACKUP_FIELD_NUMBER: _ClassVar[int]
     LAST_BACKUP_INDEX_FIELD_NUMBER: _ClassVar[int]
+    FAILED_INDEXES_FIELD_NUMBER: _ClassVar[int]
     TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
     led_groups: _containers.RepeatedCompositeFieldContainer[LedGroup]
     replicas: int
@@ -702,8 +705,9 @@ class DescribeReply(_message.Message):
     fullest_outcomes_user: str
     last_backup: bytes
     last_backup_index: int
+    failed_indexes: _containers.RepeatedScalarFieldContainer[str]
     transactions: TransactionCounts
-    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ...) -> None: ...
+    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., failed_indexes: _Optional[_Iterable[str]] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ...) -> None: ...
 
 class TransactionCounts(_message.Message):
     __slots__ = ("prepared_parts", "overdue_parts", "oldest_age_ms", "oldest_partition", "oldest_home", "waiting_commands", "waiting_reads", "decisions", "claims")

@@ -1,0 +1,65 @@
+"""Who may create, see and drop a declared index. See docs/operate/security.md.
+
+These checks need the catalog, so the table of methods can't make them. Every index can refuse writes under its prefix:
+a unique one a duplicate, and any one a record that exceeds its limits or has an object in one of its fields.
+"""
+
+from collections.abc import Iterable
+
+from ...api.errors import Reason, error_for, format_key
+from ...api.index_definitions import DEFINITIONS_MAX
+from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
+from ...ring.access import Permissions, Right
+from ..statemachine.dedupe import SHARE_FACTOR
+
+
+def manages(user: Permissions, entry: CatalogEntry) -> bool:
+    """Whether the user may drop the index and build it again. Release 0.2.0 asked no more of who created one."""
+    return user.allows(Right.INDEX, entry.name.encode()) and user.allows(Right.READ, entry.prefix)
+
+
+def may_see(user: Permissions, entry: CatalogEntry) -> bool:
+    """Whether the user has a right for the name of the index, or may write any key that it covers."""
+    if any(user.allows(right, entry.name.encode()) for right in (Right.QUERY, Right.INDEX)):
+        return True
+    return any(each.startswith(entry.prefix) or entry.prefix.startswith(each) for each in user.prefixes[Right.WRITE])
+
+
+def check_new_index(user: Permissions | None, prefix: bytes, catalog: Catalog) -> None:
+    """Raises AccessDenied unless the user may write the prefix, and ChangeRefused if the catalog has no room for it."""
+    if user is not None and not user.allows(Right.WRITE, prefix):
+        message = f"an index can refuse writes, so user {user.user} needs the right {Right.WRITE} {format_key(prefix)}"
+        raise error_for(Reason.PERMISSION_DENIED, message, {"right": Right.WRITE})
+    if len(catalog.entries) >= DEFINITIONS_MAX:
+        raise error_for(Reason.CHANGE_REFUSED, f"a cluster has at most {DEFINITIONS_MAX} declared indexes")
+    if user is None or user.allows(Right.ADMIN):
+        return
+    own = sum(manages(user, entry) for entry in catalog.entries)
+    if own >= SHARE_FACTOR * (DEFINITIONS_MAX - len(catalog.entries)):
+        raise error_for(
+            Reason.CHANGE_REFUSED,
+            f"user {user.user} has {own} declared indexes, which is its share of the {DEFINITIONS_MAX} of a cluster: "
+            "drop one, or let an administrator create this one",
+        )
+
+
+def check_drop(user: Permissions, name: str, entry: CatalogEntry | None, everybody: Iterable[Permissions]) -> None:
+    """Raises AccessDenied. `entry` is None if no index has the name."""
+    if entry is not None and _is_imposed_on(user, entry, everybody):
+        return
+    if not user.allows(Right.INDEX, name.encode()):
+        message = f"user {user.user} does not have the right {Right.INDEX} {format_key(name.encode())}"
+        raise error_for(Reason.PERMISSION_DENIED, message, {"right": Right.INDEX})
+    if entry is not None and not entry.is_dropped and not user.allows(Right.READ, entry.prefix):
+        message = f"user {user.user} does not have the right {Right.READ} for all keys of the index"
+        raise error_for(Reason.PERMISSION_DENIED, message, {"right": Right.READ})
+
+
+def _is_imposed_on(user: Permissions, entry: CatalogEntry, everybody: Iterable[Permissions]) -> bool:
+    """Whether the user owns all keys of an index that a mere reader manages.
+
+    The owner may drop no other index of a foreign name: an administrator may have declared it to constrain the owner.
+    """
+    if manages(user, entry) or not all(user.allows(right, entry.prefix) for right in (Right.READ, Right.WRITE)):
+        return False
+    return any(manages(other, entry) and not other.allows(Right.WRITE, entry.prefix) for other in everybody)
