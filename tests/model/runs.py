@@ -1,0 +1,216 @@
+"""Draws the steps of a seed, runs them on a cluster, and shortens a sequence that fails."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, fields, replace
+from typing import Any, NamedTuple, TypeAlias
+
+from simulation.loop import simulate
+
+from ringhold import RingholdError
+
+from .calls import CANCELLED, Call, Failure, Session, plain
+from .checker import Checker, Observed
+from .cluster import Cluster
+from .query_calls import QUERY_CALLS, CreateIndex, ReadWatches, Watch
+from .record_calls import RECORD_CALLS, Batch, GetMany, Transact, bound
+from .reference import EXPIRY_LATE_S, Within
+from .worlds import KEYS, SHORT_TTLS_S, Dice, Palette, World, draw_world
+
+STEPS = 50
+SLOW_DISKS_FACTOR = 10
+"""Calls take so much longer on slow disks."""
+
+CANCELLED_ENDS_S = 0.2
+"""After this time, a cancelled call has taken effect or never will."""
+
+EXPIRIES_END_S = max(SHORT_TTLS_S) + 2 * EXPIRY_LATE_S
+SHRINKING_RUNS_MAX = 300
+
+
+@dataclass(frozen=True, repr=False)
+class ReadAll(GetMany):
+    """No write runs beside it, so the checker need not try its reads in all orders."""
+
+    parts = Call.parts
+
+
+class Start(NamedTuple):
+    """A call, which begins after `delay_s`, and which its caller may cancel."""
+
+    call: Call
+    delay_s: float = 0.0
+    cancelled_after_s: float | None = None
+
+
+Step: TypeAlias = tuple[Start, ...]
+"""Calls that overlap. All records are read after each step."""
+
+
+def draw_steps(world: World) -> list[Step]:
+    dice = Dice(f"steps {world.seed}")
+    palette = Palette.draw(dice)
+    query_chance, overlap_chance = dice.choice((0.05, 0.2, 0.5)), dice.choice((0, 0.2, 0.7))
+    cancel_chance = dice.choice((0, 0.05, 0.3))
+    call_s = (0.006 if world.nodes == 1 else 0.03) * (SLOW_DISKS_FACTOR if world.has_slow_disks else 1)
+
+    def draw_start(delay_s: float) -> Start:
+        cancelled_after_s = round(dice.uniform(0, 1.5 * call_s), 4) if dice.chance(cancel_chance) else None
+        return Start(palette.one_of(RECORD_CALLS), round(delay_s, 4), cancelled_after_s)
+
+    steps: list[Step] = [(Start(kind.draw(palette)),) for kind in (CreateIndex, CreateIndex, Watch) if dice.chance(0.6)]
+    while len(steps) < STEPS:
+        if dice.chance(query_chance):
+            steps.append((Start(palette.one_of(QUERY_CALLS)),))
+        else:
+            others = dice.randint(1, 3) if dice.chance(overlap_chance) else 0
+            steps.append((draw_start(0), *(draw_start(dice.uniform(0, call_s)) for _ in range(others))))
+    return [*steps, (Start(ReadWatches()),)]
+
+
+@dataclass
+class Run:
+    """`problem` is empty if the product and the model agree."""
+
+    world: World
+    steps: Sequence[Step]
+    observed: list[list[Observed]]
+    served: Counter[str]
+    problem: str = ""
+
+    def describe(self) -> str:
+        lines = [f"seed {self.world.seed}: {self.problem}", str(self.world)]
+        for number, (step, (*calls, records)) in enumerate(zip(self.steps, self.observed, strict=False)):
+            lines.append(f"step {number}")
+            for start, (call, time, result) in zip(step, calls, strict=True):
+                cancelled = "" if start.cancelled_after_s is None else f", cancelled after {start.cancelled_after_s} s"
+                lines += [f"  {time.low:.4f} to {time.high:.4f} s{cancelled}: {call}", f"    -> {result}"]
+            if number == len(self.observed) - 1:
+                lines.append(f"  records: {dict(zip(KEYS, records.result, strict=False))}")
+        lines.append(f"repeat it from tests/ with: python -m model --first {self.world.seed} --seeds 1")
+        return "\n".join(lines)
+
+
+class Driver:
+    """Makes the calls of a run, and notes their results. It knows nothing of the model."""
+
+    def __init__(self, world: World, cluster: Cluster) -> None:
+        self._world = world
+        self._cluster = cluster
+        self._session = Session(cluster.client())
+        self._now = asyncio.get_running_loop().time
+        self._slowness = SLOW_DISKS_FACTOR if world.has_slow_disks else 1
+        self._expiries_end_at = 0.0
+
+    async def run(self, steps: Sequence[Step]) -> Run:
+        run, client = Run(self._world, steps, [], self._cluster.served), self._session.client
+        async with client:
+            await client.get_many(KEYS)  # all partitions have leaders
+            partitions = (await client.admin.topology()).partitions
+            for key in KEYS:
+                self._session.anchors[key] = partitions[(await client.admin.explain(key)).partition].log_time_ms
+            for number, step in enumerate(steps):
+                run.observed.append(await self._take(step))
+                if problem := self._problem(run.observed[-1]):
+                    run.problem = f"in step {number}, {problem}"
+                    break
+        return run
+
+    async def _take(self, step: Step) -> list[Observed]:
+        if any(start.call.waits_for_expiries for start in step):
+            await asyncio.sleep(self._expiries_end_at - self._now())
+        observed = await asyncio.gather(*map(self._observe, step))
+        if any(each.result == CANCELLED for each in observed):
+            await asyncio.sleep(CANCELLED_ENDS_S * self._slowness)
+        if any(f"{ttl}" in repr(start.call) for start in step for ttl in SHORT_TTLS_S):
+            self._expiries_end_at = self._now() + EXPIRIES_END_S
+        for position, each in enumerate(observed):
+            if each.result == CANCELLED:
+                observed[position] = each._replace(time=Within(each.time.low, self._now()))
+        records = await self._observe(Start(ReadAll(KEYS), delay_s=0.0001))
+        for key, record in zip(KEYS, () if isinstance(records.result, Failure) else records.result, strict=False):
+            if record and record[1] not in (versions := self._session.versions.setdefault(key, [])):
+                versions.append(record[1])
+        return [*observed, records]
+
+    async def _observe(self, start: Start) -> Observed:
+        call = bound(start.call, self._session)
+        await asyncio.sleep(start.delay_s)
+        began_at = self._now()
+        try:
+            async with asyncio.timeout(start.cancelled_after_s):
+                result = plain(await call.send(self._session))
+        except RingholdError as error:
+            result = plain(error)
+        except TimeoutError:
+            result = CANCELLED
+        return Observed(call, Within(began_at, self._now()), result)
+
+    def _problem(self, step: list[Observed]) -> str:
+        if self._cluster.failures:
+            return f"a node has failed: {self._cluster.failures[0]}"
+        for call, time, result in step:
+            if result != CANCELLED and time.high - time.low > call.seconds_max * self._slowness:
+                return f"{call} took {time.high - time.low:.2f} s"
+        return ""
+
+
+def run_steps(world: World, steps: Sequence[Step]) -> Run:
+    async def live() -> Run:
+        cluster = Cluster(world)
+        with cluster.installed():
+            await cluster.start()
+            return await Driver(world, cluster).run(steps)
+
+    run = simulate(live())
+    if not run.problem and (found := Checker(world, run.observed).disagreement()):
+        run.problem = f"in step {found.step}, {found.call}\n  has {found.result}\n  and the model {found.expected!r}"
+        del run.observed[found.step + 1 :]
+    return run
+
+
+def run_seed(seed: int) -> Run:
+    world = draw_world(seed)
+    return run_steps(world, draw_steps(world))
+
+
+def shrunk(run: Run) -> Run:
+    """A shorter run that fails too. It leaves out steps, and then calls and their operations."""
+    runs_left = SHRINKING_RUNS_MAX
+
+    def still_fails(steps: list[Step]) -> bool:
+        nonlocal run, runs_left
+        runs_left -= 1
+        if runs_left >= 0 and (shorter := run_steps(run.world, steps)).problem:
+            run = shorter
+            return True
+        return False
+
+    def taken() -> list[Step]:
+        return list(run.steps[: len(run.observed)])
+
+    for size in (16, 8, 4, 2, 1):
+        for end in range(len(taken()) - 1, 0, -size):
+            still_fails(taken()[: max(0, end - size)] + taken()[end:])
+    for number in reversed(range(len(taken()))):
+        while number < len(steps := taken()) and any(
+            still_fails([*steps[:number], step, *steps[number + 1 :]]) for step in smaller_steps(steps[number])
+        ):
+            pass
+    return run
+
+
+def smaller_steps(step: Step) -> Iterator[Step]:
+    if len(step) > 1:
+        yield from without_one(step)
+    for position, start in enumerate(step):
+        for part in fields(start.call) if isinstance(start.call, Batch | Transact) else ():
+            for rest in without_one(getattr(start.call, part.name)):
+                call = replace(start.call, **{part.name: rest})
+                if any(getattr(call, each.name) for each in fields(call)):
+                    yield *step[:position], start._replace(call=call), *step[position + 1 :]
+
+
+def without_one(items: tuple[Any, ...]) -> Iterator[tuple[Any, ...]]:
+    return (items[:position] + items[position + 1 :] for position in range(len(items)))
