@@ -112,6 +112,10 @@ class MutationRetryState:
         """Sets the anchor to the log time of the partition; 0 if the partition did not report it."""
         self.anchor = log_time_ms or ANCHOR_MIN
 
+    def keep_anchor(self) -> None:
+        """Records that a part of the request is applied. Under another anchor, a retry would apply it again."""
+        self._may_replace_anchor = False
+
     def record_anchor_error(self, error: RingholdError) -> None:
         """Records that the log time could not be read. The mutation was not sent."""
         self._last = more_informative(self._last, error)

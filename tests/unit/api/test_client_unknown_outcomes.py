@@ -28,6 +28,31 @@ def test_each_unknown_outcome_of_a_batch_has_its_key_and_command() -> None:
     assert {unknown.request_id for unknown in others} == {b"batch id", b"batch id/1", b"batch id/2"}
 
 
+def batch_whose_second_command_fails(returned: RingholdError) -> tuple[Any, Any]:
+    """The call, and its effect after a response in which only the first command is applied."""
+    keys = [key for key in (b"k%d" % n for n in range(900)) if partition_of(key, PARTITIONS) == 1]
+    keys = keys[: MUTATIONS_PER_COMMAND_MAX + 1]
+    call = only_call(core_with_topology().batch([Set(key, "v") for key in keys], b"batch id", None))
+    response = batch_results(call.start(0.0).request, {keys[-1]: returned})
+    return call, call.handle(ResponseReceived(response), 0.0)
+
+
+def test_a_failed_retry_of_a_batch_keeps_the_results_of_applied_commands() -> None:
+    """The retry contains them again, and its error says nothing about them."""
+    call, effect = batch_whose_second_command_fails(error("OVERLOADED"))
+    _, ended = fail_attempts(call, effect, error("PERMISSION_DENIED"))
+    *applied, last = ended.result
+    assert {type(each) for each in applied} == {int}
+    assert last.reason == "PERMISSION_DENIED"
+
+
+def test_a_batch_keeps_its_anchor_once_a_command_is_applied() -> None:
+    """Under a new anchor that command would be applied again (P3)."""
+    _, ended = batch_whose_second_command_fails(error("REQUEST_EXPIRED", log_time_ms="900000"))
+    assert isinstance(ended, Finish)
+    assert ended.result[-1].reason == "REQUEST_EXPIRED"
+
+
 def test_errors_of_a_leader_have_the_log_time_of_the_partition() -> None:
     """The client uses it as the next anchor, also if the error is part of a batch."""
     for reason in ["KEY_NOT_FOUND", "REQUEST_ID_REUSED", "REQUEST_ABORTED", "DEDUPE_FULL"]:
