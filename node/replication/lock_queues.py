@@ -77,6 +77,12 @@ class LockQueue:
         if user and own and exceeds_share(own + waiter.weight, self.weight + waiter.weight, WAITING_KEYS_MAX):
             raise share_used_up(user, "commands that wait for locked keys")
 
+    def dismiss(self, attempt: bytes) -> None:
+        """End the waits of an attempt that is over, because its steps would hold up the waiters behind them."""
+        for waiter in self.waiters:
+            if waiter.attempt == attempt and not waiter.outcome.done():
+                waiter.outcome.set_exception(keys_locked())
+
     def blocks(self, waiter: LockWaiter, held: Locks) -> bool:
         """Whether a command must wait for a lock, or behind a waiter."""
         wanted, attempt = waiter.wanted, waiter.attempt
@@ -131,6 +137,8 @@ class LockQueues:
                 return propose()
             self._start(group, machine, queue, waiter)
             if queue.waiters and not command.step.HasField("prepare"):
+                if command.step.WhichOneof("kind") in ("finish", "inquire"):
+                    queue.dismiss(command.step.attempt)
                 self._take_turns(group)
         elif command.step is not None and not command.step.may_wait:
             raise keys_locked()

@@ -99,13 +99,11 @@ class Proposals:
 
     def may_defer(self, group: int, command: Command | ParsedCommand) -> bool:
         """Whether a command that was just proposed may be left without an outcome, while the next one gets one."""
-        if command.has_patches:
-            return True
+        if command.owner is not None:
+            return True  # at the least, it may find the table of outcomes full
+        # Its gateway knows only feature level 1, at which no command names a predecessor. These show a higher level.
         state = self._replica_set.state_machines[group].state
-        may_inherit_locks = command.owner is not None and not self._replicas[group].has_applied_current_term
-        return bool(
-            state.has_unique_index or state.prepared_parts or group in self.lock_queues.by_group or may_inherit_locks
-        )
+        return bool(state.has_unique_index or state.prepared_parts or group in self.lock_queues.by_group)
 
     def _propose_settling(self, group: int, command: ParsedCommand, encoded: bytes) -> asyncio.Future[Applied]:
         log_time_ms = self._replicas[group].log_time_ms(self._clock.now())

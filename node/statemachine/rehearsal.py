@@ -10,6 +10,7 @@ from ...api.limits import MIB
 from ...api.merge_patch import WORK_BYTES_MAX, NotPatchable, Patcher, TooMuchWork
 from ...api.proto.ringhold.storage.v1.records_pb2 import TransactionStep
 from ...api.relations import field_relates
+from ..storage.checksums import Damaged
 from .encoding import (
     NO_INDEXES,
     NOT_INDEXABLE,
@@ -17,6 +18,7 @@ from .encoding import (
     ROW,
     ROW_HEAD_BYTES,
     encode_derived,
+    split_indexes,
     value_of,
     with_derived,
 )
@@ -38,6 +40,7 @@ from .operations import (
     with_addition,
 )
 from .patches import FAILS, HOLDS, VALUE, OtherBase, decode_relation, decode_requested, encode_result
+from .unique_entries import Grants, refusal_by_grants
 
 READ_BYTES_MAX = 8 * MIB
 """The rows of one command, each as often as it is named. It must stay below `NAMED_BYTES_MAX` of the replicas."""
@@ -65,6 +68,9 @@ class Rehearsal:
         self._read = read
         self._revision = revision
         self.bytes_read = 0
+        self._grants: Grants = {}
+        self._entries: dict[bytes, set[bytes] | None] = {}
+        """If there are grants: each key of the command, with the index entries of its row once they are needed."""
 
     def run(self, operations: Sequence[Operation]) -> None:
         """Run operations that have their additions. Raises Damaged."""
@@ -75,6 +81,9 @@ class Rehearsal:
 
     def _run(self, operations: Sequence[Operation]) -> None:
         if not is_transaction(operations):
+            if grants := self._transaction_step.decide.grants:
+                self._grants = {grant.entry: grant for grant in grants}
+                self._entries = {key: None for _, key, _ in operations}
             for position, operation in enumerate(operations):
                 self._step(position, operation)
             return
@@ -108,13 +117,30 @@ class Rehearsal:
             plain = to_plain_operation(kind, rest, row)
         except Refused:
             return False
+        if self._grants and plain is not None and plain.kind == SET and self._is_duplicate(key, plain.content):
+            return False
         if plain is not None and (plain.kind == SET or (plain.kind == DELETE and row)):
+            if self._grants:
+                self._entries[key] = None
             self._revision += 1
             # No operation depends on the create version.
             self.changes[key] = (
                 ROW + self._revision.to_bytes(8, "big") * 2 + plain.content if plain.kind == SET else b""
             )
         return True
+
+    def _is_duplicate(self, key: bytes, content: bytes) -> bool:
+        """Whether a unique index will refuse a write. A later patch of the key must not be computed from it."""
+        gained = [(entry, key) for entry in entries_in(content) if not self._has_entry(key, entry)]
+        return bool(refusal_by_grants(gained, self._grants, self._has_entry))
+
+    def _has_entry(self, key: bytes, entry: bytes) -> bool:
+        if key not in self._entries:
+            return True  # a grant names a key outside of its command only if a probe has found the entry there
+        if (entries := self._entries[key]) is None:
+            row = self.changes[key] if key in self.changes else self._read(key)
+            entries = self._entries[key] = entries_in(row[ROW_HEAD_BYTES:] or NO_INDEXES)
+        return entry in entries
 
 
 class PatchingRehearsal(Rehearsal):
@@ -192,3 +218,11 @@ class PatchingRehearsal(Rehearsal):
         """Raises TooMuchWork."""
         path, operator, operand = decode_relation(requested)
         return NO_INDEXES + (HOLDS if field_relates(self._patcher.field(value, path), operator, operand) else FAILS)
+
+
+def entries_in(content: bytes) -> set[bytes]:
+    """Raises Damaged."""
+    try:
+        return set(split_indexes(content))
+    except ValueError as error:
+        raise Damaged(f"the index entries of a row can't be read: {error}") from error

@@ -3,7 +3,7 @@
 A record may gain an entry only in a command whose attempt has locked its claim. See docs/internals/transactions.md.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TypeAlias
 
 from xxhash import xxh3_64_intdigest
@@ -111,19 +111,9 @@ class UniqueEntries:
         raise NotApplied(Verdict.NEEDS_CLAIMS, Report(then=Report.OfBranch(gained=gained)).SerializeToString())
 
     def refusal(self, after: StagedBatch, before: StagedBatch, grants: Grants) -> bytes:
-        """The effect that refuses one operation for what it gains; empty if there is none.
-
-        An entry without a grant was the record's own when the command began, so its claim still names the record.
-        """
-        for gained in self.changes(after, before)[0]:
-            if (grant := grants.get(gained.entry)) is None:
-                continue
-            rivals = (key for key in grant.keys if key != gained.key and self.has(key, gained.entry, before))
-            if other_key := grant.holder or next(rivals, b""):
-                return duplicate_refusal(gained.entry, other_key)
-            if gained.key not in grant.keys:
-                return TOO_MANY_CLAIMS
-        return b""
+        """The effect that refuses one operation for what it gains; empty if there is none."""
+        gained = [(each.entry, each.key) for each in self.changes(after, before)[0]]
+        return refusal_by_grants(gained, grants, lambda key, entry: self.has(key, entry, before))
 
     def claim(self, entry: bytes, staged: StagedBatch) -> Claim:
         """The stored claim; one without keys if there is none."""
@@ -138,6 +128,25 @@ class UniqueEntries:
             raise Damaged("the group has more claims than its state says")
         self._state.claims = count
         staged.changes[place] = add_checksum(Claim(keys=claim.keys).SerializeToString()) if claim.keys else None
+
+
+def refusal_by_grants(
+    gained: Iterable[tuple[bytes, bytes]], grants: Grants, has_entry: Callable[[bytes, bytes], bool]
+) -> bytes:
+    """The effect that refuses an operation outside of a transaction; empty if there is none.
+
+    `gained` has (entry, key) of what it would add, and `has_entry(key, entry)` tells what records have before it.
+    An entry without a grant was the record's own when the command began, so its claim still names the record.
+    """
+    for entry, key in gained:
+        if (grant := grants.get(entry)) is None:
+            continue
+        rivals = (rival for rival in grant.keys if rival != key and has_entry(rival, entry))
+        if other_key := grant.holder or next(rivals, b""):
+            return duplicate_refusal(entry, other_key)
+        if key not in grant.keys:
+            return TOO_MANY_CLAIMS
+    return b""
 
 
 def gain_digest(entry: bytes, key: bytes) -> int:

@@ -59,6 +59,9 @@ TRANSACTION_SCRIPTS: Mapping[str, tuple[transaction_scripts.TransactionScript, s
     "void_claim_taken_without_a_check": (transaction_scripts.two_users_want_one_address, "both have the email"),
     "build_ignores_older_parts": (transaction_scripts.index_is_created_before_the_finish, "has no entry in the index"),
     "refused_branch_commits_without_claims": (transaction_scripts.home_changes_its_mind, "both have the email"),
+    "batch_goes_on_behind_a_failed_command": (transaction_scripts.batch_waits_for_a_lock, "has the versions"),
+    "patch_computed_from_a_duplicate": (transaction_scripts.patch_follows_a_duplicate, "with a duplicate ends with"),
+    "cancelled_caller_leaves_locks": (transaction_scripts.reader_goes_before_the_decision, "keeps its locks"),
 }
 """The same for the bugs of transactions, whose scripts have a cluster of their own kind."""
 

@@ -24,6 +24,7 @@ from ringhold.node.gateway.leader import local_query
 from ringhold.node.gateway.leader.local_query import LocalQueries
 from ringhold.node.gateway.queries import coverage
 from ringhold.node.gateway.queries.coverage import PageQuestion
+from ringhold.node.gateway.routing import ordered_commands
 from ringhold.node.gateway.routing.leader_cache import LeaderCache
 from ringhold.node.gateway.routing.retries import Attempts
 from ringhold.node.gateway.routing.router import Router
@@ -78,6 +79,7 @@ from ringhold.node.statemachine.locks import Locks
 from ringhold.node.statemachine.operations import Condition
 from ringhold.node.statemachine.parts import Parts
 from ringhold.node.statemachine.records import RecordStateMachine
+from ringhold.node.statemachine.rehearsal import Rehearsal
 from ringhold.node.statemachine.transactions import Transactions
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import verify_checksum
@@ -141,6 +143,7 @@ COLLECTED_PLACEMENTS_ADD_REPLY = method(CollectedPlacements.add_reply)
 CONDITION_IS_MET = method(Condition.is_met)
 CONFIGURATION_QUORUM = method(Configuration.quorum)
 CONFIGURATION_WITH_LEARNER = method(Configuration.with_learner)
+COORDINATOR_TAKE_OVER = method(Coordinator._take_over)
 COORDINATOR_WITH_RESULTS = method(Coordinator.with_results)
 COVERAGE_MERGE_PAGE = used_by(coverage, merge_page)
 DECLARED_INDEXES_INDEX_RECORD = method(DeclaredIndexes._index_record)
@@ -188,6 +191,7 @@ PAGE_TOKEN_QUERY_CHECKSUM = used_by(page_token, page_token.query_checksum)
 PAGE_CALLS_HAS_EACH_PARTITION_ONCE = used_by(page_calls, page_calls.has_each_partition_once)
 PAGE_CALLS_MERGE_SHARES = used_by(page_calls, page_calls.merge_shares)
 PAGE_QUESTION_ASSIGN = method(PageQuestion.assign)
+ORDERED_COMMANDS_HOLDS_BACK = used_by(ordered_commands, ordered_commands.holds_back)
 PARTS_PREDATE = method(Parts.predate)
 PATCHES_GUARD_OF = used_by(patches, patches.guard_of)
 PLACEMENT_SERVICE_CHANGE_REPLICAS = method(PlacementService.change_replicas)
@@ -249,6 +253,7 @@ REPLICA_READ_INDEX = method(Replica.read_index)
 REPLICA_REJECTS_CANDIDATE = method(Replica._rejects_candidate)
 REPLICA_REPLY = method(Replica._reply)
 REPLICA_SET_BEGIN_INSTALL = method(ReplicaSet.begin_install)
+REHEARSAL_IS_DUPLICATE = method(Rehearsal._is_duplicate)
 REPLICA_SET_OPEN = method(ReplicaSet.open)
 REPLICA_SET_REMOVE_IF_NOT_MEMBER = method(ReplicaSet.remove_if_not_member)
 REPLICA_SET_CREATE_REPLICA = method(ReplicaSet._create_replica)

@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 
+from ringhold.api.errors import Reason
 from ringhold.node.statemachine.encoding import Verdict, encode_outcome
 from ringhold.node.statemachine.locks import ClaimName
 from ringhold.node.statemachine.steps import PART_ID_BYTES
@@ -20,7 +21,7 @@ def decision_forgotten_too_early() -> Iterator[None]:
 
     def make(original: Any) -> Any:
         def with_results(coordinator: Any, home: int, outcome: Any, deadline: float) -> Any:
-            coordinator._forget(home, coordinator._decision_in(outcome))
+            coordinator._forget(home, coordinator._decision_in(outcome).attempt)
             return original(coordinator, home, outcome, deadline)
 
         return with_results
@@ -203,6 +204,27 @@ def refused_branch_commits_without_claims() -> Iterator[None]:
         yield
 
 
+@contextmanager
+def batch_goes_on_behind_a_failed_command() -> Iterator[None]:
+    """A gateway runs the later commands of a batch, although the client may repeat an earlier one."""
+    with patched(seams.ORDERED_COMMANDS_HOLDS_BACK, lambda _: lambda error: error.reason == Reason.OVERLOADED):
+        yield
+
+
+@contextmanager
+def patch_computed_from_a_duplicate() -> Iterator[None]:
+    """A leader expects a write to be applied that a unique index refuses, so a later patch of the key never fits."""
+    with patched(seams.REHEARSAL_IS_DUPLICATE, lambda _: lambda *_: False):
+        yield
+
+
+@contextmanager
+def cancelled_caller_leaves_locks() -> Iterator[None]:
+    """A gateway leaves the parts of a caller that has gone to their own leaders."""
+    with patched(seams.COORDINATOR_TAKE_OVER, lambda _: lambda _coordinator, ending: ending.close()):
+        yield
+
+
 TRANSACTION_BUGS = (
     decision_forgotten_too_early,
     read_passes_a_lock,
@@ -220,4 +242,7 @@ TRANSACTION_BUGS = (
     marker_ignores_committed_parts,
     build_ignores_older_parts,
     refused_branch_commits_without_claims,
+    batch_goes_on_behind_a_failed_command,
+    patch_computed_from_a_duplicate,
+    cancelled_caller_leaves_locks,
 )

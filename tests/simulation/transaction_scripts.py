@@ -9,9 +9,10 @@ from itertools import count
 from math import inf
 from typing import Any, TypeAlias
 
-from ringhold import Increment, Set
+from ringhold import Increment, Patch, Set
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.config import ClientConfig
+from ringhold.api.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import DuplicateValue, Reason
 from ringhold.node.statemachine.operations import Command
 
@@ -208,6 +209,49 @@ async def home_changes_its_mind(cluster: StoppedCluster) -> None:
     then = [Set(key, "{}"), Set(key, "{}", if_version=revision + 2), Set(user, json.dumps({"email": ADDRESSES[0]}))]
     async with cluster.stopped(registrar._transact(request_of(then), Reason.CONDITION_NOT_MET), "decide", times=1):
         await registrar._mutate_key(Set(other, "{}"))
+
+
+async def batch_waits_for_a_lock(cluster: StoppedCluster) -> None:
+    """Its first command is still waiting when the client's attempt ends, and its second has the same key."""
+    client = cluster.registrar
+    home, locked, key = lists_in(1, 3)[-1], *lists_in(2, 4)[-2:]
+    cluster.simulator.history.other_keys.update((home, locked, key))
+    config = ClientConfig(bulk_attempt_timeout_s=1.0)
+    client._core = ClientCore(endpoints=client.endpoints, timeout=10.0, config=config, rng=client._rng)
+
+    async def write() -> None:
+        first = [Set(locked, "{}"), *[Set(key, "first")] * (MUTATIONS_PER_COMMAND_MAX - 1)]
+        (call,) = client._core.batch([*first, Set(key, "second")], None, 10.0).calls
+        versions = await client._call(call)
+        client.require(versions == sorted(versions), f"a batch has the versions {versions[-2:]} for one key")
+
+    locking = cluster.banker._transact(request_of([Set(home, "{}"), Set(locked, "{}")]))
+    async with cluster.stopped(locking, "decide", "inquire") as meanwhile:
+        await meanwhile(write())
+        await asyncio.sleep(config.bulk_attempt_timeout_s)
+
+
+async def patch_follows_a_duplicate(cluster: StoppedCluster) -> None:
+    """Both are in one batch, and only the duplicate fails."""
+    registrar = cluster.registrar
+    holder, user = apart(USERS)
+    await registrar.sign_up(holder, ADDRESSES[0])
+    await registrar.sign_up(user, ADDRESSES[1])
+    (call,) = registrar._core.batch(
+        [Patch(user, {"email": ADDRESSES[0]}), Patch(user, {"city": "Oslo"})], None, 2
+    ).calls
+    duplicate, version = await registrar._call(call)
+    is_right = isinstance(duplicate, DuplicateValue) and isinstance(version, int)
+    registrar.require(is_right, f"a batch with a duplicate ends with {duplicate!r} and {version!r}")
+
+
+async def reader_goes_before_the_decision(cluster: StoppedCluster) -> None:
+    """Its part is prepared, and must end long before it is overdue."""
+    reading = asyncio.ensure_future(cluster.lister.read([HOME, OTHER]))
+    async with cluster.stopped(reading, "decide"):
+        reading.cancel()
+        await asyncio.sleep(MOMENT_S)
+        cluster.lister.require(not cluster.ledger.prepared_at[group_of(OTHER)], "a cancelled read keeps its locks")
 
 
 def run_transaction_script(script: TransactionScript, seed: int = 0) -> RunResult:

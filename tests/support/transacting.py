@@ -2,6 +2,7 @@
 
 import asyncio
 from typing import Any
+from unittest.mock import patch
 
 from support.small_cluster import PARTITIONS, SmallCluster
 from support.virtual_time import eventually
@@ -10,6 +11,7 @@ from ringhold.api.errors import KeyNotFound
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupState, IndexCommand
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.gateway.transactions.coordinator import Coordinator
 from ringhold.node.statemachine.catalog import encode_index_command
 from ringhold.node.statemachine.operations import parse_command
 from ringhold.ring.topology import group_of_partition
@@ -74,8 +76,9 @@ def states(cluster: SmallCluster) -> list[GroupState]:
 async def abandon(cluster: SmallCluster, running: "asyncio.Task[Any]", counter: str) -> None:
     """Let a gateway die in a transaction, as soon as a partition has a row that this field of its state counts."""
     await eventually(lambda: any(getattr(state, counter) for state in states(cluster)))
-    running.cancel()
-    await asyncio.gather(running, return_exceptions=True)
+    with patch.object(Coordinator, "_take_over", lambda _, ending: ending.close()):  # a dead node ends no parts
+        running.cancel()
+        await asyncio.gather(running, return_exceptions=True)
 
 
 async def settled(cluster: SmallCluster) -> None:

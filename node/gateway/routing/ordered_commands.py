@@ -7,8 +7,11 @@ remove entries from the end of the log. So a command is in the log only if all c
 Without an outcome for a command, all further ones wait until its retries have ended. A retry can't change the order:
 commands that an earlier attempt has appended are applied where they are first in the log.
 
-A command may be in the log and still get no outcome, because of a patch, a lock or a unique index. Each command after
-such a one names its predecessor.
+A command may be in the log and still get no outcome, because of a patch, a lock, a unique index or a full table of
+outcomes. Each command after such a one names its predecessor.
+
+A command that ends without an outcome may still be applied later: a copy may be under way, or the client may repeat the
+batch. So the commands behind it are not run either.
 """
 
 import asyncio
@@ -16,7 +19,7 @@ from collections.abc import Sequence
 from typing import TypeAlias
 
 from ....api.commands import MUTATIONS_PER_COMMAND_MAX
-from ....api.errors import InDoubt, Reason, RingholdError, in_doubt
+from ....api.errors import InDoubt, InvalidRequest, Reason, RingholdError, error_for, in_doubt
 from ....api.proto.ringhold.internal.v1.peer_pb2 import ProposeRequest, Reply, Request
 from ...peers.exchange import RequestLost
 from ...replication.pending import Applied
@@ -28,7 +31,8 @@ from .router import Router, applied_in
 ORDERED_COMMANDS_MAX = MUTATIONS_PER_COMMAND_MAX
 """Commands in one request. If each has one mutation, they fill one log entry."""
 
-REPEATED_VERDICTS = (Verdict.EXPIRED, Verdict.OTHER_CATALOG, Verdict.OTHER_BASE, Verdict.LOCKED, Verdict.NEEDS_CLAIMS)
+FINAL_VERDICTS = (Verdict.APPLIED, Verdict.ABORTED, Verdict.REUSED)
+"""These come from a stored outcome, so no later copy of the command can change a record."""
 
 Outcome: TypeAlias = Applied | BaseException
 """What an attempt of a command returned or raised."""
@@ -39,10 +43,10 @@ async def run_in_order(
 ) -> list[Applied | RingholdError]:
     """Run commands in their order. Returns for each what `Router.propose` would return or raise.
 
-    A command that fails does not prevent the next ones, unless it is rejected for load.
+    A command that fails prevents the next ones, unless it is invalid.
     """
     outcomes: list[Applied | RingholdError] = []
-    proposed = 0  # the log may have commands before this position
+    unsettled: set[int] = set()  # the positions of commands that an attempt outside of the router may have applied
     while len(outcomes) < len(commands):
         start = len(outcomes)
         if start and isinstance(previous := outcomes[-1], Applied):  # it has found the leader, and its log time
@@ -50,31 +54,50 @@ async def run_in_order(
             for command in some:
                 command.anchor_ms = command.anchor_ms or previous.log_time_ms
             attempted = await attempt_in_order(router, group, some, router.retry_policy.timeout_s(deadline))
+            unsettled.update(position for position, each in enumerate(attempted, start) if may_be_applied(each))
             for outcome in attempted:
-                if not isinstance(outcome, Applied) or outcome.outcome[0] in REPEATED_VERDICTS:
-                    break  # the router retries it, and decides what an expiry means
+                if not isinstance(outcome, Applied) or outcome.outcome[0] not in FINAL_VERDICTS:
+                    break  # the router retries it, and decides what its verdict means
                 outcomes.append(outcome)
-            if not all(isinstance(outcome, NOT_APPENDED) for outcome in attempted[len(outcomes) - start :]):
-                proposed = start + len(some)
-        if len(outcomes) == start:
-            last = await run_alone(router, group, commands[start], deadline, is_repeated=start < proposed)
-            outcomes.append(last)
-            if isinstance(last, RingholdError) and last.reason == Reason.OVERLOADED:
-                outcomes += [last] * (len(commands) - len(outcomes))  # the client's retry must not follow the next ones
+        if len(outcomes) > start:
+            continue
+        try:
+            outcomes.append(await router.propose(group, commands[start], deadline))
+        except RingholdError as error:
+            outcomes.append(as_in_doubt(commands[start], error) if start in unsettled else error)
+            if holds_back(error):
+                refusal = held_back(error)
+                outcomes += [
+                    as_in_doubt(commands[position], refusal) if position in unsettled else refusal
+                    for position in range(start + 1, len(commands))
+                ]
     return outcomes
 
 
-async def run_alone(
-    router: Router, group: int, command: Command, deadline: float, *, is_repeated: bool
-) -> Applied | RingholdError:
-    """Run a command with retries. `is_repeated`: an earlier attempt, unknown to the router, may be in the log."""
-    try:
-        return await router.propose(group, command, deadline)
-    except RingholdError as error:
-        if isinstance(error, InDoubt) or not is_repeated:
-            return error
-        message = f"the mutation may or may not have been applied, and a retry failed: {error.message}"
-        return in_doubt(message, command.request_id, command.anchor_ms, changed_keys(command.operations)[0])
+def may_be_applied(outcome: Outcome) -> bool:
+    if isinstance(outcome, Applied):
+        return outcome.outcome[0] == Verdict.APPLIED
+    return not isinstance(outcome, NOT_APPENDED)
+
+
+def holds_back(error: RingholdError) -> bool:
+    """Whether the command with this error may be applied later, which must not be after the commands behind it."""
+    return not isinstance(error, InvalidRequest)
+
+
+def held_back(error: RingholdError) -> RingholdError:
+    """The error of a command that is not run, because one before it has this error."""
+    if isinstance(error, InDoubt):
+        return error_for(Reason.NO_QUORUM, "an earlier write of the batch has no outcome; nothing was applied")
+    return error
+
+
+def as_in_doubt(command: Command, error: RingholdError) -> RingholdError:
+    """The error of a command that an earlier attempt may have applied (P3)."""
+    if isinstance(error, InDoubt):
+        return error
+    message = f"the mutation may or may not have been applied, and a retry failed: {error.message}"
+    return in_doubt(message, command.request_id, command.anchor_ms, changed_keys(command.operations)[0])
 
 
 async def attempt_in_order(router: Router, group: int, commands: Sequence[Command], timeout_s: float) -> list[Outcome]:

@@ -15,18 +15,18 @@ from google.protobuf.message import DecodeError
 
 from ....api.errors import InDoubt, Overloaded, Reason, RingholdError, Unavailable, error_for, in_doubt
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Attempts, Reply, Request
-from ....api.proto.ringhold.storage.v1.records_pb2 import FATE_ABORT, Decision, PartName
+from ....api.proto.ringhold.storage.v1.records_pb2 import FATE_ABORT, Decision, Fate, PartName
 from ....ring.topology import SYSTEM_GROUP, Topology
 from ...replication.pending import Applied, KeysLocked
 from ...runtime.supervisor import Supervisor
 from ...statemachine.encoding import OperationResult, Outcome, Verdict, decode_row
 from ...statemachine.operations import Command
-from ...statemachine.steps import FORGOTTEN_MAX, is_valid_decision
+from ...statemachine.steps import COMMITTING, FORGOTTEN_MAX, is_valid_decision
 from ..outcomes import applied_outcome, read_outcome
 from ..records import unreadable
 from ..routing.router import Router
 from .attempts import prepare_attempt
-from .parts import AttemptParts, TryAgain, finish_commands, given_up, report_in, run_all
+from .parts import AttemptParts, TryAgain, finish_commands, given_up, inquire, report_in, run_all
 from .plans import CommitPlan, ProbedClaim, group_of_key, plan_command, plan_loss
 
 STEP_S_MAX = 2.0
@@ -128,7 +128,8 @@ class Coordinator:
         try:
             applied, _ = await self._decide(plan, deadline)
             # The finishes are half of the work, so they belong to the turn.
-            await self._finish(plan.home, self._decision_in(read_outcome(applied)), min(deadline, self._finish_by()))
+            decision = self._decision_in(read_outcome(applied))
+            await self._finish_for_caller(plan.home, decision, min(deadline, self._finish_by()))
         finally:
             self._large_commands.release()
         return applied
@@ -170,7 +171,7 @@ class Coordinator:
         return False
 
     async def _attempt(self, plan: CommitPlan, deadline: float) -> tuple[Applied, Command]:
-        """Raises TryAgain and RingholdError. It aborts the parts that it knows will never commit."""
+        """Raises TryAgain and RingholdError. However it ends, only parts that the returned outcome lists are left."""
         router, home = self._router, plan.home
         anchor_ms = router.estimated_log_time_ms(home) or max(1, (await router.read(home, (), deadline)).log_time_ms)
         parts = AttemptParts(plan=plan, anchor_ms=anchor_ms, router=router, rng=self._rng, deadline=deadline)
@@ -180,9 +181,11 @@ class Coordinator:
             assert command.step is not None
             command.step.finished.extend(self._finished.pop(home, ()))
             applied = await router.propose(home, command, deadline)
-        except (TryAgain, RingholdError) as error:
-            if command is None or not isinstance(error, InDoubt):  # else only the home can tell
-                self._abort_later(parts.names)
+        except (asyncio.CancelledError, InDoubt):
+            self._take_over(self._end_attempt(home, parts, may_be_decided=command is not None))
+            raise
+        except (TryAgain, RingholdError) as error:  # no command to decide is in a log, or ever will be
+            self._abort_later(parts.names)
             if command is None or not isinstance(error, KeysLocked):
                 raise
             plan.learn_conflict()
@@ -213,7 +216,7 @@ class Coordinator:
             if decision.parts:
                 self._in_background(self._finish(home, decision, self._finish_by()))
             return outcome
-        finished = await self._finish(home, decision, deadline)
+        finished = await self._finish_for_caller(home, decision, deadline)
         shares: list[tuple[bytes, Sequence[OperationResult]]] = [(decision.positions, outcome.results)]
         for part, applied in zip(decision.parts, finished, strict=True):
             if part.positions and isinstance(applied, RingholdError):
@@ -241,11 +244,41 @@ class Coordinator:
         """Bring a decision to its parts, and return their outcomes."""
         finished = await run_all(self._router, finish_commands(decision.parts, decision.fate), deadline)
         if finished and all(isinstance(each, Applied) for each in finished):
-            self._forget(home, decision)
+            self._forget(home, decision.attempt)
         return finished
 
-    def _forget(self, home: int, decision: Decision) -> None:
-        self._finished.setdefault(home, deque(maxlen=FORGOTTEN_MAX)).append(decision.attempt)
+    async def _finish_for_caller(self, home: int, decision: Decision, deadline: float) -> list[Applied | RingholdError]:
+        """As `_finish`, but the node goes on if the caller is cancelled or has no time left."""
+        try:
+            finished = await self._finish(home, decision, deadline)
+        except asyncio.CancelledError:
+            self._take_over(self._finish(home, decision, self._finish_by()))
+            raise
+        if not all(isinstance(each, Applied) for each in finished):
+            self._take_over(self._finish(home, decision, self._finish_by()))
+        return finished
+
+    async def _end_attempt(self, home: int, parts: AttemptParts, *, may_be_decided: bool) -> None:
+        """Finish the parts of an attempt that nobody continues. If it may be decided, the home has their fate."""
+        names = parts.names
+        fates: Sequence[Fate | None] = [FATE_ABORT] * len(names)
+        if may_be_decided:
+            fates = await inquire(self._router, home, [(name.id, parts.anchor_ms) for name in names], self._finish_by())
+        commands: list[tuple[int, Command]] = []
+        for name, fate in zip(names, fates, strict=True):
+            if fate is not None:
+                commands += finish_commands([name], fate)
+        finished = await run_all(self._router, commands, self._finish_by())
+        is_committed = any(fate in COMMITTING for fate in fates)
+        if is_committed and sum(isinstance(each, Applied) for each in finished) == len(names):
+            self._forget(home, parts.attempt)
+
+    def _take_over(self, ending: Coroutine[Any, Any, object]) -> None:
+        """End parts whose caller has gone. Otherwise their keys would stay locked until they are overdue."""
+        self._in_background(ending)
+
+    def _forget(self, home: int, attempt: bytes) -> None:
+        self._finished.setdefault(home, deque(maxlen=FORGOTTEN_MAX)).append(attempt)
 
     def _abort_later(self, parts: Sequence[PartName]) -> None:
         if parts:

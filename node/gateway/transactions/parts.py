@@ -7,9 +7,17 @@ from typing import NamedTuple
 from google.protobuf.message import DecodeError
 
 from ....api.errors import InDoubt, Reason, RingholdError, error_for
-from ....api.proto.ringhold.storage.v1.records_pb2 import Fate, PartName, Report, TransactionStep
+from ....api.proto.ringhold.storage.v1.records_pb2 import (
+    FATE_ABORT,
+    FATE_OTHERWISE,
+    FATE_THEN,
+    Fate,
+    PartName,
+    Report,
+    TransactionStep,
+)
 from ...replication.pending import Applied, KeysLocked
-from ...statemachine.encoding import Verdict
+from ...statemachine.encoding import OTHERWISE, THEN, Verdict, effects_in
 from ...statemachine.operations import Command
 from ...statemachine.steps import ATTEMPT_BYTES, is_valid_report, part_id
 from ..outcomes import read_outcome
@@ -40,19 +48,25 @@ class Prepared(NamedTuple):
 
 
 class AttemptParts:
-    """`names` has the parts that are prepared, or may be. `stepped_at` is when the attempt last made progress."""
+    """The parts of one attempt. `stepped_at` is when the attempt last made progress."""
 
     def __init__(
         self, *, plan: CommitPlan, anchor_ms: int, router: Router, rng: random.Random, deadline: float
     ) -> None:
         self.attempt = rng.randbytes(ATTEMPT_BYTES)
         self.anchor_ms = anchor_ms
-        self.names: list[PartName] = []
         self.stepped_at = router.clock.now()
         self._plan = plan
         self._router = router
         self._deadline = deadline
         self._count = 0
+        self._prepares: dict[bytes, tuple[int, Command]] = {}
+        """By the id of the part, with its group: the commands that are under way, or may have been applied."""
+
+    @property
+    def names(self) -> list[PartName]:
+        """The parts that hold locks or may come to. A command without an anchor has not reached the router."""
+        return [name_of(group, command) for group, command in self._prepares.values() if command.anchor_ms]
 
     async def prepare_all(self, preparations: Sequence[Preparation]) -> list[Prepared]:
         """Prepare parts whose locks come after all that the attempt holds. Raises TryAgain and RingholdError.
@@ -60,17 +74,20 @@ class AttemptParts:
         They must be in the order of their locks. An ordered attempt takes them one by one, and waits for each.
         """
         if not self._plan.is_ordered:
-            is_only_lock = len(preparations) == 1 and not self.names
+            is_only_lock = len(preparations) == 1 and not self._prepares
             return await self.prepare(preparations, may_wait=is_only_lock and self._plan.may_wait)
         return [(await self.prepare([each], may_wait=True))[0] for each in preparations]
 
     async def prepare(self, preparations: Sequence[Preparation], *, may_wait: bool) -> list[Prepared]:
         """Prepare parts at the same time. Raises TryAgain, and RingholdError if another attempt would not help."""
         commands = [(each.group, self._command(each, may_wait)) for each in preparations]
+        # Noted before they are sent, because the caller may be gone before they are answered.
+        self._prepares.update((command.request_id, (group, command)) for group, command in commands)
         outcomes = await run_all(self._router, commands, self._deadline)
         self.stepped_at = self._router.clock.now()
-        names = [PartName(group=group, id=each.request_id, anchor_ms=each.anchor_ms) for group, each in commands]
-        self.names += (name for name, each in zip(names, outcomes, strict=True) if isinstance(each, Applied | InDoubt))
+        for (_, command), outcome in zip(commands, outcomes, strict=True):
+            if not isinstance(outcome, Applied | InDoubt):
+                del self._prepares[command.request_id]
         errors = [each for each in outcomes if isinstance(each, RingholdError)]
         for error in errors:
             if isinstance(error, InDoubt):  # about the part: without a decision, the request has no effect
@@ -81,7 +98,7 @@ class AttemptParts:
             self._plan.learn_conflict()
             raise TryAgain(errors[0])
         applied = [each for each in outcomes if isinstance(each, Applied)]
-        return [Prepared(name, report_in(each)) for name, each in zip(names, applied, strict=True)]
+        return [Prepared(name_of(*sent), report_in(each)) for sent, each in zip(commands, applied, strict=True)]
 
     def _command(self, preparation: Preparation, may_wait: bool) -> Command:
         plan, share = self._plan, preparation.share
@@ -97,6 +114,10 @@ class AttemptParts:
             command.operations, command.operation_count = share.operations, share.operation_count
             command.has_patches = share.has_patches
         return command
+
+
+def name_of(group: int, prepare: Command) -> PartName:
+    return PartName(group=group, id=prepare.request_id, anchor_ms=prepare.anchor_ms)
 
 
 def report_in(applied: Applied, expected: Verdict = Verdict.PREPARED) -> Report:
@@ -131,6 +152,29 @@ def finish_commands(parts: Iterable[PartName], fate: Fate) -> list[tuple[int, Co
         )
         for part in parts
     ]
+
+
+async def inquire(
+    router: Router, home: int, parts: Iterable[tuple[bytes, int]], deadline: float
+) -> "list[Fate | None]":
+    """Ask the home for the fate of parts, each given by its id and the anchor of its attempt. None if it has not said.
+
+    An attempt that is not decided by then never will be.
+    """
+    inquiries = []
+    for name, attempt_anchor_ms in parts:
+        step = TransactionStep(attempt=name[:ATTEMPT_BYTES], inquire=True)
+        inquiries.append((home, Command(name, attempt_anchor_ms, is_resolve=True, step=step)))
+    return [fate_in(answer) for answer in await run_all(router, inquiries, deadline)]
+
+
+def fate_in(answer: Applied | RingholdError) -> "Fate | None":
+    """What the home has answered to an inquiry. None if it has not."""
+    if isinstance(answer, RingholdError):
+        return None
+    if answer.outcome[0] == Verdict.APPLIED:
+        return {THEN: FATE_THEN, OTHERWISE: FATE_OTHERWISE}.get(effects_in(answer.outcome))
+    return FATE_ABORT if answer.outcome[0] == Verdict.ABORTED else None
 
 
 async def run_all(

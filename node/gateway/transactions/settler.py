@@ -8,12 +8,9 @@ from collections.abc import Callable, Coroutine, Hashable, Sequence
 from contextlib import suppress
 from typing import Any
 
-from ....api.errors import RingholdError
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Attempts, Request
 from ....api.proto.ringhold.storage.v1.records_pb2 import (
     FATE_ABORT,
-    FATE_OTHERWISE,
-    FATE_THEN,
     Decision,
     Fate,
     PartName,
@@ -22,7 +19,6 @@ from ....api.proto.ringhold.storage.v1.records_pb2 import (
 from ....ring.topology import Topology
 from ...replication.pending import Applied
 from ...runtime.supervisor import Supervisor
-from ...statemachine.encoding import OTHERWISE, THEN, Verdict, effects_in
 from ...statemachine.operations import Command
 from ...statemachine.parts import Part
 from ...statemachine.records import RecordStateMachine
@@ -30,7 +26,7 @@ from ...statemachine.steps import FORGOTTEN_MAX
 from ..routing.failures import PEER_ERRORS
 from ..routing.router import Router
 from .coordinator import Coordinator, is_partition
-from .parts import finish_commands, run_all
+from .parts import finish_commands, inquire, run_all
 
 PART_OVERDUE_MS = 1_000
 """Lowering it frees the keys of a dead gateway sooner, and asks live ones more often."""
@@ -106,12 +102,7 @@ class Settler:
         deadline = self._router.clock.now() + ROUND_S_MAX * self._timeout_factor
         fates: Sequence[Fate | None] = [FATE_ABORT] * len(parts)  # only a faulty node names no partition (P11)
         if is_partition(home, self._topology()):
-            steps = [TransactionStep(attempt=part.attempt, inquire=True) for part in parts]
-            inquiries = [
-                (home, Command(part.id, part.attempt_anchor_ms, is_resolve=True, step=step))
-                for part, step in zip(parts, steps, strict=True)
-            ]
-            fates = list(map(fate_in, await run_all(self._router, inquiries, deadline)))
+            fates = await inquire(self._router, home, [(part.id, part.attempt_anchor_ms) for part in parts], deadline)
         commands: list[tuple[int, Command]] = []
         for part, fate in zip(parts, fates, strict=True):
             if fate is not None:
@@ -147,12 +138,3 @@ class Settler:
             step = TransactionStep(attempt=finished[0], forget=True, finished=finished)
             forget = Command(b"", operation_count=len(finished), is_resolve=True, step=step)
             await run_all(router, [(group, forget)], router.clock.now() + ROUND_S_MAX * self._timeout_factor)
-
-
-def fate_in(answer: Applied | RingholdError) -> "Fate | None":
-    """What the home has answered to an inquiry. None if it has not."""
-    if isinstance(answer, RingholdError):
-        return None
-    if answer.outcome[0] == Verdict.APPLIED:
-        return {THEN: FATE_THEN, OTHERWISE: FATE_OTHERWISE}.get(effects_in(answer.outcome))
-    return FATE_ABORT if answer.outcome[0] == Verdict.ABORTED else None

@@ -187,6 +187,39 @@ async def test_the_operations_of_a_batch_fail_one_by_one() -> None:
             assert caught.value.other_key == holder
 
 
+@pytest.mark.parametrize("holder_at", ["elsewhere", "home", "batch"])
+@pytest.mark.parametrize("kind", ["set", "patch"])
+@virtual_time
+async def test_a_patch_after_a_duplicate_changes_the_old_record(kind: str, holder_at: str) -> None:
+    """The leader foresees the refusal, wherever the record is that has the value."""
+    async with small_cluster() as cluster:
+        await declare(cluster)
+        key, holder = cluster.key_in(0), cluster.key_in(1 if holder_at == "elsewhere" else 0, 1)
+        await put(cluster, key, "own")
+        if holder_at != "batch":
+            await put(cluster, holder, "x")
+        duplicate = {"set": record(key, "x")} if kind == "set" else {"patch": {"key": key, "merge": b'{"e":"x"}'}}
+        first = {"set": record(holder, "x")} if holder_at == "batch" else {"delete": {"key": cluster.key_in(0, 2)}}
+        request = kv_pb2.BatchRequest(operations=[first, duplicate, {"patch": {"key": key, "merge": b'{"n":1}'}}])
+        response = await cluster.nodes["a"].gateway.batch(request, cluster.deadline)
+        assert [each.error.reason for each in response.results] == ["", "DUPLICATE_VALUE", ""]
+        assert await value(cluster, key) == b'{"e":"own","n":1}'
+
+
+@virtual_time
+async def test_a_patch_after_a_freed_value_changes_the_new_record() -> None:
+    """The leader expects no refusal if an earlier operation of the batch has removed the value from its holder."""
+    async with small_cluster() as cluster:
+        await declare(cluster)
+        key, holder = cluster.key_in(0), cluster.key_in(0, 1)
+        await put(cluster, holder, "x")
+        taking = {"set": record(key, "x")}
+        operations = [taking, {"delete": {"key": holder}}, taking, {"patch": {"key": key, "merge": b'{"n":1}'}}]
+        response = await cluster.nodes["a"].gateway.batch(kv_pb2.BatchRequest(operations=operations), cluster.deadline)
+        assert [each.error.reason for each in response.results] == ["DUPLICATE_VALUE", "", "", ""]
+        assert await value(cluster, key) == b'{"e":"x","n":1}'
+
+
 @virtual_time
 async def test_batches_with_many_claims_take_turns() -> None:
     """One that gets no turn in time is refused without any effect, and a single write needs none."""

@@ -6,10 +6,12 @@ from random import Random
 
 import pytest
 from support.small_cluster import NOT_SENT, REPLY_LOST, REQUEST_LOST, SmallCluster, no_faults, small_cluster
+from support.transacting import value
 from support.virtual_time import virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.statemachine.dedupe import DedupeTable
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.ring.topology import group_of_partition
 
@@ -113,3 +115,38 @@ async def test_conflicting_mutations_without_an_answer_are_in_doubt() -> None:
         assert ids == [b"id:%d" % number for number in range(1, 5)]
         cluster.request_faults = no_faults
         assert await value_of(cluster, key) == b"4"
+
+
+@pytest.mark.parametrize(("fault", "reason"), [(NOT_SENT, "NO_QUORUM"), (REQUEST_LOST, "IN_DOUBT")])
+@virtual_time
+async def test_nothing_overtakes_a_command_that_has_run_out_of_time(fault: str, reason: str) -> None:
+    """The client may repeat it, so the next one is not sent, and is reported as not applied."""
+    async with small_cluster() as cluster:
+        key = cluster.key_at("b")
+        cluster.request_faults = lambda _, __, request: fault if b"id:0" in request.SerializeToString() else None
+        results = await run_batch(cluster, [set_with_id(key, number) for number in range(3)])
+        assert [each.error.reason for each in results] == [reason, "NO_QUORUM", "NO_QUORUM"]
+        assert await value(cluster, key) is None
+
+
+@pytest.mark.parametrize("owner", ["a", "b"])
+@virtual_time
+async def test_nothing_overtakes_a_command_without_room_for_its_outcome(
+    owner: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The table has room again for the next command, which is in the log already."""
+    monkeypatch.setattr(DedupeTable, "_has_room", lambda _, command, __: command.request_id != b"id:1")
+    async with small_cluster() as cluster:
+        key = cluster.key_at(owner)
+        results = await run_batch(cluster, [set_with_id(key, number) for number in range(4)])
+        assert [each.error.reason for each in results] == ["", "DEDUPE_FULL", "DEDUPE_FULL", "DEDUPE_FULL"]
+        assert await value(cluster, key) == b"0"
+
+
+@virtual_time
+async def test_an_invalid_command_holds_up_no_other() -> None:
+    """Its anchor is far ahead of the log time."""
+    async with small_cluster() as cluster:
+        operations = [set_with_id(cluster.key_at("b"), number) for number in range(3)]
+        operations[1].set.anchor = 2**50
+        assert [each.error.reason for each in await run_batch(cluster, operations)] == ["", "REQUEST_EXPIRED", ""]
