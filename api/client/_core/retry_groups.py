@@ -50,7 +50,7 @@ class RetryGroup:
         """Records the results of an attempt. Returns the error that requires a retry, None if the group is complete."""
         final_errors: dict[str, RingholdError | None] = {}
         retry_error: RingholdError | None = None
-        self.results.update((at, each) for at, each in results.items() if not isinstance(each, RingholdError))
+        self.results |= {at: each for at, each in results.items() if not isinstance(each, RingholdError)}
         # A group of several commands is repeated as a whole, also if some of them are applied.
         applied = {at for at, each in self.results.items() if not isinstance(each, RingholdError)}
         if applied and isinstance(self.retries, MutationRetryState):
