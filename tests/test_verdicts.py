@@ -31,11 +31,13 @@ def pytest_configure(config):
 """
 
 FAIL_ONCE = """
-import asyncio, os, threading
+import asyncio, gc, os, threading
 from pathlib import Path
 
 import pytest
 from support import polling
+
+kept = []
 
 @pytest.fixture
 def first(request):
@@ -86,6 +88,21 @@ def test_assertion_in_a_callback(first):
     async def run():
         asyncio.get_running_loop().call_soon(lose, first)
         await asyncio.sleep(0)
+    asyncio.run(run())
+
+def test_task_outlives_its_loop(first):
+    loop = asyncio.new_event_loop()
+    kept.append(loop.create_task(asyncio.Event().wait()))
+    loop.run_until_complete(asyncio.sleep(0))
+    loop.close()
+
+def test_task_is_destroyed(first):
+    async def wait_forever():
+        await asyncio.Future()
+    async def run():
+        asyncio.create_task(wait_forever())
+        await asyncio.sleep(0)
+        gc.collect()
     asyncio.run(run())
 
 def test_crash(first):
