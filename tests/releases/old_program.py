@@ -19,6 +19,7 @@ import ringhold
 from ringhold import Client, Delete, RingholdError, Set
 
 IS_FORMAT_1 = not hasattr(Client, "touch")
+HAS_DECLARED_INDEXES = hasattr(Client, "create_index")
 TTL_S = 30 * 24 * 3600
 CONTESTED = [f"contested/{number}" for number in range(24)]
 
@@ -53,7 +54,21 @@ def fill(client, notes):
         client.set("typed", "", {"typed": [True, -7, 2.5, datetime.date(2020, 2, 29)]})
         client.increment("counter", 41)
         keys += [b"session", b"typed", b"counter"]
+    if HAS_DECLARED_INDEXES:
+        keys += fill_declared_indexes(client, notes)
     note_records(client, [key for key in keys if key not in deleted], notes)
+
+
+def fill_declared_indexes(client, notes):
+    """A unique and a compound index, a patch, and a transaction over partitions. Returns the keys."""
+    members = [b"member/%d" % number for number in range(6)]
+    for number, key in enumerate(members):
+        client.set(key, json.dumps({"email": f"m{number}", "tags": ["a", "b"], "age": number}))
+    client.create_index("by_email", prefix="member/", fields=["email"], unique=True)
+    client.create_index("by_tag", prefix="member/", fields=["tags", "age"])
+    client.transact().then(*(ringhold.Patch(key, {"age": 50}) for key in members[:4])).commit()
+    notes["declared"] = ["by_email", "by_tag"]
+    return members
 
 
 def write_all(client, operations):
@@ -105,6 +120,10 @@ def finish(client, notes, pids):
         client = Client(sys.argv[2].split(","), token=root)
         client.change_access(ringhold.Role("shop", (ringhold.Grant(ringhold.Right.READ, b"user/"),)))
         notes["tokens"] = {"root": root, "shop": client.create_user("shop", roles=["shop"])}
+    if HAS_DECLARED_INDEXES:  # two records swap their unique values
+        swap = [ringhold.Patch("member/0", {"email": "m1"}), ringhold.Patch("member/1", {"email": "m0"})]
+        client.transact().then(*swap).commit()
+        note_records(client, [b"member/0", b"member/1"], notes)
     client.set("repeated", "once", request_id=b"request", anchor=1)
     note_records(client, [b"repeated"], notes)
     changed = [b"tail/{%d}/new" % number for number in range(12)] + [key.encode() for key in CONTESTED[:4]]

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from support.nodes import NodeProcess, running_nodes
 from support.ports import free_ports
-from support.releases import FORMAT_1, FORMAT_2
+from support.releases import FORMAT_1, FORMAT_2, FORMAT_3
 
 from ringhold import Client
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
@@ -26,7 +26,7 @@ from ringhold.node.storage.keyspace import Kind
 from ringhold.node.upgrade.old_engines import open_old_engine
 
 HERE = Path(__file__).parent
-RELEASES = {1: FORMAT_1, 2: FORMAT_2}
+RELEASES = {1: FORMAT_1, 2: FORMAT_2, 3: FORMAT_3}
 ENGINES = ("sqlite", "rocksdb")
 PARTITIONS = 4
 ATTEMPTS_MAX = 4
@@ -76,7 +76,7 @@ class StoppedCluster:
         assert done.returncode == 0, done.stderr
 
     def unapplied_commands(self, directory):
-        """The commands in the logs of a node that it has not applied. Both formats store logs in the same way."""
+        """The commands in the logs of a node that it has not applied. All formats store logs in the same way."""
         commands = []
         with open_old_engine(self.engine, directory / "engine") as engine:
             for key, stored in list(engine.rows(*Kind.STATE.bounds)):
@@ -102,7 +102,7 @@ class StoppedCluster:
             by_key = {key: noted(client.get(bytes.fromhex(key))) for key in notes["records"]}
             assert by_key == notes["records"]
             assert client.count() == len(notes["records"])
-            assert client.indexes().keys() == entries.keys()
+            assert client.indexes().keys() == {*entries, *notes.get("declared", ())}
             for name, expected in entries.items():
                 found = client.find(name, prefix=b"", with_records=False)
                 assert [(match.index_value, match.key) for match in found] == sorted(expected)

@@ -13,7 +13,7 @@ from support.nodes import run_ringhold, running_nodes, wait_until
 from support.ports import free_ports
 from support.releases import FORMAT_1
 
-from ringhold import RequestOutcome, RingholdError
+from ringhold import DuplicateValue, RequestOutcome, RingholdError
 
 MONTH_S = 30 * 24 * 3600
 
@@ -60,6 +60,27 @@ def test_format_2_is_served(source, engine, tmp_path):
         with pytest.raises(RingholdError) as refusal:
             shop.get("counter")
         assert refusal.value.reason == "PERMISSION_DENIED"
+
+
+@SOURCES
+@pytest.mark.parametrize("engine", ENGINES)
+def test_format_3_is_served_before_and_after_the_level_is_raised(source, engine, tmp_path):
+    """Declared indexes keep their entries and their claims, and a scrub agrees with all of them."""
+    cluster = source(tmp_path, 3, engine)
+    assert cluster.has_log_tails()
+    nodes, token = cluster.nodes(3), tmp_path / "token"
+    token.write_text(cluster.notes["tokens"]["root"])
+    with running_nodes(nodes), cluster.client(nodes) as client:
+        for level in (2, 3):
+            assert client.admin.status().feature_level == level
+            cluster.assert_is_served(nodes)
+            assert [match.key for match in client.find("by_tag", ("b", 50))] == [b"member/%d" % n for n in range(4)]
+            with pytest.raises(DuplicateValue) as refusal:
+                client.set("member/new", '{"email": "m1"}')
+            assert refusal.value.other_key == b"member/0"
+            for command in (["scrub", "--all"], ["cluster", "upgrade"]):
+                done = run_ringhold(*command, "--endpoints", nodes[0].grpc, "--token-file", str(token))
+                assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.parametrize("command", ["serve", "serve with seeds", "dev", "recover"])

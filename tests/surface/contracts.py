@@ -83,7 +83,7 @@ def openapi_surface(document):
         words = surface[f"schema {name}"] = set()
         for key, value in schema.get("properties", {}).items():
             options = value.get("anyOf", [value])
-            words |= {f"{key}:{each.get('type') or each.get('$ref', '').rpartition('/')[2]}" for each in options}
+            words |= {f"{key}:{kind}" for each in options for kind in types_of(each)}
             words |= {f"{key}={choice}" for each in options for choice in each.get("enum", ())}
         # A program has to send what a request requires, and may rely on what an answer always has.
         words |= {f"!{key}" if name in in_requests else f"always:{key}" for key in schema.get("required", ())}
@@ -95,6 +95,11 @@ def resolved(document, part):
         *_, section, name = part["$ref"].split("/")
         return document["components"][section][name]
     return part
+
+
+def types_of(schema):
+    kinds = schema.get("type") or schema.get("$ref", "").rpartition("/")[2]
+    return kinds if isinstance(kinds, list) else [kinds]
 
 
 def referenced(part, schemas):
