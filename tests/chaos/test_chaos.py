@@ -15,7 +15,7 @@ SECONDS = "2"
 STRANGERS_S = "10"
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_clients_are_served_through_faults_and_attacks() -> None:
     """Results stay correct through seven faults. Neither the network nor strangers make a request fail."""
     skip_without("cc")
@@ -28,7 +28,7 @@ def test_clients_are_served_through_faults_and_attacks() -> None:
     assert all(f"| {name} |" in run.stdout for name in (*FAULTS, "strangers"))
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.skipif(not porcupine.is_available(), reason="PORCUPINE WAS NOT RUN: the command go is missing")
 def test_porcupine_finds_a_lost_write() -> None:
     """Only an acknowledged write must be read. One with an unknown outcome may be, a failed one must not."""

@@ -12,6 +12,8 @@ from ringhold import Client, DeleteUser, Grant, RevokeToken, Right, Role, User
 from ringhold.api.cli.commands.access import takes_last_admin_token
 from ringhold.api.client._core.access import AccessList, TokenDescription
 
+pytestmark = pytest.mark.long
+
 
 def test_mistakes_change_nothing(tmp_path):
     """The example of the help writes a file that only its owner can read, and that `--token-file` accepts."""

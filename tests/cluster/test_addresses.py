@@ -3,9 +3,12 @@
 from collections.abc import Sequence
 from itertools import pairwise
 
+import pytest
 from support.nodes import NodeProcess
 from support.ports import free_ports
 from support.sample_records import check_all_nodes_serve, start_and_wait, write_records
+
+pytestmark = pytest.mark.long
 
 
 def move(node: NodeProcess, host: str) -> None:

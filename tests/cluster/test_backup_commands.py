@@ -29,6 +29,8 @@ from ringhold.api.backup import creating, restoring, workers
 from ringhold.api.backup.stores import FolderStore
 from ringhold.api.bulk import ExportInterrupted, export_file, exporting
 
+pytestmark = pytest.mark.long
+
 ROOT = Path(__file__).resolve().parents[2]
 FIXTURE = ROOT / "tests" / "releases" / "fixtures" / "backup-format-1"
 RECORDS = 1_000
@@ -339,14 +341,12 @@ def test_a_consistent_export_has_one_instant(client, run, tmp_path, monkeypatch)
     assert lines(file.read_text()) == expected
 
 
-@pytest.mark.long
 def test_the_runbook(target, tmp_path):
     """Each command of the restore prints what the page says."""
     shutil.copytree(FIXTURE, tmp_path, dirs_exist_ok=True)
     check_transcript(ROOT / "docs" / "operate" / "backup.md", target, tmp_path)
 
 
-@pytest.mark.long
 def test_no_hole_while_a_node_dies_and_another_joins(tmp_path):
     """A writer sets key 1, then key 2, and so on. Each backup has the first of these, up to its start at least."""
     nodes = node_processes(tmp_path / "cluster", 3, ["--partitions", "8"])

@@ -16,6 +16,8 @@ from support.ports import free_ports
 
 from ringhold.node.config import PARTITIONS_DEFAULT
 
+pytestmark = pytest.mark.long
+
 STOP_S_MAX = 60.0
 
 

@@ -15,12 +15,14 @@ from support.hosts_file import skip_without_mounts
 from support.nodes import NodeProcess
 from support.skips import skip_without
 
+pytestmark = pytest.mark.long
+
 PROGRAMS = Path(__file__).with_name("programs")
 TIMEOUT_S = 200
 
 
 def slow(*values: object) -> object:
-    return pytest.param(*values, marks=pytest.mark.long)
+    return pytest.param(*values, marks=pytest.mark.exhaustive)
 
 
 @pytest.fixture
@@ -59,7 +61,7 @@ def test_forks(environment: dict[str, str], function: str) -> None:
     assert run(environment, "forks.py", function) == (0, "", "")
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(("setting", "function"), [("0", "without_support"), ("1", "threads_in_calls")])
 def test_forks_with_the_variable_of_grpc(environment: dict[str, str], setting: str, function: str) -> None:
     """Programs set it for other libraries."""
@@ -95,7 +97,7 @@ def test_gevent(environment: dict[str, str]) -> None:
     assert run(environment, "with_gevent.py") == (0, "done\n", "")
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("worker", ["sync", "gthread", "gevent"])
 def test_gunicorn_with_preload(environment: dict[str, str], worker: str, tmp_path: Path) -> None:
     """Its workers use the client that the master has connected."""
@@ -126,7 +128,7 @@ def test_gunicorn_with_preload(environment: dict[str, str], worker: str, tmp_pat
     assert "Traceback" not in log.read_text()
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_clients_follow_a_name(tmp_path: Path) -> None:
     """Also if a node of another cluster answers at its old address."""
     hosts = tmp_path / "hosts"

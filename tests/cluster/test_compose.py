@@ -23,7 +23,7 @@ class Container(NodeProcess):
         return ["serve"]
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_compose_starts_a_cluster(tmp_path: Path) -> None:
     """The secret is created once, and the three nodes form a cluster with it."""
     services = yaml.safe_load((ROOT / "compose.yaml").read_text())["services"]

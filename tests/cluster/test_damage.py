@@ -7,10 +7,13 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+import pytest
 from support.nodes import NodeProcess, metrics_of, node_processes, run_ringhold, running_nodes, wait_until
 
 from ringhold.api.client import Client
 from ringhold.node.storage import keyspace
+
+pytestmark = pytest.mark.long
 
 KEYS = [f"key:{number}" for number in range(40)]
 

@@ -15,6 +15,8 @@ from ringhold.node.own_records.reported_positions import ReportedPosition, Repor
 from ringhold.node.quorum_recovery.inspection import open_stopped_node
 from ringhold.node.storage.synced_position import EnginePosition, new_engine_id
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def two(tmp_path: Path) -> Iterator[Sequence[NodeProcess]]:
@@ -125,7 +127,7 @@ def generation_of(node: NodeProcess) -> int:
     return parse_identity((node.data_dir / IDENTITY_FILE).read_bytes()).generation
 
 
-@pytest.mark.parametrize("engine", ["sqlite", pytest.param("rocksdb", marks=pytest.mark.long)])
+@pytest.mark.parametrize("engine", ["sqlite", pytest.param("rocksdb", marks=pytest.mark.exhaustive)])
 def test_a_backup_of_the_last_generation_is_refused(tmp_path: Path, engine: str) -> None:
     """The restored node has the next generation, as after a restart, but the other node knows its engine's position."""
     if engine == "rocksdb":

@@ -28,7 +28,7 @@ def serve_through_a_crash(nodes: Sequence[NodeProcess], tls: Tls) -> None:
         assert [match.key for match in client.find("distance", "far")] == KEYS[1:]
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 async def test_a_cluster_serves_at_the_round_trip_of_its_setting(tmp_path: Path) -> None:
     """It forms, and elects new leaders after a crash. No call fails."""
     folder = certificates(tmp_path / "certs", "node-1", "node-2", "node-3")

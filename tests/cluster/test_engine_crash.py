@@ -11,6 +11,8 @@ from support.engine_writer import ExpectedRows, all_rows, last_batch_number, log
 
 from ringhold.node.storage.opening import ENGINES
 
+pytestmark = pytest.mark.long
+
 ROUNDS = 8
 
 

@@ -161,7 +161,7 @@ def kill_all_twice(found: FailureTest) -> None:
     found.kill_all()
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     ("scenario", "engine"),

@@ -27,7 +27,7 @@ def wait_until_stuck(nodes: Sequence[NodeProcess]) -> None:
         wait_until(lambda node=node: node.http_status("/health/live") == 200, f"{node.name} passes its probe")
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_nodes_keep_running_while_their_disks_hang(tmp_path: Path) -> None:
     """With one such disk, writes go on (P6). With three, none is acknowledged until the disks return (P1)."""
     skip_without("cc")

@@ -22,7 +22,7 @@ def test_crashes_lose_no_write(tmp_path: Path) -> None:
     assert tally.acknowledged > 0
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
 def test_many_crashes_lose_no_write(tmp_path: Path, engine: str) -> None:

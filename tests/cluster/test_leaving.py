@@ -19,6 +19,8 @@ from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.opening import open_engine
 from ringhold.ring.changes import remove
 
+pytestmark = pytest.mark.long
+
 KEYS = [b"%d" % number for number in range(100)]
 LEAVE_S = 90.0
 SET = "node"
@@ -82,7 +84,7 @@ def test_a_pod_without_permission_restarts(fake: FakeKubernetes, pods: Sequence[
     assert "403" in node.output
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_scaled_down_pods_leave_and_return_as_new_nodes(fake: FakeKubernetes, tmp_path: Path) -> None:
     """Scaling from seven to three nodes in one step loses no record. Scaling up again creates new nodes."""
     with running_nodes(kubernetes_nodes(fake, tmp_path / "pods", 7)) as pods:
@@ -212,7 +214,7 @@ def test_a_node_that_was_removed_while_down_exits(four: Sequence[NodeProcess]) -
     check_node_exits(node)
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_node_that_a_partition_needs_is_not_replaced(tmp_path: Path) -> None:
     """Not by a plan, and not by a new node with its name. It returns with its data."""
     with running_nodes(node_processes(tmp_path, 3, ["--replication-factor", "1", "--partitions", "8"])) as nodes:

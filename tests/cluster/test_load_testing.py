@@ -34,7 +34,7 @@ def calls_of(block: str) -> int:
     return block.count("ghz --insecure") * (len(PAGE_PORTS) if "for NODE in" in block else 1)
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.timeout(2 * BLOCK_TIMEOUT_S)
 def test_the_commands_of_the_load_testing_page(shared_three: Sequence[NodeProcess], tmp_path: Path) -> None:
     """Each command succeeds, and ghz reports only OK responses."""

@@ -13,6 +13,8 @@ from support.nodes import wait_until
 
 from ringhold.testing import LocalCluster, NodeNotReady
 
+pytestmark = pytest.mark.long
+
 GUIDE = Path(__file__).resolve().parents[2] / "docs" / "guide" / "testing.md"
 WITH_FIXTURES, WITHOUT_PYTEST = re.findall(r"^```python\n(.*?)^```", GUIDE.read_text(), re.DOTALL | re.MULTILINE)
 PLUGIN = ("--disable-plugin-autoload", "-p", "ringhold.testing.pytest_plugin", "-W", "error")
@@ -92,13 +94,13 @@ def test_wrong_arguments(arguments):
         LocalCluster(**arguments)
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_three_nodes():
     """The program of the guide runs."""
     exec(WITHOUT_PYTEST, {})
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_reset_after_any_change():
     """It brings back killed nodes, and removes users and changes of members."""
     with LocalCluster() as cluster:
@@ -119,7 +121,7 @@ def test_a_reset_after_any_change():
             cluster.kill("node-2")
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_each_process_of_xdist_has_its_cluster(pytester):
     """Both run the same test."""
     pytester.makepyfile(

@@ -5,6 +5,8 @@ from pathlib import Path
 import pytest
 from support.changing_cluster import ChangingCluster, changing_cluster
 
+pytestmark = pytest.mark.long
+
 LEAVE_S = 120.0
 
 
@@ -70,7 +72,7 @@ def test_a_node_joins_and_another_one_leaves_under_load(tmp_path: Path) -> None:
         one_joins_and_one_leaves(found)
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.timeout(1800)
 def test_members_change_under_load(tmp_path: Path) -> None:
     """Of five nodes two leave and one is replaced, two others join, and all are restarted.
@@ -81,7 +83,7 @@ def test_members_change_under_load(tmp_path: Path) -> None:
         all_membership_changes(found)
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
 def test_nodes_crash_while_replicas_move(tmp_path: Path, engine: str) -> None:

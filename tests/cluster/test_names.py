@@ -18,6 +18,8 @@ from support.nodes import NodeProcess, running_nodes, wait_until
 from support.ports import free_ports, has_ipv6
 from support.sample_records import check_all_nodes_serve, start_and_wait, write_records
 
+pytestmark = pytest.mark.long
+
 DOMAIN = "ring.test"
 
 
@@ -114,7 +116,7 @@ with Client(sys.argv[1]) as client:
 """
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_name_keeps_its_old_address(pods: NamedNodes) -> None:
     """Peers learn the new address from the node's calls, which on one machine come from 127.0.0.1. So does a client."""
     moved, *others = pods.nodes
@@ -136,7 +138,7 @@ def test_a_name_keeps_its_old_address(pods: NamedNodes) -> None:
             client.kill()
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_name_gets_a_new_address(pods: NamedNodes) -> None:
     """The usual restart of a pod: same name, new address."""
     write_records(pods.nodes, b"v")
@@ -146,7 +148,7 @@ def test_a_name_gets_a_new_address(pods: NamedNodes) -> None:
     check_all_nodes_serve(pods.nodes, b"v")
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_all_names_get_new_addresses(pods: NamedNodes) -> None:
     """All nodes restart with new addresses. The names that they have stored are enough."""
     write_records(pods.nodes, b"v")

@@ -21,7 +21,7 @@ def free_if_pinned(part: dict[str, Any]) -> dict[str, Any]:
     return {**part, "schema": {}} if "in" in part and part["name"] in PINNED else part
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_schemathesis_finds_nothing(tmp_path: Path, pytestconfig: pytest.Config) -> None:
     """With all checks, on the document that the node serves."""
     with running_nodes(node_processes(tmp_path, 1, ["--partitions", "4"])) as (node,):

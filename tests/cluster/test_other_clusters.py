@@ -8,6 +8,8 @@ from support.nodes import NodeProcess, node_processes, run_ringhold, running_nod
 
 from ringhold import Client, ClusterMismatch, KeyNotFound
 
+pytestmark = pytest.mark.long
+
 RECORDS = 30
 
 

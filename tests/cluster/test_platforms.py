@@ -15,6 +15,8 @@ from support.ports import free_ports
 
 from ringhold import Client
 
+pytestmark = pytest.mark.long
+
 IMITATION = Path(support.nodes.__file__).with_name("imitation")
 MUSL = {"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"}
 """The only wheel of protobuf that pip finds there."""
@@ -57,7 +59,7 @@ for line in sys.stdin:
 
 
 @pytest.mark.parametrize(
-    "system", ["Windows", *(pytest.param(each, marks=pytest.mark.long) for each in ("macOS", "musl"))]
+    "system", ["Windows", *(pytest.param(each, marks=pytest.mark.exhaustive) for each in ("macOS", "musl"))]
 )
 def test_both_clients_work(shared_one: NodeProcess, system: str, tmp_path: Path) -> None:
     """With a watch and a lock, which use the clock."""
@@ -107,7 +109,7 @@ def test_the_commands_of_nodes_say_where_they_run(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_node_says_what_it_lacks_on_musl(tmp_path: Path) -> None:
     """The message has the remedy."""
     grpc, http = (f"127.0.0.1:{port}" for port in free_ports(2))
@@ -117,7 +119,7 @@ def test_a_node_says_what_it_lacks_on_musl(tmp_path: Path) -> None:
     assert "internal error" not in done.stderr
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(("engine", "synced"), [("sqlite", "-wal"), ("rocksdb", "engine")])
 def test_a_local_cluster_on_macos_empties_the_cache_of_the_drive(engine: str, synced: str, tmp_path: Path) -> None:
     """Before it acknowledges a write. It never relies on a plain fsync."""

@@ -25,7 +25,7 @@ from support.sample_records import KEYS
 from ringhold import Client
 from ringhold.node.datadir.cluster_secret import SECRET_FILE, create_cluster_secret
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(BUILD_TIMEOUT_S)]
+pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(BUILD_TIMEOUT_S)]
 
 
 @dataclass

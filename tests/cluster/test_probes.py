@@ -13,6 +13,8 @@ import yaml
 from support.polling import poll_until
 from support.ports import free_ports
 
+pytestmark = pytest.mark.long
+
 STATEFUL_SET = Path(__file__).resolve().parents[2] / "manifests" / "base" / "stateful-set.yaml"
 
 

@@ -13,6 +13,8 @@ from support.nodes import node_processes, running_nodes, wait_until
 
 from ringhold import Client
 
+pytestmark = pytest.mark.long
+
 
 def test_a_node_protects_its_files(tmp_path: Path) -> None:
     """Other users of the machine can read nothing, whatever the umask is."""

@@ -16,6 +16,8 @@ from ringhold import Client, ClusterMismatch, KeyNotFound, RingholdError
 from ringhold.node.datadir.folder import DataFolder
 from ringhold.ring.hashing import partition_of
 
+pytestmark = pytest.mark.long
+
 KEYS = {b"key:%d" % number: b"value of %d" % number for number in range(120)}
 INDEX = "tag"
 TAG = b"all"
@@ -66,7 +68,7 @@ def check_everything(node: NodeProcess) -> None:
         assert [match.key for match in client.find(INDEX, TAG)] == []
 
 
-@pytest.mark.parametrize("engine", ["sqlite", pytest.param("rocksdb", marks=pytest.mark.long)])
+@pytest.mark.parametrize("engine", ["sqlite", pytest.param("rocksdb", marks=pytest.mark.exhaustive)])
 def test_one_of_three_nodes_is_recovered(tmp_path: Path, engine: str) -> None:
     """Two of three nodes are lost. The third one, recovered, has every acknowledged record and accepts writes."""
     if engine == "rocksdb":
@@ -111,7 +113,7 @@ def refused_when_back(dead: NodeProcess, survivor: NodeProcess) -> None:
     assert dead.http_status("/health/ready") == 503
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_three_of_five_nodes_are_recovered_by_a_plan(tmp_path: Path) -> None:
     """Two of five nodes are lost.
 
@@ -183,7 +185,7 @@ def test_partitions_without_a_replica(tmp_path: Path) -> None:
         check_everything(survivor)
 
 
-@pytest.mark.parametrize("engine", ["sqlite", pytest.param("rocksdb", marks=pytest.mark.long)])
+@pytest.mark.parametrize("engine", ["sqlite", pytest.param("rocksdb", marks=pytest.mark.exhaustive)])
 def test_a_single_node_is_recovered_from_a_damaged_engine(tmp_path: Path, engine: str) -> None:
     """A single node with a damaged engine log refuses to start. After the recovery it has the remaining records."""
     if engine == "rocksdb":
@@ -288,7 +290,7 @@ def test_a_running_node_is_not_recovered(tmp_path: Path) -> None:
     assert DataFolder(nodes[0].data_dir).identity() is not None
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_declared_indexes_outlive_partitions_that_are_created_empty(tmp_path: Path) -> None:
     """Such a partition gets the catalog again. Its records from before that are indexed by a build."""
     nodes = node_processes(tmp_path, 3, ["--partitions", "8", "--replication-factor", "1"])

@@ -27,6 +27,8 @@ from support.ports import free_ports
 from ringhold import AsyncClient, Client, InvalidRequest, Set, Tls, Unavailable
 from ringhold.node.tls.creation import CertificateAuthority
 
+pytestmark = pytest.mark.long
+
 ROOT = Path(__file__).resolve().parents[2]
 GUIDE = ROOT / "docs" / "operate" / "security.md"
 

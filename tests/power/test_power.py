@@ -19,6 +19,8 @@ from power.writer import KINDS, SQLITE_REWRITE
 
 from ringhold.node.storage.opening import ENGINES
 
+pytestmark = pytest.mark.long
+
 CUTS = 60
 CUTS_LONG = 500
 CUTS_PER_RECORDING = 250
@@ -77,7 +79,7 @@ def test_power_cuts(kind: str, library: Path, tmp_path: Path) -> None:
     assert report.with_lost_batches > 0, "some power cuts should lose unsynced batches"
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("kind", KINDS)
 def test_many_power_cuts(kind: str, library: Path, tmp_path: Path) -> None:

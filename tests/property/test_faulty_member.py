@@ -259,7 +259,7 @@ def nothing(*_: object) -> bool:
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(16), pytest.param(range(16, 224), marks=pytest.mark.long)], ids=["few", "many"]
+    "seeds", [range(16), pytest.param(range(16, 224), marks=pytest.mark.exhaustive)], ids=["few", "many"]
 )
 @pytest.mark.timeout(900)
 def test_a_faulty_member_loses_no_write(seeds: range) -> None:
@@ -269,7 +269,7 @@ def test_a_faulty_member_loses_no_write(seeds: range) -> None:
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(12), pytest.param(range(12, 224), marks=pytest.mark.long)], ids=["few", "many"]
+    "seeds", [range(12), pytest.param(range(12, 224), marks=pytest.mark.exhaustive)], ids=["few", "many"]
 )
 @pytest.mark.timeout(900)
 def test_a_faulty_member_stops_no_node(seeds: range) -> None:

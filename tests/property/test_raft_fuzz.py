@@ -221,7 +221,7 @@ def test_a_group_is_safe_and_recovers_after_random_faults() -> None:
     run_seeds(range(SEEDS_QUICK))
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.timeout(1800)
 def test_many_groups_are_safe_and_recover_after_random_faults() -> None:
     """The same with more seeds."""

@@ -13,9 +13,11 @@ from releases.upgraded_folders import files_of, format_of, is_killed_at, stored_
 from ringhold.node.datadir.folder import DataFolder
 from ringhold.node.storage.folder_lock import FolderError
 
+pytestmark = pytest.mark.long
+
 SOME_OR_ALL = pytest.mark.parametrize(
     ("engine", "stride"),
-    [("sqlite", 19), *(pytest.param(engine, 5, marks=pytest.mark.long) for engine in ENGINES)],
+    [("sqlite", 19), *(pytest.param(engine, 5, marks=pytest.mark.exhaustive) for engine in ENGINES)],
     indirect=["stride"],
 )
 
@@ -85,7 +87,7 @@ def test_a_killed_revert_is_completed(engine, stride, tmp_path):
         assert [files_of(directory) for directory in cluster.directories] == old_files
 
 
-@pytest.mark.parametrize("stride", [7, pytest.param(3, marks=pytest.mark.long)], indirect=True)
+@pytest.mark.parametrize("stride", [7, pytest.param(3, marks=pytest.mark.exhaustive)], indirect=True)
 def test_a_killed_deletion_is_completed(stride, tmp_path):
     """The old data of a folder is there completely, or not at all."""
     for cluster, old_files in killed_clusters(tmp_path, "sqlite", stride, ["--delete-old"]):

@@ -17,6 +17,8 @@ from benchmarks.in_process import MEMORY, ClusterSize, in_process_cluster
 from benchmarks.instructions import OperationCost, cost_table, count_instructions, counts_on, main, runs_of
 from benchmarks.virtual_loop import run_in_virtual_time
 
+pytestmark = pytest.mark.long
+
 PROFILE = """\
 # callgrind format
 version: 1

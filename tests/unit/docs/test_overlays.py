@@ -12,7 +12,7 @@ from support.serve_settings import node_config
 
 from ringhold.node.shutdown.policy import parse_pod_name as set_and_ordinal
 
-pytestmark = pytest.mark.timeout(BUILD_TIMEOUT_S)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(BUILD_TIMEOUT_S)]
 
 BASE, LOADBALANCER = MANIFESTS / "base", MANIFESTS / "overlays" / "loadbalancer"
 RED = [{"pairs": {"team": "red"}, "includeSelectors": True}]

@@ -27,7 +27,7 @@ GOLDEN = (
     ("n0001", "n0000", "n0002"),
 )
 
-SIZES = [1, 2, 3, 4, 7, 10, 33, 100, *(pytest.param(count, marks=pytest.mark.long) for count in (333, 1_000))]
+SIZES = [1, 2, 3, 4, 7, 10, 33, 100, *(pytest.param(count, marks=pytest.mark.exhaustive) for count in (333, 1_000))]
 
 
 def loads(nodes: Sequence[NodeRecord], targets: Targets) -> list[int]:

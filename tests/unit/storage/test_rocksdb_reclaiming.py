@@ -16,6 +16,8 @@ from ringhold.node.storage.rocksdb_garbage import Sampler
 from ringhold.node.storage.rocksdb_options import MIB, RocksdbConfig
 from ringhold.node.storage.rocksdb_room import SPARE_BYTES
 
+pytestmark = pytest.mark.long
+
 KIB = 1024
 CONFIG = RocksdbConfig(table_bytes=256 * KIB, idle_s=0, garbage_bytes_min=64 * KIB)
 KEYS = [b"%05d" % number for number in range(4_000)]

@@ -27,7 +27,7 @@ deadline: {deadline}
 stream: 100 true
 """
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(900)]
 
 
 async def wait(_: bytes, __: Context) -> bytes:
