@@ -220,13 +220,54 @@ def test_a_wrong_index_fails_before_any_call(client, path, text):
         client.collection(type("Wrong", (Plain,), {"__indexes__": (Index("i", path),)}), prefix="wrong/")
 
 
-def test_a_model_that_would_lose_a_field_is_refused(client):
-    """Also if it is nested in another one."""
+@pydantic.dataclasses.dataclass
+class AliasedHome:
+    zip_code: str = pydantic.Field(alias="zipCode")
+
+
+@pytest.mark.parametrize(
+    ("kind", "given", "path", "stored"),
+    [
+        (PlainHome, {"zipCode": "0150", "floor": 1}, "home.zip_code", "home.zipCode"),
+        (AliasedHome, {"zipCode": "0150"}, "home.zip_code", "home.zipCode"),
+        (pydantic.RootModel[str], "0150", "home.root", "home"),
+    ],
+)
+def test_an_index_with_the_path_of_0_2_0_gets_a_warning(client, kind, given, path, stored):
+    """The program keeps running, and the remedy makes the index find its records."""
+
+    class Person(pydantic.BaseModel, alias_generator=to_camel):
+        __indexes__ = (Index("outdated", path),)
+        home: kind
+
+    people = client.collection(Person, prefix=f"outdated/{kind.__name__}/")
+    client.create_index("outdated", prefix=people.prefix, fields=[path])
+    people.put("1", Person(home=given))
+    with pytest.warns(UserWarning, match="0.2.0 has declared it.*drop the index"):
+        assert [each.fields for each in people.ensure_indexes()] == [(path,)]
+    client.drop_index("outdated")
+    assert [each.fields for each in people.ensure_indexes()] == [(stored,)]
+    assert [each.key for each in people.find("outdated", "0150")] == [b"1"]
+    client.drop_index("outdated")
+
+
+def test_a_write_that_would_lose_a_field_stores_nothing(client):
+    """Also if the field is in a nested model."""
     secret = pydantic.create_model("Login", password=pydantic.SecretStr)
-    renamed = pydantic.create_model("Renamed", name=(str, pydantic.Field(serialization_alias="n")))
-    for inner, text in ((secret, "Login.password is a secret"), (renamed, "Renamed.name is written as 'n'")):
-        with pytest.raises(ModelMismatch, match=text):
-            client.collection(pydantic.create_model("Outer", inner=list[inner]), prefix="lost/")
+    renamed = pydantic.create_model("Renamed", name=(str, pydantic.Field("", serialization_alias="n")))
+    for inner, text in ((secret(password="p"), "password': a secret"), (renamed(name="a"), "name': .* another value")):
+        outer = pydantic.create_model("Outer", inner=list[type(inner)])
+        with pytest.raises(ModelMismatch, match=f"inner.0.{text}"):
+            client.collection(outer, prefix="lost/").put("1", outer(inner=[inner]))
+    assert not client.exists("lost/1")
+
+
+def test_a_number_that_is_stored_as_text_is_added_to(client):
+    """The cluster refuses that patch, so the client applies it."""
+    client.set("text/1", '{"plays": "500"}')
+    songs = client.collection(pydantic.create_model("Song", plays=int), prefix="text/")
+    songs.patch("1", add={"plays": 1})
+    assert client.get("text/1").value == b'{"plays":501}'
 
 
 def test_validators_see_the_patched_record(client):

@@ -13,6 +13,7 @@ from .recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
 from .view import AsyncView
 
 if TYPE_CHECKING:
+    from .._core.model_writes import OnLoss
     from .collection import AsyncCollection
     from .transactions import AsyncTransactionScope
 
@@ -81,15 +82,20 @@ class AsyncClient(AsyncIndexMethods, AsyncOldAdminMethods):
         """Returns a view that converts values: "bytes", "text", "json", "msgpack", or by a `Codec`."""
         return self.namespace(b"").with_codec(codec)
 
-    def collection(self, model: type[Model], *, prefix: Text, index_prefix: str = "") -> "AsyncCollection[Model]":
+    def collection(
+        self, model: type[Model], *, prefix: Text, index_prefix: str = "", on_loss: "OnLoss" = "warn"
+    ) -> "AsyncCollection[Model]":
         """Returns the records under `prefix` as objects of a pydantic model, a dataclass or a msgspec struct.
 
-        In the cluster, the names of the model's `__indexes__` begin with `index_prefix`.
+        In the cluster, the names of the model's `__indexes__` begin with `index_prefix`. `on_loss` says what a write
+        does if the model itself drops a value, as with an excluded field: "warn" once, "allow" or "refuse".
         """
         from .collection import AsyncCollection
 
         self._connections.check_usable()
-        return AsyncCollection(client=self, model=model, prefix=to_bytes("prefix", prefix), index_prefix=index_prefix)
+        return AsyncCollection(
+            client=self, model=model, prefix=to_bytes("prefix", prefix), index_prefix=index_prefix, on_loss=on_loss
+        )
 
     # `make client` adds `mapping` here. The methods of a dictionary can only block.
 

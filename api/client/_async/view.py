@@ -50,6 +50,7 @@ from .indexes import AsyncIndexMethods
 from .watch import AsyncWatch
 
 if TYPE_CHECKING:
+    from .._core.model_writes import OnLoss
     from .collection import AsyncCollection
     from .transactions import AsyncTransactionScope
 
@@ -84,11 +85,15 @@ class AsyncView(Generic[Decoded]):
         """Returns a view of the same records with another codec: "bytes", "text", "json", "msgpack", or a `Codec`."""
         return AsyncView(client=self.client, prefix=self.prefix, codec=codec_of(codec))
 
-    def collection(self, model: type[Model], *, prefix: Text = b"", index_prefix: str = "") -> "AsyncCollection[Model]":
+    def collection(
+        self, model: type[Model], *, prefix: Text = b"", index_prefix: str = "", on_loss: "OnLoss" = "warn"
+    ) -> "AsyncCollection[Model]":
         """Like `AsyncClient.collection`, within the view. Views that share a model each need an `index_prefix`."""
         from .collection import AsyncCollection
 
-        return AsyncCollection(client=self.client, model=model, prefix=self.key(prefix), index_prefix=index_prefix)
+        return AsyncCollection(
+            client=self.client, model=model, prefix=self.key(prefix), index_prefix=index_prefix, on_loss=on_loss
+        )
 
     def key(self, key: Text) -> bytes:
         """Returns `key` with the prefix of the view, for methods that only the client has."""

@@ -15,6 +15,7 @@ from .recipes import Counter, Election, Lock, RateLimiter
 from .view import View
 
 if TYPE_CHECKING:
+    from .._core.model_writes import OnLoss
     from .collection import Collection
     from .transactions import TransactionScope
 
@@ -83,15 +84,20 @@ class Client(IndexMethods, OldAdminMethods):
         """Returns a view that converts values: "bytes", "text", "json", "msgpack", or by a `Codec`."""
         return self.namespace(b"").with_codec(codec)
 
-    def collection(self, model: type[Model], *, prefix: Text, index_prefix: str = "") -> "Collection[Model]":
+    def collection(
+        self, model: type[Model], *, prefix: Text, index_prefix: str = "", on_loss: "OnLoss" = "warn"
+    ) -> "Collection[Model]":
         """Returns the records under `prefix` as objects of a pydantic model, a dataclass or a msgspec struct.
 
-        In the cluster, the names of the model's `__indexes__` begin with `index_prefix`.
+        In the cluster, the names of the model's `__indexes__` begin with `index_prefix`. `on_loss` says what a write
+        does if the model itself drops a value, as with an excluded field: "warn" once, "allow" or "refuse".
         """
         from .collection import Collection
 
         self._connections.check_usable()
-        return Collection(client=self, model=model, prefix=to_bytes("prefix", prefix), index_prefix=index_prefix)
+        return Collection(
+            client=self, model=model, prefix=to_bytes("prefix", prefix), index_prefix=index_prefix, on_loss=on_loss
+        )
 
     def mapping(self, prefix: Text = b"", codec: Codec[Any] | CodecName = "bytes") -> RecordMapping[Any]:
         """Returns the values under a prefix as a dictionary. See `namespace` and `with_codec`."""

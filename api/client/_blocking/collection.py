@@ -18,12 +18,13 @@ from ...arguments import (
     to_bytes,
     wrong_type,
 )
-from ...errors import ChangeRefused, ConditionNotMet, Conflict, Reason, format_key
+from ...errors import ConditionNotMet, Conflict, Reason, format_key
 from .._core.conflicts import conflict_pauses
-from .._core.declared_indexes import DeclaredIndex, definition_text
+from .._core.declared_indexes import DeclaredIndex
 from .._core.model_indexes import ModelIndex, ModelQueryOptions, ModelSelection, RecordPage, indexes_of_model
 from .._core.model_patches import Amount, ModelPatch
-from .._core.models import ModelMismatch, check_storable, dump_model, is_model, load_model, suggestion
+from .._core.model_writes import ModelWriter, OnLoss
+from .._core.models import ModelMismatch, check_is_object, is_model, load_model, suggestion
 from .._core.value_codecs import Codec, Model
 from .._transport.channels import now_s
 from ..operations import DeleteOptions, GetManyOptions, ReadOptions, SetOptions
@@ -43,14 +44,23 @@ class Collection(Generic[Model]):
     A name or a value that does not fit the model raises ModelMismatch. With `codec`, a view has the same objects.
     """
 
-    def __init__(self, *, client: IndexMethods, model: type[Model], prefix: bytes, index_prefix: str) -> None:
+    def __init__(
+        self,
+        *,
+        client: IndexMethods,
+        model: type[Model],
+        prefix: bytes,
+        index_prefix: str,
+        on_loss: OnLoss = "warn",
+    ) -> None:
         if not is_model(model):
             raise wrong_type("model", "a pydantic model, a dataclass or a msgspec struct", model)
-        check_storable(model)
+        check_is_object(model)
         self.client = client
         self.model = model
         self.prefix = prefix
-        self.codec: Codec[Model] = Codec(partial(dump_model, model), partial(load_model, model))
+        self._writer = ModelWriter(model, on_loss)
+        self.codec: Codec[Model] = Codec(self._writer.encode, partial(load_model, model))
         self._indexes = indexes_of_model(model, prefix, check_str("index_prefix", index_prefix))
         self._known_to_exist: set[ModelIndex] = set()
 
@@ -66,7 +76,7 @@ class Collection(Generic[Model]):
         existing = {each.name: each for each in self.client.index_definitions(timeout=timeout)}
         for index in self._indexes.values():
             if found := existing.get(index.definition.name):
-                self._check_definition(index, found)
+                index.check_definition(found)
         for waits in (False, True) if wait else (False,):  # so the builds run side by side
             for index in self._indexes.values():
                 name = index.definition.name
@@ -81,16 +91,6 @@ class Collection(Generic[Model]):
                     )
         self._known_to_exist.update(self._indexes.values())
         return [existing[index.definition.name] for index in self._indexes.values()]
-
-    def _check_definition(self, index: ModelIndex, found: DeclaredIndex) -> None:
-        if (found.prefix, found.fields, found.unique) != (self.prefix, index.stored_fields, index.definition.unique):
-            has = definition_text(found.fields, found.prefix, unique=found.unique)
-            needs = definition_text(index.stored_fields, self.prefix, unique=index.definition.unique)
-            raise ChangeRefused(
-                Reason.CHANGE_REFUSED,
-                f"index {found.name!r} has another definition: {has}, but {self.model.__name__} needs {needs}. "
-                "Rename the index in the model, give the collection an index_prefix, or drop the existing index",
-            )
 
     def key(self, key: Text) -> bytes:
         """Returns `key` with the prefix of the collection, for methods that only the client has."""
@@ -118,8 +118,11 @@ class Collection(Generic[Model]):
         return [None if each is None else self.decoded(each) for each in records]
 
     def put(self, key: Text, value: Model, **options: Unpack[SetOptions]) -> int:
-        """Stores an object under `key`, and returns the new version. See `Client.set` for conditions and TTLs."""
-        return self.client.set(self.key(key), dump_model(self.model, value), **options)
+        """Stores an object under `key`, and returns the new version. See `Client.set` for conditions and TTLs.
+
+        Raises ModelMismatch if `get` would return another object. It replaces the whole record.
+        """
+        return self.client.set(self.key(key), self._writer.encode(value), **options)
 
     def patch(
         self,
@@ -133,16 +136,18 @@ class Collection(Generic[Model]):
         """Replaces the fields in `changes` and adds to those in `add`, atomically. Returns the new version.
 
         Nested fields have dotted names. Raises KeyNotFound without a record, and ConditionNotMet if it does not have
-        `if_version`. If the result can only be checked with the record, for example by a validator, that is read and
-        written back like in `Client.update`.
+        `if_version`. The record is loaded, changed, validated and written back like in `Client.update`, with the
+        fields that the model does not know. For a plain model the cluster does that in one step.
         """
         whole_key = self.key(key)
-        patch = ModelPatch(
-            model=self.model, changes={} if changes is None else changes, amounts={} if add is None else add
-        )
+        patch = ModelPatch(writer=self._writer, changes=changes, amounts=add)
         if (parts := patch.for_cluster()) is not None:
             merge, sums = parts
-            return self.client.patch(whole_key, merge, add=sums, if_version=if_version, timeout=timeout)
+            try:
+                return self.client.patch(whole_key, merge, add=sums, if_version=if_version, timeout=timeout)
+            except Conflict as error:
+                if error.reason != Reason.RECORD_NOT_PATCHABLE:  # the model may read a number that is stored as text
+                    raise
         timeout_s = self.client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
         deadline, pauses = now_s() + timeout_s, conflict_pauses()
         while True:
@@ -236,5 +241,5 @@ class Collection(Generic[Model]):
         for index in indexes:
             if (name := index.definition.name) not in existing:
                 raise Conflict(Reason.INDEX_NOT_READY, f"index {name!r} does not exist: call ensure_indexes() first")
-            self._check_definition(index, existing[name])
+            index.check_definition(existing[name])
         self._known_to_exist |= indexes

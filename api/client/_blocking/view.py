@@ -51,6 +51,7 @@ from .indexes import IndexMethods
 from .watch import Watch
 
 if TYPE_CHECKING:
+    from .._core.model_writes import OnLoss
     from .collection import Collection
     from .transactions import TransactionScope
 
@@ -85,11 +86,15 @@ class View(Generic[Decoded]):
         """Returns a view of the same records with another codec: "bytes", "text", "json", "msgpack", or a `Codec`."""
         return View(client=self.client, prefix=self.prefix, codec=codec_of(codec))
 
-    def collection(self, model: type[Model], *, prefix: Text = b"", index_prefix: str = "") -> "Collection[Model]":
+    def collection(
+        self, model: type[Model], *, prefix: Text = b"", index_prefix: str = "", on_loss: "OnLoss" = "warn"
+    ) -> "Collection[Model]":
         """Like `Client.collection`, within the view. Views that share a model each need an `index_prefix`."""
         from .collection import Collection
 
-        return Collection(client=self.client, model=model, prefix=self.key(prefix), index_prefix=index_prefix)
+        return Collection(
+            client=self.client, model=model, prefix=self.key(prefix), index_prefix=index_prefix, on_loss=on_loss
+        )
 
     def key(self, key: Text) -> bytes:
         """Returns `key` with the prefix of the view, for methods that only the client has."""

@@ -11,11 +11,22 @@ from uuid import UUID
 import msgspec
 
 from ...arguments import Duration, Text, check_bool, check_str
-from ...errors import InvalidRequest
+from ...errors import ChangeRefused, InvalidRequest, Reason
 from ...index_definitions import Conversion, IndexDefinition, IndexField, convert_text
 from ..operations import AnyOf, Between, Consistency, FieldSelection, IndexSelection, StartsWith
 from ..results import Record, Value
-from .models import ModelField, ModelMismatch, element_types, is_mapping, is_model, resolve_path, suggestion
+from .declared_indexes import DeclaredIndex, definition_text
+from .hints import warn_program
+from .models import (
+    ModelField,
+    ModelMismatch,
+    element_types,
+    is_mapping,
+    is_model,
+    is_pydantic,
+    resolve_path,
+    suggestion,
+)
 
 ModelValue: TypeAlias = FieldSelection | Enum | None
 ModelSelection: TypeAlias = ModelValue | tuple[ModelValue, ...] | Mapping[str, ModelValue]
@@ -71,7 +82,10 @@ class RecordPage(Generic[Value]):
 
 
 class ModelIndexField:
-    """A field of an index, with the `stored` path and conversion that follow from the model. Raises ModelMismatch."""
+    """A field of an index, with the `stored` path and conversion that follow from the model. Raises ModelMismatch.
+
+    `outdated` is what version 0.2.0 has made of it. If that differs, no record has its path.
+    """
 
     def __init__(self, model: type, path: str) -> None:
         self.path = path
@@ -89,7 +103,9 @@ class ModelIndexField:
             raise self._error("is not stored if it has its default (omit_defaults), so an index would miss it")
         if any("." in each.stored_name for each in steps):
             raise self._error("is stored under a name with a dot, which an index takes for a nested field")
-        self.stored = IndexField(".".join(each.stored_name for each in steps), next(iter(conversions), None))
+        conversion = next(iter(conversions), None)
+        self.outdated = IndexField(".".join(map(outdated_name, steps)), conversion)
+        self.stored = IndexField(".".join(each.stored_name for each in steps if each.stored_name) or path, conversion)
 
     def selection(self, given: ModelValue) -> FieldSelection | None:
         """Checks the types of a selection, and turns its values into index values. Raises ModelMismatch."""
@@ -121,6 +137,12 @@ class ModelIndexField:
 
     def _error(self, problem: str) -> ModelMismatch:
         return ModelMismatch(f"{self._label} {problem}", self.path)
+
+
+def outdated_name(field: ModelField) -> str:
+    """Version 0.2.0 did not know that a dataclass or a TypedDict can have aliases, and that a root has no name."""
+    has_aliases = is_pydantic(field.owner) or issubclass(field.owner, msgspec.Struct)
+    return (has_aliases and field.stored_name) or field.name
 
 
 def conversion_of(kind: Any) -> Conversion | None:
@@ -159,6 +181,25 @@ class ModelIndex:
         fields = tuple(self._fields[path].stored for path in declared.fields)
         self.definition = IndexDefinition(name, prefix, fields, declared.unique)
         self.stored_fields = tuple(map(str, self.definition.fields))
+        self._outdated_fields = tuple(str(self._fields[path].outdated) for path in declared.fields)
+        self._model = model
+
+    def check_definition(self, found: DeclaredIndex) -> None:
+        """Raises ChangeRefused unless the index in the cluster is this one. Warns if it has the paths of 0.2.0."""
+        wanted = self.definition
+        is_alike = (found.prefix, found.unique) == (wanted.prefix, wanted.unique)
+        if is_alike and found.fields == self.stored_fields:
+            return
+        has = definition_text(found.fields, found.prefix, unique=found.unique)
+        needs = definition_text(self.stored_fields, wanted.prefix, unique=wanted.unique)
+        problem = f"index {found.name!r} has another definition: {has}, but {self._model.__name__} needs {needs}"
+        if not is_alike or found.fields != self._outdated_fields:
+            remedy = "Rename the index in the model, give the collection an index_prefix, or drop the existing index"
+            raise ChangeRefused(Reason.CHANGE_REFUSED, f"{problem}. {remedy}")
+        warn_program(
+            f"{problem}. Version 0.2.0 has declared it with a path that the records do not have, so it misses them. "
+            "When no program of that version is left, drop the index and call ensure_indexes() again"
+        )
 
     def selection(self, given: ModelSelection) -> IndexSelection:
         """What the client takes for a selection. Raises ModelMismatch."""

@@ -1,142 +1,183 @@
-"""Changes to some fields of a model, which leave a record that loads again.
+"""Changes to some fields of a model: load the record, change the object, validate it, and store it (P18).
 
-The cluster knows nothing of models, and in its merge patch null removes a field and an object is merged. So it gets
-only changes whose result is valid whatever the record has. The client applies the others to a record that it has read.
+The cluster does the same in one step for the shapes that plain_models.py lists.
 """
 
+import decimal
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from decimal import Decimal
+from enum import Enum
 from typing import Any, TypeAlias
 
 import msgspec
 
 from ...arguments import check_str, wrong_type
+from .model_objects import Path, assigned, changed, is_same, members
+from .model_records import LoadedRecord, parsed, set_field
+from .model_writes import ModelWriter, has_json_form
 from .models import (
     ModelField,
     ModelMismatch,
-    alternatives,
     element_types,
-    field_json,
     is_model,
-    is_pydantic,
-    load_model,
-    resolve_path,
+    path_choices,
     unchecked_json,
 )
+from .plain_models import is_plain_path, is_plain_sum, plain_json
 
 Amount: TypeAlias = int | float | Decimal
 
-_decode = msgspec.json.Decoder(float_hook=Decimal).decode
-_encode = msgspec.json.Encoder(decimal_format="number").encode
-"""Numbers that a patch does not name keep their digits."""
+SUM_DIGITS_MAX = 1_000
+"""The exact sum of any two floats has fewer."""
 
 
 class ModelPatch:
     """New values and amounts to add, by dotted paths. Raises ModelMismatch and TypeError."""
 
-    def __init__(self, *, model: type, changes: Mapping[str, object], amounts: Mapping[str, Amount]) -> None:
+    def __init__(
+        self, *, writer: ModelWriter, changes: Mapping[str, object] | None, amounts: Mapping[str, Amount] | None
+    ) -> None:
         for name, given in (("changes", changes), ("add", amounts)):
-            if not isinstance(given, Mapping):
+            if not isinstance(given, Mapping | None):
                 raise wrong_type(name, "a mapping from the names of fields", given)
-        self._model = model
-        paths = [check_str("the name of a field", each) for each in (*changes, *amounts)]
-        self._steps = {path: resolve_path(model, path) for path in paths}
+        self._writer = writer
+        self._model = writer.model
+        self._changes = dict(changes or {})
+        self._amounts = dict(amounts or {})
+        paths = [check_str("the name of a field", each) for each in (*self._changes, *self._amounts)]
+        choices = {path: path_choices(self._model, path) for path in paths}
+        self._steps = {path: [each[-1] for each in steps] for path, steps in choices.items()}
+        self._kinds = {
+            path: [kind for field in choices[path][-1] for kind in element_types(field.annotation)]
+            for path in self._amounts
+        }
         for path in paths:
             if sum(f"{other}.".startswith(f"{path}.") for other in paths) > 1:
-                raise ModelMismatch(f"the patch changes {model.__name__}.{path} twice", path)
-        self._texts = {path: field_json(model, path, self._steps[path][-1], value) for path, value in changes.items()}
-        self._amounts = {path: self._checked_amount(path, amount) for path, amount in amounts.items()}
+                raise ModelMismatch(f"the patch changes {self._label(path)} twice", path)
+        for path, amount in self._amounts.items():
+            self._check_amount(path, amount)
 
-    def _checked_amount(self, path: str, amount: Amount) -> Amount:
-        kinds = element_types(self._steps[path][-1].annotation)
-        is_number = type(amount) in (int, float, Decimal) and Decimal(amount).is_finite()
-        if not is_number or not {int, float, Decimal, Any} & ({*kinds} - (set() if type(amount) is int else {int})):
-            raise ModelMismatch(f"{amount!r} can't be added to {self._model.__name__}.{path}", path)
-        return amount
+    def _check_amount(self, path: str, amount: Amount) -> None:
+        is_number = type(amount) in (int, float, Decimal) and exact(amount).is_finite()
+        takers = (int, float, Decimal, Any) if type(amount) is int else (float, Decimal, Any)
+        if not is_number or not any(kind in takers for kind in self._kinds[path]):
+            raise ModelMismatch(f"{amount!r} can't be added to {self._label(path)}", path)
 
-    def for_cluster(self) -> tuple[dict[str, Any], dict[str, Amount]] | None:
-        """The `merge` and the `add` of `Client.patch`. None if the result must be checked against the record."""
-        if not all(map(is_independent, self._steps.values())):
+    def _label(self, path: str) -> str:
+        return f"{self._model.__name__}.{path}"
+
+    def for_cluster(self) -> tuple[bytes, dict[str, Amount]] | None:
+        """The `merge` and the `add` of `Client.patch`. None if the patch must be applied to the loaded record."""
+        if not all(map(is_plain_path, self._steps.values())):
+            return None
+        if any("." in step.stored_name for steps in self._steps.values() for step in steps):
+            return None
+        if not all(is_plain_sum(self._steps[path][-1], amount) for path, amount in self._amounts.items()):
             return None
         merge: dict[str, Any] = {}
-        for path, text in self._texts.items():
-            *parents, field = self._steps[path]
-            if text.startswith(b"{") or (text == b"null" and field.default is not None):
+        for path, value in self._changes.items():
+            if (text := plain_json(self._steps[path][-1], value)) is None:
                 return None
-            target = merge
-            for parent in parents:
-                target = target.setdefault(parent.stored_name, {})
-            target[field.stored_name] = msgspec.json.decode(text)
-        if not all(is_plain_number(self._steps[path][-1]) for path in self._amounts):
-            return None
-        return merge, {".".join(it.stored_name for it in self._steps[path]): by for path, by in self._amounts.items()}
+            merge = with_member(merge, self._steps[path], msgspec.Raw(text))
+        sums = {".".join(it.stored_name for it in self._steps[path]): by for path, by in self._amounts.items()}
+        return msgspec.json.encode(merge), sums
 
     def applied_to(self, key: bytes, stored: bytes) -> bytes:
         """The new value of a record. It keeps fields that the model does not know. Raises ModelMismatch."""
+        record = self._loaded(key, stored)
+        value = record.value
+        given: dict[Path, object] = {}
+        for path in self._steps:
+            place, present = self._located(value, path)
+            missing = self._steps[path][len(place) :]
+            if path in self._changes:
+                new = self._changes[path]
+            else:
+                new = self._sum(path, missing[-1].default if missing else present)
+            if missing:
+                given[place] = with_member(given.get(place, {}), missing, new)
+            elif path in self._amounts and is_converted(record.value, place, present):
+                value = assigned(value, {place: new})
+            else:
+                given[place] = new
+        value = changed(value, given)
+        for path, steps in self._steps.items():
+            record.forget(steps)
+            if steps[-1].is_excluded and has_json_form(new := self._located(value, path)[1]):
+                record.store_excluded(steps, unchecked_json(new))
+        return self._writer.checked(value, record.updated, validated=given.keys())
+
+    def _loaded(self, key: bytes, stored: bytes) -> LoadedRecord:
+        """A record that does not fit counts as loaded if it fits with the new values, so that a patch can repair it."""
         try:
-            document = _decode(stored)
-        except (ValueError, RecursionError):
-            document = None
-        if not isinstance(document, dict):
-            load_model(self._model, stored, key)  # raises the error that `get` has
-        for path, text in self._texts.items():
-            self._parent(document, path, key)[self._steps[path][-1].stored_name] = _decode(text)
-        for path, amount in self._amounts.items():
-            parent, field = self._parent(document, path, key), self._steps[path][-1]
-            parent[field.stored_name] = self._sum(path, parent.get(field.stored_name, field.default), amount)
-        try:
-            loaded = load_model(self._model, _encode(document))
+            return LoadedRecord(model=self._model, stored=stored, key=key)
         except ModelMismatch:
-            load_model(self._model, stored, key)  # if the record was wrong before, the error has its key
+            with suppress(TypeError, ValueError, RecursionError):  # the error about the record is the one to raise
+                document = parsed(stored)
+                for path, value in self._changes.items():
+                    set_field(document, self._steps[path], parsed(unchecked_json(value)))
+                return LoadedRecord(model=self._model, stored=msgspec.json.encode(document), key=key)
             raise
-        validated = _decode(unchecked_json(loaded))  # validators may have changed the new values
-        for path, (*_, field) in self._steps.items():
-            if field.stored_name in (source := self._parent(validated, path, key)):
-                self._parent(document, path, key)[field.stored_name] = source[field.stored_name]
-        return _encode(document)
 
-    def _parent(self, document: Any, path: str, key: bytes) -> dict[str, Any]:
-        """The object that has the last field of a path. It is created if it is null or missing."""
-        for step in self._steps[path][:-1]:
-            if document.get(step.stored_name) is None:
-                document[step.stored_name] = {}
-            document = document[step.stored_name]
-            if not isinstance(document, dict):
-                message = f"{step.stored_name!r} is no object, so {self._model.__name__}.{path} can't be patched"
+    def _located(self, value: Any, path: str) -> tuple[Path, Any]:
+        """The place of a dotted path in an object, and what is there. It ends early at a parent that is None."""
+        place: Path = ()
+        for name in path.split("."):
+            if value is None or value is msgspec.UNSET:
+                break
+            present = members(value) or {}
+            key = name
+            if isinstance(value, Mapping):
+                key = next((each for each in present if key_text(each) == name), name)
+            elif not is_model(type(value)) or name not in present:
+                parent = ".".join(map(str, place))
+                message = f"{parent!r} is a {type(value).__name__}, so {self._label(path)} can't be patched"
                 raise ModelMismatch(f"{message}: replace all of it", path)
-        parent: dict[str, Any] = document
-        return parent
+            place += (key,)
+            value = present.get(key)
+        return place, value
 
-    def _sum(self, path: str, present: object, amount: Amount) -> object:
-        """The JSON form of the sum. What is no number yet counts from 0 if it is null or has no default."""
-        field = self._steps[path][-1]
-        if isinstance(present, list | dict | bool):
-            raise ModelMismatch(f"{self._model.__name__}.{path} has no number to add to", path)
-        if isinstance(present, str):  # a Decimal is stored as text
-            field_json(self._model, path, field, present)
-        start = Decimal(str(present)) if isinstance(present, str | int | float | Decimal) else Decimal(0)
-        if type(amount) is int and start == start.to_integral_value() and not isinstance(present, str):
-            return int(start) + amount
-        total = start + Decimal(str(amount))
-        return str(total) if Decimal in alternatives(field.annotation) else total
-
-
-def is_independent(steps: Sequence[ModelField]) -> bool:
-    """Whether every valid record has the parents of a field, and no code of a model has a say about its value."""
-    *parents, _ = steps
-    return not any(has_hooks(each.owner) for each in steps) and all(
-        is_model(each.annotation) and each.is_required for each in parents
-    )
+    def _sum(self, path: str, present: Any) -> Amount:
+        """The exact sum of the digits, as in the cluster. A field that has no value counts from 0."""
+        amount, kinds = self._amounts[path], self._kinds[path]
+        if isinstance(present, bool | str | bytes) or members(present) is not None:
+            raise ModelMismatch(f"{self._label(path)} has no number to add to", path)
+        start = present if isinstance(present, int | float | Decimal) else 0
+        if isinstance(start, int) and isinstance(amount, int):
+            return start + amount
+        context = decimal.Context(prec=SUM_DIGITS_MAX, traps=[decimal.Inexact, decimal.InvalidOperation])
+        try:
+            total = context.add(exact(start), exact(amount))
+        except decimal.DecimalException:
+            raise ModelMismatch(f"the sum in {self._label(path)} has no exact value", path) from None
+        return total if Decimal in kinds and not isinstance(start, float) else float(total)
 
 
-def has_hooks(model: Any) -> bool:
-    if not is_pydantic(model):
-        return hasattr(model, "__post_init__")
-    hooks = model.__pydantic_decorators__
-    validators = hooks.validators or hooks.root_validators or hooks.field_validators or hooks.model_validators
-    return bool(validators or hooks.field_serializers or hooks.model_serializers or model.__pydantic_post_init__)
+def exact(number: Amount) -> Decimal:
+    """A float stands for the digits that it is written with."""
+    return Decimal(float.__repr__(number)) if isinstance(number, float) else Decimal(number)
 
 
-def is_plain_number(field: ModelField) -> bool:
-    """It has no constraints, and if a record lacks it, it is 0 for the model as for the cluster."""
-    return field.annotation in (int, float) and (field.is_required or field.default == 0)
+def key_text(key: object) -> str:
+    return str(key.value if isinstance(key, Enum) else key)
+
+
+def is_converted(value: Any, place: Path, present: object) -> bool:
+    """Whether the validator of a number takes another unit than it returns. Then a sum must not pass it again."""
+    if not isinstance(present, int | float | Decimal):
+        return False
+    try:
+        return not is_same(changed(value, {place: present}), value)
+    except ModelMismatch:
+        return False
+
+
+def with_member(target: Any, steps: Sequence[ModelField], member: object) -> Any:
+    """Nested dictionaries with a further member, under the stored names of the steps."""
+    if not steps:
+        return member
+    name = steps[0].stored_name
+    if not name:
+        return with_member(target, steps[1:], member)
+    return target | {name: with_member(target.get(name, {}), steps[1:], member)}

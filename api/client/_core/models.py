@@ -1,18 +1,17 @@
 """The fields and the JSON of models: pydantic models, dataclasses and msgspec structs. See docs/guide/models.md.
 
-pydantic is imported only for a model that needs it, and then the program has already loaded it.
+pydantic reads and writes a pydantic model with all that is in it, and msgspec all others. That includes a pydantic
+dataclass outside of a pydantic model, whose records have that form in every release. pydantic is imported only for a
+model that needs it, and then the program has already loaded it.
 """
 
 import dataclasses
 import re
-from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
-from datetime import date, datetime, time
-from decimal import Decimal
-from functools import lru_cache, partial
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from functools import lru_cache
 from types import NoneType, UnionType
 from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
-from uuid import UUID
 
 import msgspec
 from typing_extensions import is_typeddict
@@ -24,10 +23,6 @@ from .value_codecs import validated_model
 MODELS_CACHED_MAX = 1_024
 NO_DEFAULT = object()
 """The default of a key of a dictionary. Each library has a marker of its own for fields without a plain default."""
-
-KEPT_TYPES = (bytes, date, datetime, time, Decimal, UUID, msgspec.Raw)
-
-_encode = msgspec.json.Encoder(enc_hook=dumped_model).encode
 
 
 class ModelMismatch(ValueError):
@@ -45,17 +40,35 @@ class ModelMismatch(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class ModelField:
-    """A field of `owner`. It has `stored_name` in JSON, and `annotation` includes its constraints."""
+    """A field of `owner`, or a key of a dictionary in such a field. `annotation` includes its constraints.
+
+    It is written as `stored_name`, which is empty for the root of a `RootModel`, and also read from `other_names`.
+    """
 
     owner: Any
+    name: str
     stored_name: str
     annotation: Any
     default: object = NO_DEFAULT
     is_required: bool = False
+    other_names: tuple[str, ...] = ()
+    is_excluded: bool = False
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        return (self.stored_name, *self.other_names)
 
 
 def is_pydantic(kind: Any) -> bool:
     return isinstance(kind, type) and hasattr(kind, "model_validate_json")
+
+
+def is_pydantic_dataclass(kind: Any) -> bool:
+    return isinstance(kind, type) and "__pydantic_validator__" in vars(kind) and not is_pydantic(kind)
+
+
+def is_root_model(kind: Any) -> bool:
+    return is_pydantic(kind) and bool(kind.__pydantic_root_model__)
 
 
 def is_model(kind: Any) -> bool:
@@ -64,54 +77,76 @@ def is_model(kind: Any) -> bool:
     )
 
 
+def check_is_object(model: Any) -> None:
+    if issubclass(model, msgspec.Struct) and model.__struct_config__.array_like:
+        raise ModelMismatch(f"{model.__name__} is array_like, but indexes and patches need JSON objects")
+
+
+def model_fields(model: Any, within: Any = None) -> Mapping[str, ModelField]:
+    """The fields of a model or a TypedDict, by their names in Python.
+
+    `within` is the nearest pydantic model around it, if there is one. Only then does a dataclass have aliases.
+    """
+    return cached_fields(model, within)
+
+
 @lru_cache(MODELS_CACHED_MAX)
-def model_fields(model: Any) -> Mapping[str, ModelField]:
-    """The fields of a model or a TypedDict, by their names in Python. Raises ModelMismatch."""
+def cached_fields(model: Any, within: Any) -> Mapping[str, ModelField]:
     if is_pydantic(model):
         model.model_rebuild()  # resolves forward references, if it has any left
         return {name: pydantic_field(model, name, each) for name, each in model.model_fields.items()}
+    if is_pydantic_dataclass(model):
+        known = {each.name for each in dataclasses.fields(model)}  # without those that only `__init__` has
+        found = [pydantic_field(model, name, each) for name, each in model.__pydantic_fields__.items() if name in known]
+        if within is None:
+            found = [replace(each, stored_name=each.name, other_names=(), is_excluded=False) for each in found]
+        return {each.name: each for each in found}
     if issubclass(model, msgspec.Struct):
-        if model.__struct_config__.array_like:
-            raise ModelMismatch(f"{model.__name__} is array_like, but indexes and patches need JSON objects")
-        fields = msgspec.structs.fields(model)
         return {
-            each.name: ModelField(model, each.encode_name, each.type, each.default, each.required) for each in fields
+            each.name: ModelField(model, each.name, each.encode_name, each.type, each.default, each.required)
+            for each in msgspec.structs.fields(model)
         }
-    hints = get_type_hints(model, include_extras=not is_typeddict(model))
     if is_typeddict(model):
-        return {name: ModelField(model, name, hint) for name, hint in hints.items()}
-    return {
-        each.name: ModelField(
-            model,
-            each.name,
-            hints[each.name],
-            each.default,
-            each.default is each.default_factory is dataclasses.MISSING,
-        )
-        for each in dataclasses.fields(model)
-    }
+        found = [ModelField(model, name, name, hint) for name, hint in get_type_hints(model).items()]
+    else:
+        found = list(dataclass_fields(model))
+    return {each.name: with_generated_alias(each, within) for each in found}
+
+
+def dataclass_fields(model: Any) -> Iterator[ModelField]:
+    try:
+        hints = get_type_hints(model, include_extras=True)
+    except NameError:  # pydantic also resolves the names of the function that has defined the class
+        hints = {}
+    for each in dataclasses.fields(model):
+        is_required = each.default is each.default_factory is dataclasses.MISSING
+        yield ModelField(model, each.name, each.name, hints.get(each.name, Any), each.default, is_required)
 
 
 def pydantic_field(model: Any, name: str, field: Any) -> ModelField:
-    stored, read = field.serialization_alias or name, field.validation_alias
-    if stored != name and stored not in getattr(read, "choices", [read]):
-        message = f"{model.__name__}.{name} is written as {stored!r}, but not read by that name: give it an `alias`"
-        raise ModelMismatch(message, name)
-    annotation = Annotated[field.annotation, *field.metadata] if field.metadata else field.annotation
-    return ModelField(model, stored, annotation, field.default, field.is_required())
+    stored = "" if is_root_model(model) else field.serialization_alias or name
+    read = [name, *getattr(field.validation_alias, "choices", [field.validation_alias])]
+    return ModelField(
+        model,
+        name,
+        stored,
+        Annotated[field.annotation, *field.metadata] if field.metadata else field.annotation,
+        field.default,
+        field.is_required(),
+        other_names=tuple(dict.fromkeys(each for each in read if stored and isinstance(each, str) and each != stored)),
+        is_excluded=bool(field.exclude or field.exclude_if),
+    )
 
 
-def check_storable(model: Any) -> None:
-    """Raises ModelMismatch if a model or a nested one would lose a field, before the first record does."""
-    models = [model]
-    for each in models:
-        for name, field in model_fields(each).items():
-            kinds = element_types(field.annotation)
-            models += [kind for kind in kinds if is_model(kind) and kind not in models]
-            is_secret = is_pydantic(each) and any(hasattr(kind, "get_secret_value") for kind in kinds)
-            if is_secret and not each.__pydantic_decorators__.field_serializers:
-                message = f"{each.__name__}.{name} is a secret, which is written as asterisks: add a field_serializer"
-                raise ModelMismatch(message, name)
+def with_generated_alias(field: ModelField, within: Any) -> ModelField:
+    """A dataclass or a TypedDict has the configuration of the pydantic model around it, unless it has its own."""
+    config = {} if within is None else getattr(field.owner, "__pydantic_config__", within.model_config)
+    generator: Any = config.get("alias_generator")
+    if hasattr(generator, "serialization_alias"):
+        generator = generator.serialization_alias or generator.alias
+    if generator is None or generator(field.name) == field.name:
+        return field
+    return replace(field, stored_name=generator(field.name), other_names=(field.name,))
 
 
 def alternatives(annotation: Any) -> list[Any]:
@@ -144,28 +179,76 @@ def element_types(annotation: Any) -> list[Any]:
     return found
 
 
+def annotation_parts(annotation: Any) -> list[Any]:
+    """All types and constraints that an annotation is made of. It does not look into models.
+
+    >>> annotation_parts(dict[str, Annotated[int, "positive"]])
+    [dict[str, typing.Annotated[int, 'positive']], <class 'str'>, <class 'int'>, 'positive']
+    """
+    parts: list[Any] = []
+    waiting, aliases = [annotation], []
+    for each in waiting:
+        if get_origin(each) in (Annotated, Union, UnionType):
+            waiting += get_args(each)
+        elif hasattr(each, "__supertype__"):
+            waiting.append(each.__supertype__)
+        elif hasattr(each, "__value__"):
+            waiting += [] if each in aliases else [each.__value__]  # an alias may refer to itself
+            aliases.append(each)
+        else:
+            parts.append(each)
+            waiting += get_args(each) if isinstance(get_origin(each), type) else ()
+    return parts
+
+
 def is_mapping(kind: Any) -> bool:
     container = get_origin(kind) or kind
     return isinstance(container, type) and issubclass(container, Mapping)
 
 
+def has_serializer(field: ModelField) -> bool:
+    """Whether code of the program writes the field."""
+    hooks = getattr(field.owner, "__pydantic_decorators__", None)
+    if hooks is not None:
+        named = [name for each in hooks.field_serializers.values() for name in each.info.fields]
+        config = getattr(field.owner, "model_config", {})
+        if field.name in named or "*" in named or hooks.model_serializers or config.get("json_encoders"):
+            return True
+    return any(
+        type(each).__name__ in ("PlainSerializer", "WrapSerializer") for each in annotation_parts(field.annotation)
+    )
+
+
 def resolve_path(model: type, path: str) -> list[ModelField]:
-    """The field for each name of a dotted path. It may pass through arrays and dictionaries. Raises ModelMismatch."""
-    steps: list[ModelField] = []
+    """The field for each name of a dotted path. It may pass through arrays and dictionaries. Raises ModelMismatch.
+
+    If several members of a union have the name, it is the field of the last one.
+    """
+    return [choices[-1] for choices in path_choices(model, path)]
+
+
+def path_choices(model: type, path: str) -> list[list[ModelField]]:
+    """Like `resolve_path`, with the fields of all members of a union."""
+    steps: list[list[ModelField]] = []
     names = path.split(".")
+    within = None
     for depth, name in enumerate(names):
-        kinds = element_types(steps[-1].annotation) if steps else [model]
+        kinds = [kind for each in steps[-1] for kind in element_types(each.annotation)] if steps else [model]
         models = [each for each in kinds if is_model(each) or is_typeddict(each)]
-        fields = {known: field for each in models for known, field in model_fields(each).items()}
+        fields = [field for each in models for field in model_fields(each, within).values()]
         free = [each for each in kinds if each not in models and (each is Any or is_mapping(each))]
-        if name in fields:
-            steps.append(fields[name])
+        if named := [each for each in fields if each.name == name]:
+            owner = named[-1].owner
+            check_is_object(owner)
+            within = owner if is_pydantic(owner) else within
+            steps.append(named)
         elif free:
-            steps.append(ModelField(steps[-1].owner, name, (get_args(free[0]) or [Any])[-1]))
+            steps.append([ModelField(steps[-1][-1].owner, name, name, (get_args(free[0]) or [Any])[-1])])
         else:
             place = ".".join([model.__name__, *names[:depth]])
-            by_alias = [known for known, field in fields.items() if field.stored_name == name]
-            raise ModelMismatch(f"{place} has no field {name!r}{suggestion(name, fields, by_alias)}", path)
+            by_alias = [each.name for each in fields if each.stored_name == name]
+            known = dict.fromkeys(each.name for each in fields)
+            raise ModelMismatch(f"{place} has no field {name!r}{suggestion(name, known, by_alias)}", path)
     return steps
 
 
@@ -187,78 +270,76 @@ def load_model(model: Any, text: bytes, key: bytes | None = None) -> Any:
     try:
         if is_pydantic(model):
             return model.model_validate_json(text, by_alias=True, by_name=True)
-        return msgspec.json.decode(text, type=model, dec_hook=validated_model)
+        loaded = msgspec.json.decode(text, type=model, dec_hook=decoded_by_hook)
+        if is_pydantic_dataclass(model):
+            fill_defaults(loaded)
     except (ValueError, RecursionError) as error:
         raise mismatch(model, error, key=key) from error
+    return loaded
 
 
-def dump_model(model: Any, value: Any) -> bytes:
-    """The JSON of an object, which is known to load again. Raises ModelMismatch, and TypeError for another class.
+def fill_defaults(value: Any) -> None:
+    """msgspec takes the `Field(…)` of a pydantic dataclass for the default itself. Raises ValueError."""
+    for name, field in value.__pydantic_fields__.items():
+        if isinstance(getattr(value, name, None), type(field)):
+            if field.is_required():
+                raise ValueError(f"Object missing required field `{name}`")
+            others = {each: getattr(value, each) for each in model_fields(type(value))}
+            object.__setattr__(value, name, field.get_default(call_default_factory=True, validated_data=others))
 
-    Dataclasses and structs check no types when they are created, and no model does when a field is assigned.
-    """
-    if not isinstance(value, model):
-        raise TypeError(f"the value must be of type {model.__name__}, not {type(value).__name__}")
-    try:
-        text = unchecked_json(value)
-        if not is_pydantic(model):
-            check_types(value, model)
-    except (TypeError, ValueError) as error:
-        wrong = [name for name in model_fields(model) if not has_json_form(getattr(value, name, None))]
-        raise mismatch(model, error, "".join(wrong[:1])) from error
-    return unchecked_json(load_model(model, text))  # as the model has converted it, so that indexes have its types
+
+def decoded_by_hook(kind: Any, value: object) -> Any:
+    """For the types that msgspec does not know. An object that a program has given needs no conversion."""
+    return value if isinstance(kind, type) and isinstance(value, kind) else validated_model(kind, value)
 
 
 def unchecked_json(value: Any) -> bytes:
+    """What the library of a model writes, which may load as something else. Raises TypeError and ValueError."""
     if is_pydantic(type(value)):
         return str(value.model_dump_json(by_alias=True, round_trip=True, warnings=False)).encode()
-    return _encode(value)
+    adopt_defaults(value)
+    return msgspec.json.encode(value, enc_hook=encoded_by_hook)
 
 
-def check_types(value: object, annotation: Any) -> None:
-    """Finds what JSON would hide, such as a datetime in a field for text. Raises msgspec's ValidationError."""
-    plain = msgspec.to_builtins(value, builtin_types=KEPT_TYPES, enc_hook=dumped_model)
-    msgspec.convert(plain, annotation, dec_hook=validated_model)
+def adopt_defaults(value: Any) -> None:
+    """msgspec leaves the defaults of a dataclass that it reads in the class, and then does not write those fields."""
+    inner: Iterable[Any] = ()
+    if isinstance(value, msgspec.Struct):
+        inner = msgspec.structs.astuple(value)
+    elif isinstance(value, dict):
+        inner = value.values()
+    elif isinstance(value, list | tuple | set | frozenset):
+        inner = value
+    elif hasattr(type(value), "__dataclass_fields__"):
+        fields = {name: getattr(value, name) for name in model_fields(type(value)) if hasattr(value, name)}
+        for name in fields.keys() - getattr(value, "__dict__", fields).keys():
+            object.__setattr__(value, name, fields[name])
+        inner = fields.values()
+    for each in inner:
+        adopt_defaults(each)
 
 
-def has_json_form(value: object) -> bool:
-    try:
-        _encode(None if value is msgspec.UNSET else value)
-    except (TypeError, ValueError):
-        return False
-    return True
-
-
-def field_json(model: type, path: str, field: ModelField, value: object) -> bytes:
-    """The JSON of a value of one field, checked like `dump_model`. Raises ModelMismatch."""
-    try:
-        if is_pydantic(field.owner):
-            adapter = adapter_of(field)
-            dump = partial(adapter.dump_json, by_alias=True, round_trip=True, warnings=False)
-            text = dump(adapter.validate_python([value], by_name=True))
-            return bytes(dump(adapter.validate_json(text, by_alias=True, by_name=True)))[1:-1]
-        check_types(value, field.annotation)
-        return _encode(msgspec.json.decode(_encode(value), type=field.annotation, dec_hook=validated_model))
-    except (TypeError, ValueError) as error:
-        raise mismatch(model, error, path) from error
-
-
-def adapter_of(field: ModelField) -> Any:
-    """Validates a list of values. Only for a list does pydantic apply the owner's configuration to any type."""
-    from pydantic import TypeAdapter
-
-    return TypeAdapter(list[field.annotation], config=field.owner.model_config)  # type: ignore[name-defined]
+def encoded_by_hook(value: object) -> Any:
+    """msgspec knows no subclass of a builtin type. Its own `__str__` may say something else than it holds."""
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, int | float):
+        return int(value) if isinstance(value, int) else float(value)
+    return dumped_model(value)
 
 
 def mismatch(model: type, error: Exception, path: str = "", key: bytes | None = None) -> ModelMismatch:
     """The error for one of pydantic or msgspec about the whole model, or about the value of the field `path`."""
     if hasattr(error, "errors"):
         first = error.errors()[0]
-        problem, names = first["msg"], list(map(str, first["loc"][bool(path) :]))
+        problem, names = first["msg"], list(map(str, first["loc"]))
     else:
         problem, _, place = str(error).partition(" - at `$")
         names = [*re.findall(r"[^][.`]+", place), *re.findall(r"missing required field `(.*)`", problem)]
-    field = ".".join(filter(None, [path, *names]))
+    return unfit(model, ".".join(filter(None, [path, *names])), problem, key)
+
+
+def unfit(model: type, field: str, problem: str, key: bytes | None = None) -> ModelMismatch:
     subject = "the value" if key is None else f"the record {format_key(key)}"
     place = f", field {field!r}" if field else ""
     return ModelMismatch(f"{subject} does not fit {model.__name__}{place}: {problem}", field, key)

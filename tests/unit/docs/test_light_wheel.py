@@ -27,7 +27,7 @@ OPTIONAL = {
     "ringhold.api.bulk.xlsx": {"openpyxl"},
     "ringhold.api.tracing": {"opentelemetry"},
     "ringhold.api.client._core.traced_calls": {"opentelemetry"},
-    "ringhold.api.client._core.models": {"pydantic"},
+    "ringhold.api.client._core.plain_models": {"pydantic"},
     "ringhold.testing.pytest_plugin": {"pytest"},
 }
 """Libraries that a module loads only if the program has an extra, or uses them itself."""

@@ -1,0 +1,187 @@
+"""The one rule of all writes through a model (P18): what is stored loads as the object that the program meant.
+
+Nothing here knows which features of a library lose data. The text is loaded and compared with the object.
+"""
+
+import math
+from collections.abc import Callable, Collection
+from typing import Any, Literal, TypeAlias, get_args, get_origin
+
+import msgspec
+
+from ...errors import InvalidRequest, Reason
+from .hints import warn_program
+from .model_objects import SEQUENCES, Difference, Path, changed, differences, dotted, fields_of, is_same, members
+from .model_records import LoadedRecord
+from .models import (
+    ModelMismatch,
+    annotation_parts,
+    has_serializer,
+    is_model,
+    is_pydantic,
+    load_model,
+    mismatch,
+    model_fields,
+    unchecked_json,
+    unfit,
+)
+
+OnLoss: TypeAlias = Literal["warn", "allow", "refuse"]
+"""What a write does if the model itself says that something is not stored as it is, as for an excluded field."""
+
+UNTYPED = (Any, object, dict, list, tuple, set, frozenset)
+
+
+class ModelWriter:
+    """Makes the values of records from the objects of a `model`. Its methods raise ModelMismatch."""
+
+    def __init__(self, model: type, on_loss: OnLoss) -> None:
+        if on_loss not in get_args(OnLoss):
+            raise InvalidRequest(Reason.ARGUMENT_INVALID, f"on_loss is 'warn', 'allow' or 'refuse', not {on_loss!r}")
+        self.model = model
+        self._on_loss = on_loss
+        self._warned: set[str] = set()
+
+    def encode(self, value: Any) -> bytes:
+        """The JSON of an object. Raises TypeError for one of another class."""
+        return self.checked(value, unchecked_json)
+
+    def encode_over(self, stored: bytes, value: Any) -> bytes:
+        """Like `encode`, with the unknown fields of a record. One that does not fit the model is replaced whole."""
+        try:
+            record = LoadedRecord(model=self.model, stored=stored, key=None)
+        except ModelMismatch:
+            return self.encode(value)
+        return self.checked(value, record.rewritten)
+
+    def checked(self, value: Any, write: Callable[[Any], bytes], validated: Collection[Path] = ()) -> bytes:
+        """What `write` makes of an object, if that loads as the object.
+
+        Dataclasses and structs check no types when they are created, and no model does when a field is assigned. So
+        the object that is meant is the one that the model makes of these fields in Python. The values at the
+        paths that are `validated` have passed that already, and are meant as they are.
+        """
+        if not isinstance(value, self.model):
+            raise TypeError(f"the value must be of type {self.model.__name__}, not {type(value).__name__}")
+        first = self._written(value, write)
+        loaded = load_model(self.model, first)
+        text = self._written(loaded, write)  # as the model has converted it, so that indexes have its types
+        found = list(differences(value, loaded))
+        if text == first and not found:
+            return text
+        losses = self._unstable_fields(loaded, text)
+        unstable = set(losses)
+        for each in self._unexplained(loaded, [each for each in found if each.path not in unstable], validated):
+            losses[each.path] = self._reason_or_error(loaded, each)
+        self._report(loaded, losses)
+        return text
+
+    def _written(self, value: Any, write: Callable[[Any], bytes]) -> bytes:
+        try:
+            return write(value)
+        except (TypeError, ValueError, RecursionError) as error:
+            wrong = [name for name, each in fields_of(value).items() if not has_json_form(each)]
+            raise mismatch(self.model, error, "".join(wrong[:1])) from error
+
+    def _unstable_fields(self, loaded: Any, text: bytes) -> dict[Path, str]:
+        """The fields that the model sets anew at each load. It is an error if a load changes any other field."""
+        again = load_model(self.model, text)
+        if not (drift := list(differences(loaded, again))):
+            return {}
+        unstable = {each.path for each in differences(again, load_model(self.model, text))}
+        for each in drift:
+            if each.path not in unstable:
+                problem = "it changes whenever it is written and read; a validator must leave its own result as it is"
+                raise unfit(self.model, dotted(each.path), problem)
+        return dict.fromkeys(unstable, "the model gives it a new value at each read")
+
+    def _unexplained(self, loaded: Any, found: list[Difference], validated: Collection[Path]) -> list[Difference]:
+        """The differences that remain if the model converts and validates the program's values in Python."""
+        final, given = [], {}
+        for each in found:
+            is_validated = any(each.path[: len(path)] == path for path in validated)
+            if is_validated or not each.path or each.is_only_the_class:
+                final.append(each)
+            else:
+                given[each.path] = each.meant
+        return [*final, *differences(changed(loaded, given), loaded)]
+
+    def _reason_or_error(self, loaded: Any, difference: Difference) -> str:
+        """Why the program may mean the loss. Without a reason it is an error, whose message has none of the values."""
+        meant, found = type(difference.meant).__name__, type(difference.found).__name__
+        reason = declared_loss(loaded, difference)
+        if reason is not EXCLUDED and (problem := never_meant(difference.meant)):
+            raise unfit(self.model, dotted(difference.path), problem)
+        if reason is None:
+            problem = "another value" if meant == found else f"{found}, not as {meant}"
+            raise unfit(self.model, dotted(difference.path), f"it would be read back as {problem}")
+        return reason
+
+    def _report(self, loaded: Any, losses: dict[Path, str]) -> None:
+        for path, reason in losses.items():
+            if self._on_loss == "refuse":
+                raise unfit(self.model, dotted(path), f"it would not be read back as it is, because {reason}")
+            place = ".".join([self.model.__name__, *(name for owner, name in owners(loaded, path))])
+            if self._on_loss == "warn" and place not in self._warned:
+                warn_program(
+                    f"{place} will not be read back as it is, because {reason}. "
+                    'If that is intended, give the collection on_loss="allow"'
+                )
+                self._warned.add(place)
+
+
+EXCLUDED = "it is excluded"
+
+
+def declared_loss(loaded: Any, difference: Difference) -> str | None:
+    """What in the declaration of the model says that the value is not kept, if anything does."""
+    reason = None
+    within = type(loaded) if is_pydantic(type(loaded)) else None
+    fields = [model_fields(type(owner), within).get(name) for owner, name in owners(loaded, difference.path)]
+    if difference.is_only_the_class:
+        reason = f"the class {type(difference.meant).__name__} is not stored"
+    elif is_only_the_kind_of_array(difference):
+        reason = f"the model reads every array in it as a {type(difference.found).__name__}"
+    elif fields and (fields[-1] is None or any(map(is_untyped, annotation_parts(fields[-1].annotation)))):
+        reason = "the model has no type for it, so it comes back as plain JSON"
+    if any(each is not None and has_serializer(each) for each in fields):
+        reason = "its serializer drops a part of it"
+    return EXCLUDED if any(each is not None and each.is_excluded for each in fields) else reason
+
+
+def is_only_the_kind_of_array(difference: Difference) -> bool:
+    """As for a tuple in a field of type `Sequence`."""
+    meant, found = difference.meant, difference.found
+    return isinstance(meant, SEQUENCES) and isinstance(found, SEQUENCES) and is_same(list(meant), list(found))
+
+
+def is_untyped(part: Any) -> bool:
+    return any(part is each for each in UNTYPED) or (get_origin(part) in UNTYPED and not get_args(part))
+
+
+def owners(value: Any, path: Path) -> list[tuple[Any, str]]:
+    """The objects of models that a path leads through, each with the name of its field on the path."""
+    found = []
+    for name in path:
+        if is_model(type(value)):
+            found.append((value, name))
+        value = (members(value) or {}).get(name)
+    return found
+
+
+def never_meant(value: Any) -> str | None:
+    """The problem if a value that does not come back has something that no program wants to have replaced."""
+    if hasattr(value, "get_secret_value"):
+        return "a secret is written as asterisks: add a field_serializer that writes its value"
+    if isinstance(value, float) and not math.isfinite(value):
+        return f"JSON has no number {value}"
+    inner = value if isinstance(value, set | frozenset) else (members(value) or {}).values()
+    return next(filter(None, map(never_meant, inner)), None)
+
+
+def has_json_form(value: object) -> bool:
+    try:
+        unchecked_json(None if value is msgspec.UNSET else value)
+    except (TypeError, ValueError, RecursionError):
+        return False
+    return True

@@ -1,0 +1,153 @@
+"""The list of shapes that the cluster may patch without the model. See docs/guide/models.md.
+
+The cluster knows nothing of models. It gets only changes whose result is the same as that of loading, changing and
+storing, whatever else the record has. A shape that is not listed here is not wrong, only slower.
+"""
+
+from collections.abc import Sequence
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from functools import lru_cache
+from types import EllipsisType, GenericAlias, NoneType
+from typing import Any, Literal, get_origin
+from uuid import UUID
+
+import msgspec
+
+from .model_objects import converted_by_msgspec, is_same
+from .models import (
+    MODELS_CACHED_MAX,
+    ModelField,
+    annotation_parts,
+    decoded_by_hook,
+    is_model,
+    is_pydantic,
+    is_pydantic_dataclass,
+    is_root_model,
+    model_fields,
+    unchecked_json,
+)
+
+TYPES = (
+    *(str, int, float, bool, bytes, Decimal, UUID, date, datetime, time, timedelta),
+    *(list, tuple, set, frozenset, dict, Literal, Any, NoneType, msgspec.UnsetType),
+)
+PYDANTIC_TYPES = frozenset({"AwareDatetime", "NaiveDatetime", "AnyUrl", "AnyHttpUrl", "HttpUrl", "EmailStr"})
+CONSTRAINTS = frozenset(
+    {
+        *("Gt", "Ge", "Lt", "Le", "Interval", "MultipleOf", "MinLen", "MaxLen", "Len"),
+        *("Meta", "Strict", "StringConstraints", "UuidVersion", "_PydanticGeneralMetadata"),
+    }
+)
+LIBRARIES = ("annotated_types", "msgspec", "pydantic")
+SETTINGS = frozenset(
+    {
+        *("alias_generator", "populate_by_name", "serialize_by_alias", "validate_by_alias", "validate_by_name"),
+        *("extra", "frozen", "strict", "from_attributes", "use_enum_values", "validate_assignment"),
+        *("str_strip_whitespace", "str_max_length", "str_min_length", "title", "json_schema_extra"),
+    }
+)
+"""Of a pydantic model."""
+
+METHODS = ("__init__", "model_validate_json", "model_dump_json", "__get_pydantic_core_schema__")
+"""A pydantic model must have inherited them from pydantic."""
+
+AMOUNT_MAX = 2**63
+"""No number of such additions takes a float beyond its range, where it would not load."""
+
+
+def is_plain_path(steps: Sequence[ModelField]) -> bool:
+    """Whether every record that fits has the field in one known place, and no code has a say about its value."""
+    *parents, _ = steps
+    if not all(is_plain_model(each.owner) and not each.other_names for each in steps):
+        return False
+    return all(
+        parent.is_required
+        and parent.annotation is child.owner
+        and is_pydantic(parent.owner) == is_pydantic(child.owner)
+        for parent, child in zip(parents, steps[1:], strict=True)
+    )
+
+
+@lru_cache(MODELS_CACHED_MAX)
+def is_plain_model(model: Any) -> bool:
+    """Whether its fields are independent of each other. A nested model can't see them, so it may be of any kind."""
+    if not is_model(model) or is_pydantic_dataclass(model) or hasattr(model, "__post_init__"):
+        return False
+    if is_pydantic(model) and not is_plain_pydantic_model(model):
+        return False
+    return all(
+        is_plain_part(part) for each in model_fields(model).values() for part in annotation_parts(each.annotation)
+    )
+
+
+def is_plain_pydantic_model(model: Any) -> bool:
+    hooks = model.__pydantic_decorators__
+    kinds_of_hooks = [name for name in hooks.__dataclass_fields__ if getattr(hooks, name)]
+    return (
+        set(kinds_of_hooks) <= {"computed_fields"}
+        and model.model_config.keys() <= SETTINGS
+        and not (is_root_model(model) or model.__pydantic_post_init__)
+        and all(is_of_library(getattr(model, name)) for name in METHODS)
+        and all(
+            each.validation_alias == each.serialization_alias
+            and not (each.exclude or each.exclude_if or each.default_factory_takes_validated_data or each.discriminator)
+            for each in model.model_fields.values()
+        )
+    )
+
+
+def is_plain_part(part: Any) -> bool:
+    kind = get_origin(part) or part
+    if any(kind is each for each in TYPES) or is_model(kind) or isinstance(kind, EllipsisType | str):
+        return True
+    if isinstance(kind, type):
+        return issubclass(kind, Enum) or (is_of_library(kind) and kind.__name__ in PYDANTIC_TYPES)
+    return is_of_library(type(part)) and type(part).__name__ in CONSTRAINTS
+
+
+def is_of_library(defined: Any) -> bool:
+    return str(defined.__module__).partition(".")[0] in LIBRARIES
+
+
+def is_plain_sum(field: ModelField, amount: float | Decimal) -> bool:
+    """The number has no constraints, and if a record lacks it, it is 0 for the model as for the cluster."""
+    starts_at_zero = field.is_required or (type(field.default) in (int, float) and field.default == 0)
+    return field.annotation in (int, float) and starts_at_zero and -AMOUNT_MAX <= amount <= AMOUNT_MAX
+
+
+def plain_json(field: ModelField, value: object) -> bytes | None:
+    """The JSON of a new value of a field on a plain path. None unless a merge patch with it loads as that value.
+
+    In a merge patch null removes a field, and an object is merged with the stored one.
+    """
+    try:
+        meant, text, found = (round_trip_by_pydantic if is_pydantic(field.owner) else round_trip)(field, value)
+    except (TypeError, ValueError, RecursionError):  # the patch of the loaded object names the problem
+        return None
+    if not is_same(meant, found) or text.startswith(b"{") or (text == b"null" and field.default is not None):
+        return None
+    return text
+
+
+def round_trip(field: ModelField, value: object) -> tuple[object, bytes, object]:
+    meant = converted_by_msgspec(value, field.annotation)
+    text = unchecked_json([meant])[1:-1]
+    return meant, text, msgspec.json.decode(text, type=field.annotation, dec_hook=decoded_by_hook)
+
+
+def round_trip_by_pydantic(field: ModelField, value: object) -> tuple[object, bytes, object]:
+    adapter = adapter_of(field.owner, field.name)
+    meant = adapter.validate_python([value], by_alias=True, by_name=True)
+    text = bytes(adapter.dump_json(meant, by_alias=True, round_trip=True, warnings=False))
+    return meant, text[1:-1], adapter.validate_json(text, by_alias=True, by_name=True)
+
+
+@lru_cache(MODELS_CACHED_MAX)
+def adapter_of(model: Any, name: str) -> Any:
+    """Validates a list of values of a field. Only for a list does pydantic apply a configuration to any type."""
+    from pydantic import TypeAdapter
+
+    values: Any = GenericAlias(list, (model_fields(model)[name].annotation,))
+    return TypeAdapter(values, config=model.model_config)

@@ -1,0 +1,287 @@
+"""What writes through a model store, refuse and warn of, by example. test_model_properties.py draws further models."""
+
+import json
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass, field, make_dataclass, replace
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from enum import Enum
+from itertools import count
+from typing import Annotated, Any
+
+import msgspec
+import pydantic
+import pytest
+from pydantic import AfterValidator, AliasChoices, BaseModel, Field, PlainSerializer, SecretStr, create_model
+from support.generated_models import REPEATED_HOUR, Card, Cash, Dog, Email, HighPoint, Pet, Point, Revealed, Twin
+
+from ringhold import InvalidRequest, ModelMismatch
+from ringhold.api.client._core.model_patches import ModelPatch
+from ringhold.api.client._core.model_writes import ModelWriter
+from ringhold.api.client._core.models import load_model
+
+NOON = datetime(2026, 1, 31, 12, 0, 0, 5, tzinfo=UTC)
+Hashed = Annotated[str, AfterValidator("#{}".format)]
+Cents = Annotated[int, AfterValidator(lambda euros: euros * 100), PlainSerializer(lambda cents: cents // 100)]
+
+
+def holding(annotation: Any, default: Any = ...) -> Any:
+    return create_model("Holder", it=(annotation, default))
+
+
+def dataclass_holding(annotation: Any) -> Any:
+    return make_dataclass("Holder", [("it", annotation)])
+
+
+def patch_of(model: type, changes: Any = None, add: Any = None) -> ModelPatch:
+    return ModelPatch(writer=ModelWriter(model, "warn"), changes=changes, amounts=add)
+
+
+def patched(model: type, stored: Any, changes: Any = None, add: Any = None) -> Any:
+    return json.loads(patch_of(model, changes, add).applied_to(b"key", json.dumps(stored).encode()))
+
+
+@pytest.mark.parametrize(
+    ("model", "given", "problem"),
+    [
+        (holding(Pet), Dog(name="Rex"), "as Pet, not as Dog"),
+        (dataclass_holding(Point), HighPoint(1), "HighPoint"),
+        (holding(Pet | Twin), Twin(name="Rex"), "as Pet, not as Twin"),
+        (holding(float | None), math.inf, "no number inf"),
+        (dataclass_holding(float | None), math.nan, "no number nan"),
+        (holding(Any), {"deep": [math.inf]}, "no number inf"),
+        (holding(SecretStr), SecretStr("hidden"), "add a field_serializer"),
+        (holding(Any), SecretStr("hidden"), "add a field_serializer"),
+        (holding(Hashed), "hidden", "changes whenever it is written and read"),
+        (dataclass_holding(str), NOON, "Expected `str`"),
+    ],
+)
+def test_what_would_not_come_back_is_refused(model, given, problem):
+    """By put and by patch, also if losses are allowed. The message has none of the values."""
+    writer = ModelWriter(model, "allow")
+    patch = ModelPatch(writer=writer, changes={"it": given}, amounts=None)
+    with pytest.raises(ModelMismatch, match=f"field 'it.*{problem}") as caught:
+        writer.encode(model(it=given))
+    assert "hidden" not in str(caught.value)
+    assert patch.for_cluster() is None
+    with pytest.raises(ModelMismatch):
+        patch.applied_to(b"key", b"{}")
+
+
+class Tabby(Pet):
+    """It has no further field."""
+
+
+@pytest.mark.parametrize(
+    ("value", "stored", "reason"),
+    [
+        (holding(int, Field(0, exclude=True))(it=1), {}, "it is excluded"),
+        (holding(Annotated[float, PlainSerializer(round)])(it=1.25), {"it": 1}, "its serializer"),
+        (holding(dict[str, Any])(it={"day": NOON.date()}), {"it": {"day": "2026-01-31"}}, "no type"),
+        (dataclass_holding(dict)({"pair": (1, 2)}), {"it": {"pair": [1, 2]}}, "as a list"),
+        (holding(Sequence[int])(it=(1, 2)), {"it": [1, 2]}, "as a list"),
+        (holding(Pet)(it=Tabby(name="Tom")), {"it": {"name": "Tom"}}, "the class Tabby is not stored"),
+    ],
+)
+def test_a_loss_that_the_model_declares_gets_one_warning(value, stored, reason):
+    """It points to the program. The collection can also allow or refuse the loss."""
+    writer = ModelWriter(type(value), "warn")
+    with pytest.warns(UserWarning, match=f"Holder.it will not be read back.*{reason}") as caught:
+        assert [json.loads(writer.encode(value)) for _ in range(2)] == [stored] * 2
+    assert [each.filename for each in caught] == [__file__]
+    assert json.loads(ModelWriter(type(value), "allow").encode(value)) == stored
+    with pytest.raises(ModelMismatch, match=reason):
+        ModelWriter(type(value), "refuse").encode(value)
+    with pytest.raises(InvalidRequest, match="on_loss"):
+        ModelWriter(type(value), "ignore")
+
+
+def test_a_field_that_each_read_sets_anew_gets_a_warning():
+    """As a time of the last change does, which a validator sets."""
+    ticks = count()
+    model = holding(Annotated[int, AfterValidator(lambda _: next(ticks))])
+    with pytest.warns(UserWarning, match="a new value at each read"):
+        ModelWriter(model, "warn").encode(model(it=0))
+
+
+@pytest.mark.parametrize(
+    ("model", "given", "stored"),
+    [
+        (holding(int), "5", 5),
+        (holding(Annotated[str, AfterValidator(str.lower)]), "ANN", "ann"),
+        (holding(Point), {"x": "1"}, {"x": 1, "y": 0}),
+        (holding(datetime), REPEATED_HOUR, "2026-10-25T02:30:00+01:00"),
+        (dataclass_holding(Decimal), 9.9, "9.9"),
+        (dataclass_holding(Decimal), 5, "5"),
+        (dataclass_holding(Decimal), Decimal("NaN"), "NaN"),
+        (dataclass_holding(date), "2026-01-31", "2026-01-31"),
+        (dataclass_holding(tuple[int, ...]), [1], [1]),
+        (dataclass_holding(Pet), {"name": "Rex"}, {"name": "Rex"}),
+    ],
+)
+def test_an_assigned_value_is_converted_by_the_model(model, given, stored):
+    """No library checks an assignment, so the write does."""
+    value = model.model_construct() if issubclass(model, BaseModel) else model(None)
+    value.it = given
+    assert json.loads(ModelWriter(model, "refuse").encode(value)) == {"it": stored}
+    assert patched(model, {"it": stored}, {"it": given}) == {"it": stored}
+
+
+class User(BaseModel):
+    name: str
+    login: str = ""
+
+    @pydantic.model_validator(mode="after")
+    def derive(self):
+        self.login = self.name.casefold()
+        return self
+
+
+class Migrating(BaseModel):
+    balance: int
+
+    @pydantic.model_validator(mode="before")
+    @classmethod
+    def from_points(cls, given):
+        return given | {"balance": given["points"]} if "points" in given else given
+
+
+class Status(Enum):
+    NEW = "new"
+    OTHER = "other"
+
+    @classmethod
+    def _missing_(cls, value):
+        return cls.OTHER
+
+
+class Tolerant(BaseModel):
+    status: Status
+    count: int = Field(ge=0)
+
+
+@pydantic.dataclasses.dataclass
+class Validated:
+    password: Hashed
+    digest: bytes
+    stock: int = Field(3, ge=0, alias="Stock")
+
+
+Renamed = holding(int, Field(validation_alias=AliasChoices("points", "it")))
+Booking = create_model(
+    "Booking", start=int, end=Annotated[int, AfterValidator(lambda end, info: max(end, info.data["start"]))]
+)
+
+
+@pytest.mark.parametrize(
+    ("model", "stored", "changes", "add", "expected"),
+    [
+        (Renamed, {"points": 500, "new": 1}, None, {"it": 1}, {"it": 501, "new": 1}),
+        (holding(int, Field(alias="It")), {"it": 500}, None, {"it": 1}, {"It": 501}),
+        (Migrating, {"points": 500, "new": 1}, None, {"balance": 1}, {"balance": 501, "new": 1}),
+        (User, {"name": "Bob", "login": "bob"}, {"name": "ANN"}, None, {"name": "ANN", "login": "ann"}),
+        (Booking, {"start": 1, "end": 5}, {"start": 9}, None, {"start": 9, "end": 9}),
+        (holding(Revealed), {"it": "first"}, {"it": "second"}, None, {"it": "second"}),
+        (holding(Email), {"it": "a"}, {"it.root": "b"}, None, {"it": "b"}),
+        (holding(Email | None), {"it": None}, {"it.root": "b"}, None, {"it": "b"}),
+        (holding(Cents), {"it": 5}, None, {"it": 100}, {"it": 6}),
+        (holding(int, Field(exclude=True)), {"it": 1}, {"it": 2}, None, {"it": 2}),
+        (holding(dict[int, int]), {"it": {"1": 1}}, {"it.2": 5}, {"it.1": 1}, {"it": {"1": 2, "2": 5}}),
+        (dataclass_holding(dict[int, int]), {"it": {}}, None, {"it.1": 1}, {"it": {"1": 1}}),
+        (holding(Point | None), {"it": None}, {"it.x": 1}, {"it.y": 2}, {"it": {"x": 1, "y": 2}}),
+        (holding(Point), {"it": {"x": 1, "z": 3}}, {"it.x": "2"}, None, {"it": {"x": 2, "y": 0, "z": 3}}),
+        (holding(Point), {"it": {"x": 1, "z": 3}}, {"it": Point(1)}, None, {"it": {"x": 1, "y": 0}}),
+        (holding(int, Field(ge=0)), {"it": "broken"}, {"it": 1}, None, {"it": 1}),
+        (Tolerant, {"status": "lost", "count": 1}, None, {"count": 1}, {"status": "lost", "count": 2}),
+        (
+            Validated,
+            {"password": "#a", "digest": "YQ=="},
+            None,
+            {"stock": 1},
+            {"password": "#a", "digest": "YQ==", "stock": 4},
+        ),
+    ],
+)
+def test_a_patch_changes_the_loaded_object(model, stored, changes, add, expected):
+    """The cluster would get each of these wrong, or is not known to get it right."""
+    assert patched(model, stored, changes, add) == expected
+
+
+@pytest.mark.parametrize(
+    ("model", "stored", "changes", "add", "problem"),
+    [
+        (holding(Card | Cash), {"it": {"kind": "cash"}}, {"it.number": 1}, None, "'it' is a Cash"),
+        (holding(list[Point]), {"it": []}, {"it.x": 1}, None, "'it' is a list"),
+        (holding(int, Field(strict=True)), {"it": 1}, {"it": "5"}, None, "valid integer"),
+        (holding(Any), {"it": "5"}, None, {"it": 1}, "no number to add to"),
+        (holding(float), {"it": 1.7e308}, None, {"it": 1.7e308}, "field 'it'"),
+        (holding(Decimal), {"it": "1e999999"}, None, {"it": 1}, "no exact value"),
+        (Validated, {"password": "", "digest": ""}, None, {"stock": -4}, "greater than or equal to 0"),
+    ],
+)
+def test_a_patch_that_does_not_fit_is_refused(model, stored, changes, add, problem):
+    """It is not sent to the cluster either."""
+    assert patch_of(model, changes, add).for_cluster() is None
+    with pytest.raises(ModelMismatch, match=problem):
+        patched(model, stored, changes, add)
+
+
+@dataclass
+class Shop:
+    name: str
+    place: Point
+    visits: int = 0
+    note: str | None = None
+    items: list[Point] = field(default_factory=list)
+
+
+@pytest.mark.parametrize("make", [lambda fields: Shop, lambda fields: msgspec.defstruct("Shop", fields)])
+def test_plain_shapes_go_to_the_cluster(make):
+    """Otherwise a counter that many callers change would be slow."""
+    model = make([("name", str), ("place", Point), ("visits", int, 0), ("note", str | None, None)])
+    patch = patch_of(model, {"name": "a", "note": None, "place.x": 1}, {"visits": 2})
+    assert patch.for_cluster() == (b'{"name":"a","note":null,"place":{"x":1}}', {"visits": 2})
+
+
+def test_only_plain_pydantic_models_go_to_the_cluster():
+    """Code in any field may look at the changed one."""
+    plain = create_model(
+        "Plain", name=(str, Field(max_length=3)), visits=(int, 0), pet=Pet, url=pydantic.HttpUrl | None
+    )
+    assert patch_of(plain, {"name": "a", "pet.name": "b"}, {"visits": 1}).for_cluster() is not None
+    assert patch_of(plain, {"name": "long"}).for_cluster() is None
+    for model, name in ((User, "name"), (Booking, "start"), (Migrating, "balance"), (Renamed, "it")):
+        assert patch_of(model, {name: "1"}).for_cluster() is None
+
+
+@pytest.mark.parametrize(
+    ("items", "colours"),
+    [
+        ([Point(2), Point(1)], ["blue", "red"]),
+        ([Point(2), Point(3)], ["blue", None]),
+        ([Point(0), Point(1), Point(2)], [None, "red", "blue"]),
+        ([Point(1), Point(2, 5)], ["red", "blue"]),
+    ],
+)
+def test_unknown_fields_follow_the_elements_of_a_list(items, colours):
+    """An element that is equal to none of the earlier ones has those of the one whose place it has taken."""
+    elements = [{"x": 1, "colour": "red"}, {"x": 2, "colour": "blue"}]
+    stored = json.dumps({"name": "a", "place": {"x": 0, "z": 1}, "items": elements}).encode()
+    result = json.loads(ModelWriter(Shop, "refuse").encode_over(stored, replace(load_model(Shop, stored), items=items)))
+    assert ([each.get("colour") for each in result["items"]], result["place"]["z"]) == (colours, 1)
+
+
+def test_unknown_fields_follow_elements_that_a_validator_sorts():
+    """Their positions in the record are not those in the object."""
+    model = holding(Annotated[list[Point], AfterValidator(lambda points: sorted(points, key=lambda each: each.x))])
+    stored = b'{"it": [{"x": 2, "colour": "blue"}, {"x": 1, "colour": "red"}]}'
+    result = json.loads(ModelWriter(model, "refuse").encode_over(stored, load_model(model, stored)))
+    assert [(each["x"], each["colour"]) for each in result["it"]] == [(1, "red"), (2, "blue")]
+
+
+def test_the_defaults_of_a_loaded_dataclass_are_written():
+    """An index finds only what is stored."""
+    loaded = load_model(Shop, b'{"name": "a", "place": {"x": 1}}')
+    stored = {"name": "a", "place": {"x": 1, "y": 0}, "visits": 0, "note": None, "items": []}
+    assert json.loads(ModelWriter(Shop, "refuse").encode(loaded)) == stored
