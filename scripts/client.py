@@ -54,6 +54,7 @@ CLASSES = (
     "Transaction",
     "TransactionScope",
     "Turn",
+    "Turns",
     "View",
     "ViewTransaction",
     "Waiter",

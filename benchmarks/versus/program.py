@@ -10,9 +10,9 @@ import json
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import AsyncExitStack, closing
 from dataclasses import asdict, dataclass
-from functools import cache
+from functools import cache, partial
 from itertools import count
 from random import Random
 from typing import Any, TypeAlias
@@ -43,6 +43,8 @@ class Task:
     seconds: float = 0.0
     first: int = 0
     end: int = 0
+    has_own_clients: bool = False
+    """Whether each caller has a client to itself."""
 
 
 def gets(task: Task, rng: Random) -> Calls:
@@ -166,6 +168,15 @@ async def call_at_once(operation: Callable[[Any], Any], calls: Calls, seconds: f
     return latencies_s
 
 
+async def call_idle_one(idle: list[Callable[[Any], Any]], argument: Any) -> Any:
+    """Calls one of the operations that no other caller is using."""
+    operation = idle.pop()
+    try:
+        return await operation(argument)
+    finally:
+        idle.append(operation)
+
+
 def start_measurement() -> Callable[[list[float]], None]:
     """Tells the parent. Returns the function that reports the result, given the latencies."""
     print("measuring", flush=True)
@@ -193,17 +204,20 @@ def run_blocking(kind: str, access: Access, task: Task) -> None:
 
 async def run_async(kind: str, access: Access, task: Task) -> None:
     name, calls_of = WORKLOADS[task.workload]
-    calls, driver = calls_of(task, Random()), DRIVERS[kind][1]()
-    await driver.open(access)
-    try:
-        operation = getattr(driver, name)
+    calls = calls_of(task, Random())
+    async with AsyncExitStack() as stack:
+        operations = []
+        for _ in range(task.callers if task.has_own_clients else 1):
+            driver = DRIVERS[kind][1]()
+            await driver.open(access)
+            stack.push_async_callback(driver.close)
+            operations.append(getattr(driver, name))
+        operation = partial(call_idle_one, operations) if task.has_own_clients else operations[0]
         if task.seconds:
             await call_at_once(operation, calls, 0.0, task.callers)  # connects
             await call_at_once(operation, calls, WARM_UP_S, task.callers)
         report = start_measurement()
         report(await call_at_once(operation, calls, task.seconds or float("inf"), task.callers))
-    finally:
-        await driver.close()
 
 
 def main(kind: str) -> None:

@@ -36,6 +36,14 @@ ROWS = {
         Task("function", CALLERS, ACCOUNTS),
     ),
     "function_hot": (f"Transfer {FUNCTION}, {CALLERS} callers on {FEW} accounts", Task("function", CALLERS, FEW)),
+    "clients_hot": (
+        f"Transfer {FUNCTION}, {CALLERS} clients on {FEW} accounts",
+        Task("function", CALLERS, FEW, has_own_clients=True),
+    ),
+    "clients_pair_hot": (
+        f"Transfer {FUNCTION}, 12 clients on 2 accounts",
+        Task("function", 12, 2, has_own_clients=True),
+    ),
 }
 INDEX_ROWS = {
     "unique_1": ("Set of a new indexed value, 1 caller", 1),

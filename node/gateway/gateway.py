@@ -55,6 +55,7 @@ from .transactions.coordinator import Coordinator
 from .transactions.plans import plan_transaction
 from .transactions.requests import cross_partition, operations_of, transact_response
 from .transactions.settler import Settler
+from .turns import Turns
 from .watch.change_feed import ChangeFeed
 from .watch.streams import Watches
 
@@ -129,6 +130,7 @@ class Gateway:
             supervisor=supervisor,
             timeout_factor=factor,
         )
+        self.turns = Turns(limits=limits, clock=clock)
         self.leader_cache = router.leader_cache
         self.further_operations = 0
         """Those of all batches, without the first of each."""
@@ -155,7 +157,10 @@ class Gateway:
             answer = await self.router.read_stale(group_of_partition(partition), (key,), deadline)
             return get_response(answer.rows[0], stale_header_of(partition, topology, answer.behind_ms))
         answer = await self.router.read(group_of_partition(partition), (key,), deadline)
-        return get_response(answer.rows[0], header_of(partition, topology, answer.log_time_ms))
+        response = get_response(answer.rows[0], header_of(partition, topology, answer.log_time_ms))
+        if self.turns.queues:
+            response.last_ticket = self.turns.last_ticket(key)
+        return response
 
     async def mutate(
         self, request: MutationRequest, deadline: float, user: Permissions | None = None
@@ -303,7 +308,13 @@ class Gateway:
         batch = BatchInProgress(
             router=self.router, topology=self._topology, limits=self._limits, user=user, deadline=deadline
         )
-        return await batch.run(request, request.request_id or self._rng.randbytes(REQUEST_ID_BYTES), self._batch_room)
+        request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
+        response = await batch.run(request, request_id, self._batch_room)
+        if self.turns.queues:
+            for operation, result in zip(request.operations, response.results, strict=True):
+                if result.HasField("get"):
+                    result.get.last_ticket = self.turns.last_ticket(operation.get.key)
+        return response
 
     async def _propose_transaction(
         self,

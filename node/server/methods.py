@@ -14,7 +14,7 @@ from ...api.access import grant_messages
 from ...api.errors import Reason
 from ...api.limits import Limits
 from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
-from ...api.proto.ringhold.v1 import auth_pb2, backups_pb2, cluster_pb2, indexes_pb2, kv_pb2
+from ...api.proto.ringhold.v1 import auth_pb2, backups_pb2, cluster_pb2, indexes_pb2, kv_pb2, turns_pb2
 from ...gossip.cluster_secrets import ClusterSecrets
 from ...ring.access import Grant, Permissions, Right
 from ..admin.access_commands import AccessCommands
@@ -28,6 +28,7 @@ from ..gateway.batches import check_batch
 from ..gateway.gateway import Gateway
 from ..gateway.queries.selections import check_lengths
 from ..gateway.transactions.requests import check_transaction_size
+from ..gateway.turns import check_key_count
 from ..indexes.service import IndexService
 from ..rebalance.admin_commands import AdminCommands
 from . import deprecated
@@ -38,12 +39,13 @@ from .legacy import LegacyService
 from .request_limits import check_access_change, check_cluster_change
 
 KV = "ringhold.v1.KV"
+TURNS = "ringhold.v1.Turns"
 CLUSTER = "ringhold.v1.Cluster"
 AUTH = "ringhold.v1.Auth"
 INDEXES = "ringhold.v1.Indexes"
 BACKUPS = "ringhold.v1.Backups"
 LEGACY = "api.DistributedStorageEngine"
-SERVICES = (KV, CLUSTER, AUTH, INDEXES, BACKUPS, LEGACY)
+SERVICES = (KV, TURNS, CLUSTER, AUTH, INDEXES, BACKUPS, LEGACY)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -159,6 +161,13 @@ METHODS: Final = {method.name: method for method in (
     # A watch is checked again while it runs, and is limited by `watches_max`.
     Method(f"{KV}/Watch", kv_pb2.WatchRequest, lambda node: node.gateway.watches,
            kind="watch", check=rights.check_watch, is_rate_limited=False),
+
+    # Their number depends on the rivals of a user, and a ticket whose end was refused would hold those up.
+    Method(f"{TURNS}/TakeTurn", turns_pb2.TakeTurnRequest, lambda node: node.gateway.turns.take,
+           check=rights.check_ticket, takes_user=True, is_rate_limited=False,
+           check_lists=check_key_count, long_list_reason=Reason.TRANSACTION_INVALID),
+    Method(f"{TURNS}/EndTurn", turns_pb2.EndTurnRequest, lambda node: node.gateway.turns.end,
+           check=anybody, takes_user=True, is_rate_limited=False),
 
     # Every client needs it to find the leader of a key.
     administration(f"{CLUSTER}/Topology", cluster_pb2.TopologyRequest,

@@ -13,7 +13,7 @@ from ..node import RunningNode
 from ..peers.exchange import RequestServer
 from ..peers.unauthenticated_callers import host_of
 from .access.caller import Caller
-from .methods import BACKUPS, Method
+from .methods import BACKUPS, TURNS, Method
 
 KEY_BYTES_MAX = 256
 
@@ -31,8 +31,8 @@ to use only some of them."""
 NOTED_SHARE = 0.1
 """A read or command is divided into stages if it takes this share of the threshold."""
 
-THROTTLED = f"{BACKUPS}/ReadInstant"
-"""It is slow on purpose, and the pages of one backup would displace all other slow requests."""
+SLOW_ON_PURPOSE = frozenset({f"{BACKUPS}/ReadInstant", f"{TURNS}/TakeTurn"})
+"""The pages of one backup, or the waits for one contended key, would displace all other slow requests."""
 
 
 class EndedRequest(NamedTuple):
@@ -108,7 +108,8 @@ class RequestObserver:
 
     def _record_if_slow(self, ended: EndedRequest, stages: RequestStages, leader: str) -> None:
         """The requests of operators wait for nodes that are down, and would hide those of programs."""
-        if ended.duration_s >= self._slow_s and not ended.method.is_for_operators and ended.method.name != THROTTLED:
+        is_expected = ended.method.is_for_operators or ended.method.name in SLOW_ON_PURPOSE
+        if ended.duration_s >= self._slow_s and not is_expected:
             slow = SlowRequest(
                 method=ended.method.name.partition("/")[2],
                 caller=shown_name(ended.caller),

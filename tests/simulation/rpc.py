@@ -19,7 +19,7 @@ from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._core.watch_stream import WatchMultiplexer
 from ringhold.api.client._transport.channels import METHODS
 from ringhold.api.errors import RingholdError, error_for
-from ringhold.api.proto.ringhold.v1 import backups_pb2, cluster_pb2, indexes_pb2, kv_pb2
+from ringhold.api.proto.ringhold.v1 import backups_pb2, cluster_pb2, indexes_pb2, kv_pb2, turns_pb2
 from ringhold.api.status import from_status, to_status
 from ringhold.gossip.config import BODY_BYTES_MAX
 from ringhold.gossip.core.wire import WireError
@@ -205,6 +205,8 @@ class ClientService:
             "PrepareRestore": (backups_pb2.PrepareRestoreRequest, node.backups.prepare_restore),
             "RestoreRecords": (backups_pb2.RestoreRecordsRequest, node.backups.restore),
             "Batch": (kv_pb2.BatchRequest, gateway.batch),
+            "TakeTurn": (turns_pb2.TakeTurnRequest, gateway.turns.take),
+            "EndTurn": (turns_pb2.EndTurnRequest, gateway.turns.end),
             "Resolve": (kv_pb2.ResolveRequest, gateway.resolve),
             "Topology": (cluster_pb2.TopologyRequest, lambda _, deadline: overview.topology(deadline)),
         }

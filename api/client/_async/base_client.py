@@ -84,6 +84,7 @@ from ..results import (
     WithPrevious,
 )
 from .connections import AsyncConnections
+from .turns import AsyncTurn, AsyncTurns
 from .watch import AsyncWatch, PresentPage
 
 Result = TypeVar("Result")
@@ -123,8 +124,7 @@ class AsyncBaseClient:
             config=self._core.config, routing=self._core.routing, tls=ClientTls.load(tls), tokens=tokens
         )
         self._tracer = find_tracer()
-        self.transaction_turns: dict[Any, None] = {}
-        """Not for programs: the queue of turns.py, which the views of a client share."""
+        self._turn_queue: dict[AsyncTurn, None] = {}
 
     def __repr__(self) -> str:
         return f"<AsyncClient of {', '.join(self._core.endpoints)}: {self._connections}>"
@@ -133,6 +133,12 @@ class AsyncBaseClient:
     def default_timeout_s(self) -> float:
         """The deadline of a call without a `timeout` of its own."""
         return self._core.call_timeout_s(None)
+
+    @property
+    def transaction_turns(self) -> AsyncTurns:
+        """Not for programs: the turns of transactions, which the views of a client share."""
+        # Not stored: a reference cycle would keep the connections of a dropped client until a garbage collection.
+        return AsyncTurns(queue=self._turn_queue, core=self._core, run=self._run)
 
     async def __aenter__(self) -> Self:
         return self

@@ -1,27 +1,84 @@
-"""Lets the transactions of one client that change the same records commit one after the other.
+"""Lets the transactions that change the same records run one after the other.
 
-Side by side all but one would lose, and each loser would keep the keys locked for as long as the winner. Turns only
-save work: the comparisons of a commit keep it correct.
+Side by side all but one would lose, and each loser would keep the keys locked for as long as the winner. Those of one
+client wait for each other in the client, and those of different clients with tickets at the leaders of the keys. Turns
+only save work: the comparisons of a commit keep it correct. See docs/internals/transactions.md.
 """
 
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 from itertools import takewhile
+from math import inf
+from typing import Any, TypeAlias
 
+from .._core.calls import Call
+from .._core.client_core import ClientCore
+from .._core.read_sets import ReadSet
+from .._core.tickets import Ticket
 from .._transport.channels import now_s
 from .connections import AsyncSignal
 
+RunCall: TypeAlias = Callable[[Call[Any]], Awaitable[Any]]
+
+TICKET_WAIT_SHARE = 0.9
+"""Of the timeout. The rest is for runs without a turn, so that a rival that keeps its turn fails no transaction."""
+
+LOSSES_IN_TURN_MAX = 3
+"""Then a transaction gives up its turn. It loses to writers that take none, and would hold up those behind it."""
+
 
 class AsyncTurn:
-    """The place of a transaction in the `queue` of its client. It counts until it is closed, or until `deadline`."""
+    """The places of one transaction: in the queue of its client until `deadline`, and in those of the cluster.
 
-    def __init__(self, queue: "dict[AsyncTurn, None]", deadline: float) -> None:
+    It takes the first only in its first run, and before the others, so the two kinds of waits form no circle.
+    """
+
+    def __init__(
+        self, *, queue: "dict[AsyncTurn, None]", ticket: Ticket, run: RunCall, deadline: float, timeout_s: float
+    ) -> None:
         self.keys: frozenset[bytes] = frozenset()
         self.deadline = deadline
         self.ended = AsyncSignal()
         self._queue = queue
+        self._ticket = ticket
+        self._run = run
+        self._ticket_deadline = deadline - (1 - TICKET_WAIT_SHARE) * timeout_s if timeout_s < inf else inf
+        self._losses_in_turn = 0
 
-    async def take(self, keys: Collection[bytes]) -> bool:
-        """Waits for the earlier turns that have one of the keys. Returns whether there were any."""
+    async def wait_before_commit(self, reads: ReadSet, run: int) -> bool:
+        """Waits for the known rivals of a run. Returns whether there were any, so that what it has read is outdated."""
+        changed = reads.read.keys() & reads.writes.keys()
+        if run == 1 and await self._wait_in_client(changed):
+            return True
+        if self._ticket.addresses or not self._ticket.has_rivals(changed):
+            return False
+        return bool(await self._run(self._ticket.take(reads.read, reads.writes, self._ticket_deadline)))
+
+    async def wait_after_conflict(self, reads: ReadSet) -> bool:
+        """Waits for the turn of a run that has lost. Returns False if the next run has to compete without one."""
+        if self._ticket.has_turn:
+            self._losses_in_turn += 1
+        if self._losses_in_turn < LOSSES_IN_TURN_MAX:
+            await self._run(self._ticket.take(reads.read, reads.writes, self._ticket_deadline))
+            if self._ticket.has_turn:
+                return True
+        self._losses_in_turn = 0
+        await self._end_ticket()
+        return False
+
+    async def close(self) -> None:
+        """Lets the next transactions run."""
+        try:
+            await self._end_ticket()
+        finally:
+            self._queue.pop(self, None)
+            self.ended.set()
+
+    async def _end_ticket(self) -> None:
+        if self._ticket.addresses:
+            await self._run(self._ticket.end())
+
+    async def _wait_in_client(self, keys: Collection[bytes]) -> bool:
+        """Waits for the earlier turns of the client that have one of the keys. Returns whether there were any."""
         if not keys:
             return False
         self.keys = frozenset(keys)
@@ -33,6 +90,18 @@ class AsyncTurn:
                 await rival.ended.wait(left_s)
         return bool(rivals)
 
-    def close(self) -> None:
-        self._queue.pop(self, None)
-        self.ended.set()
+
+class AsyncTurns:
+    """Creates the turns of a client. Its length is the number of those in the client's `queue`."""
+
+    def __init__(self, *, queue: dict[AsyncTurn, None], core: ClientCore, run: RunCall) -> None:
+        self._queue = queue
+        self._core = core
+        self._run = run
+
+    def __len__(self) -> int:
+        return len(self._queue)
+
+    def new(self, deadline: float, timeout_s: float) -> AsyncTurn:
+        ticket = self._core.ticket()
+        return AsyncTurn(queue=self._queue, ticket=ticket, run=self._run, deadline=deadline, timeout_s=timeout_s)

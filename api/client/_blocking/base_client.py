@@ -85,6 +85,7 @@ from ..results import (
     WithPrevious,
 )
 from .connections import BlockingConnections
+from .turns import Turn, Turns
 from .watch import PresentPage, Watch
 
 Result = TypeVar("Result")
@@ -124,8 +125,7 @@ class BaseClient:
             config=self._core.config, routing=self._core.routing, tls=ClientTls.load(tls), tokens=tokens
         )
         self._tracer = find_tracer()
-        self.transaction_turns: dict[Any, None] = {}
-        """Not for programs: the queue of turns.py, which the views of a client share."""
+        self._turn_queue: dict[Turn, None] = {}
 
     def __repr__(self) -> str:
         return f"<Client of {', '.join(self._core.endpoints)}: {self._connections}>"
@@ -134,6 +134,12 @@ class BaseClient:
     def default_timeout_s(self) -> float:
         """The deadline of a call without a `timeout` of its own."""
         return self._core.call_timeout_s(None)
+
+    @property
+    def transaction_turns(self) -> Turns:
+        """Not for programs: the turns of transactions, which the views of a client share."""
+        # Not stored: a reference cycle would keep the connections of a dropped client until a garbage collection.
+        return Turns(queue=self._turn_queue, core=self._core, run=self._run)
 
     def __enter__(self) -> Self:
         return self

@@ -28,7 +28,6 @@ from .._transport.channels import now_s
 from ..operations import Delete, Indexes, Set
 from ..results import Record
 from .base_client import BaseClient
-from .turns import Turn
 
 Result = TypeVar("Result")
 Other = TypeVar("Other")
@@ -161,9 +160,11 @@ def run_transaction(
     timeout_s = client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
     deadline = now_s() + timeout_s
     newer: Records | None = None
-    with closing(Turn(client.transaction_turns, deadline)) as turn:
+    turn = client.transaction_turns.new(deadline, timeout_s)
+    try:
         for runs in count(1):
             reads, started_at = ReadSet(newer or {}), now_s()
+            has_waited = False
             try:
                 with closing(reads):
                     result = function(TransactionScope(space=space, reads=reads, timeout=timeout))
@@ -174,12 +175,17 @@ def run_transaction(
                     raise
             else:
                 check_has_run(result)
-                if (newer := commit(client, reads, timeout, turn if runs == 1 else None)) is None:
+                has_waited = turn.wait_before_commit(reads, runs)
+                if (newer := {} if has_waited else commit(client, reads, timeout)) is None:
                     return result
             if (now := now_s()) >= deadline:
                 break
-            if runs > 1:  # the second run follows at once, because it may have its turn
+            has_snapshot = runs == 1 and bool(newer)  # a function that only reads then ends without a turn
+            may_run = has_waited or has_snapshot or turn.wait_after_conflict(reads)
+            if not may_run and runs > 1:
                 time.sleep(transaction_pause_s(runs, now - started_at, deadline - now))
+    finally:
+        turn.close()
     keys = ", ".join(map(format_key, list(reads.read)[:KEYS_SHOWN_MAX])) + ", …" * (len(reads.read) > KEYS_SHOWN_MAX)
     raise TransactionConflict(
         Reason.TRANSACTION_CONFLICT,
@@ -195,15 +201,10 @@ def check_has_run(result: object) -> None:
         raise TypeError(f"the function of the transaction has returned a {type(result).__name__} instead of running")
 
 
-def commit(client: BaseClient, reads: ReadSet, timeout: Duration | None, turn: Turn | None) -> Records | None:
-    """Returns None if the comparisons held. Otherwise it returns the present records, or none.
-
-    Only the first run has a `turn` to take.
-    """
+def commit(client: BaseClient, reads: ReadSet, timeout: Duration | None) -> Records | None:
+    """Returns None if the comparisons held. Otherwise it returns the present records, or none."""
     if not reads.writes:
         return validate(client, reads, timeout)
-    if turn is not None and turn.take(reads.read.keys() & reads.writes.keys()):
-        return {}
     # Without a branch `otherwise`, a commit that has lost waits for no lock.
     done = client.transact().when(*reads.comparisons()).then(*reads.writes.values()).commit(timeout=timeout)
     return None if done.succeeded else {}

@@ -11,7 +11,7 @@ from ..operations import OPERATION_KINDS, Operation, add_operation
 from .calls import ENDPOINT_FAILURES, Call, CallContext, Effect, Fail, Finish
 from .retry_groups import OperationResult, RetryGroup, group_operations
 from .retry_state import MutationRetryState, ReadRetryState, log_time_in
-from .wire import error_in, explained, record_of
+from .wire import error_in, explained
 
 
 class BatchCall(Call[list[OperationResult]]):
@@ -149,7 +149,7 @@ class BatchCall(Call[list[OperationResult]]):
                 continue
             answer = getattr(result, kind)
             if kind == "get":
-                results[position] = record_of(self._keys[position], answer)
+                results[position] = self._context.record_of(self._keys[position], answer)
             else:
                 results[position] = answer.number if kind == "increment" else answer.version
         if answer is not None:

@@ -22,11 +22,13 @@ from ...proto.ringhold.v1.backups_pb2 import ReadInstantRequest, RestoreRecordsR
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest, TopologyResponse
 from ...proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, ScanRequest, TransactRequest
 from ..operations import MutationRequest
+from ..results import Record
 from .config import ClientConfig
+from .queued_keys import QueuedKeys
 from .retry_budget import RetryBudget
 from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_time_in, without_doubt
 from .routing import PartitionState, Routing
-from .wire import explained
+from .wire import explained, record_of
 
 Result = TypeVar("Result")
 
@@ -146,6 +148,15 @@ class CallContext:
     rng: random.Random
     retry_budget: RetryBudget = field(default_factory=RetryBudget)
     share_offer: ShareOffer = field(default_factory=ShareOffer)
+    queued_keys: QueuedKeys = field(default_factory=QueuedKeys)
+    without_turns_until: dict[str, float] = field(default_factory=dict)
+    """By the address of a node that does not know the service Turns: when to ask it again."""
+
+    def record_of(self, key: bytes, response: GetResponse) -> Record:
+        """Converts the response to a Get, and takes note of the queue of its key."""
+        if response.last_ticket or self.queued_keys.last_tickets:
+            self.queued_keys.observe(key, response.last_ticket)
+        return record_of(key, response)
 
 
 class Call(ABC, Generic[Result]):

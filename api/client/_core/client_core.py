@@ -50,6 +50,7 @@ from .pages import Pages
 from .retry_state import ChangeRetryState, ReadRetryState
 from .routing import Routing
 from .split_batch import SplitBatch
+from .tickets import Ticket
 from .watch_stream import WatchMultiplexer, WatchStreamCall
 
 if TYPE_CHECKING:
@@ -101,7 +102,7 @@ class ClientCore:
         request.key, request.consistency = key, (level := consistency_of(consistency))
         kind = StaleReadCall if level == kv_pb2.CONSISTENCY_STALE else ReadCall
         timeout_s = self._timeout_s if timeout is None else self.call_timeout_s(timeout)
-        return kind(self._context, key, timeout_s, request, partial(wire.record_of, key))
+        return kind(self._context, key, timeout_s, request, partial(self._context.record_of, key))
 
     def mutate(
         self, mutation: Mutation, timeout: Duration | None = None, return_previous: bool = False
@@ -145,6 +146,10 @@ class ClientCore:
         return MutationCall(
             self._context, keys[0], timeout_s, request, parse, self._request_id(request_id), check_anchor(anchor)
         )
+
+    def ticket(self) -> Ticket:
+        """A ticket for one call of `transaction`. It is in no queue yet."""
+        return Ticket(self._context)
 
     def get_together(
         self, keys: Sequence[bytes], consistency: Consistency, timeout: Duration | None

@@ -11,7 +11,7 @@ from typing import Any, TypeAlias
 
 from ....api.errors import Reason, RingholdError, error_for, format_key
 from ....api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
-from ....api.proto.ringhold.v1 import indexes_pb2, kv_pb2
+from ....api.proto.ringhold.v1 import indexes_pb2, kv_pb2, turns_pb2
 from ....api.transactions import keys_of_transaction
 from ....ring.access import Permissions, Right
 from ...gateway.delete_matches import affected_prefixes
@@ -109,6 +109,12 @@ def check_explicit_entry(permissions: Permissions, name: str, key: bytes) -> Non
             f"and user {permissions.user} does not have the right {Right.QUERY} for it"
         )
         raise error_for(Reason.PERMISSION_DENIED, message, {"right": Right.QUERY})
+
+
+def check_ticket(permissions: Permissions, request: turns_pb2.TakeTurnRequest) -> None:
+    """A wait shows that others work on the keys."""
+    for key in (*request.read_keys, *request.written_keys):
+        require(permissions, Right.READ, key)
 
 
 def check_query(permissions: Permissions, request: kv_pb2.GetByIndexRequest) -> None:

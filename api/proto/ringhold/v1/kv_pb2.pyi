@@ -112,20 +112,22 @@ class GetRequest(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., consistency: _Optional[_Union[Consistency, str]] = ...) -> None: ...
 
 class GetResponse(_message.Message):
-    __slots__ = ("value", "version", "create_version", "indexes", "header", "ttl_ms")
+    __slots__ = ("value", "version", "create_version", "indexes", "header", "ttl_ms", "last_ticket")
     VALUE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     CREATE_VERSION_FIELD_NUMBER: _ClassVar[int]
     INDEXES_FIELD_NUMBER: _ClassVar[int]
     HEADER_FIELD_NUMBER: _ClassVar[int]
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    LAST_TICKET_FIELD_NUMBER: _ClassVar[int]
     value: bytes
     version: int
     create_version: int
     indexes: _containers.RepeatedCompositeFieldContainer[IndexEntry]
     header: Header
     ttl_ms: int
-    def __init__(self, value: _Optional[bytes] = ..., version: _Optional[int] = ..., create_version: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexEntry, _Mapping]]] = ..., header: _Optional[_Union[Header, _Mapping]] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
+    last_ticket: int
+    def __init__(self, value: _Optional[bytes] = ..., version: _Optional[int] = ..., create_version: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexEntry, _Mapping]]] = ..., header: _Optional[_Union[Header, _Mapping]] = ..., ttl_ms: _Optional[int] = ..., last_ticket: _Optional[int] = ...) -> None: ...
 
 class Condition(_message.Message):
     __slots__ = ("absent", "present", "version", "wrapped")

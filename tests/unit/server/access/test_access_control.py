@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 from support.call_server import plain_caller
 
 from ringhold.api.errors import AccessDenied, InvalidRequest, RingholdError, Unavailable, error_for
-from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
+from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2, turns_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.server.access.access_control import AccessControl
@@ -163,6 +163,8 @@ def test_at_level_1_a_transaction_that_only_reads_needs_the_right_to_write() -> 
         ("ringhold.v1.KV/Transact", kv_pb2.TransactRequest(when=[{"key": b"log/1"}], then=[WRITE]), False),
         ("ringhold.v1.KV/Transact", kv_pb2.TransactRequest(then=[WRITE], otherwise=[{"get": {"key": b"x"}}]), False),
         ("ringhold.v1.KV/Transact", kv_pb2.TransactRequest(then=[READ]), True),
+        ("ringhold.v1.Turns/TakeTurn", turns_pb2.TakeTurnRequest(read_keys=[b"orders/1"]), True),
+        ("ringhold.v1.Turns/TakeTurn", turns_pb2.TakeTurnRequest(written_keys=[b"log/1"]), False),
         ("ringhold.v1.KV/Resolve", kv_pb2.ResolveRequest(key=b"orders/1"), False),
         ("ringhold.v1.KV/GetByIndex", kv_pb2.GetByIndexRequest(index="city"), True),
         ("ringhold.v1.KV/GetByIndex", kv_pb2.GetByIndexRequest(index="age"), False),

@@ -1,0 +1,170 @@
+"""The ticket with which a transaction waits for those of other clients, as in Lamport's bakery. No I/O.
+
+Its number exceeds those that the reads of the transaction have reported, and it is the same in the queues of all keys.
+So transactions are served in the order of their arrival, and never wait for each other in a circle. A turn only saves
+work: if a node does not grant it, the transaction competes without one. See docs/internals/transactions.md.
+"""
+
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from math import ceil, inf
+from typing import cast
+
+from ...commands import REQUEST_ID_BYTES
+from ...errors import Reason
+from ...proto.ringhold.v1.turns_pb2 import EndTurnRequest, TakeTurnRequest
+from .calls import (
+    ENDPOINT_FAILURES,
+    AttemptFailed,
+    Call,
+    CallContext,
+    Effect,
+    Event,
+    Finish,
+    ResponseReceived,
+    SendRequest,
+)
+
+RENEW_S = 0.5
+"""A request waits for at most this time, and the ticket is renewed on the other nodes in between. A node keeps it for
+2 s, so a run has at least a second."""
+
+END_S_MAX = 0.25
+"""How long a node may take to remove a ticket. Otherwise the ticket expires."""
+
+UNSUPPORTED_S = 60.0
+"""How long a node is not asked again after it has turned out to be of a release without turns."""
+
+NUMBER_MAX = 2**64 - 1
+
+
+@dataclass(slots=True)
+class Place:
+    """The keys of a ticket on one node, and what that node has last said."""
+
+    read_keys: list[bytes] = field(default_factory=list)
+    written_keys: list[bytes] = field(default_factory=list)
+    renewed_at: float = -inf
+    is_first: bool = False
+
+
+class Ticket:
+    """The ticket of one transaction. `addresses` are the nodes that may have it. Unless it is empty, `end` is due."""
+
+    def __init__(self, context: CallContext) -> None:
+        self.addresses: set[str] = set()
+        self.has_turn = False
+        self.ticket_id = b""
+        self.number = 0
+        self._context = context
+
+    def has_rivals(self, keys: Collection[bytes]) -> bool:
+        """Whether the last read of one of the keys has found tickets in its queue."""
+        return any(self._context.queued_keys.last_ticket(key) for key in keys)
+
+    def take(self, read: Collection[bytes], written: Collection[bytes], deadline: float) -> Call[bool]:
+        """The call that waits for the turn. A ticket that is taken again keeps its number, also with other keys."""
+        if not self.addresses:
+            last = max(map(self._context.queued_keys.last_ticket, {*read, *written}), default=0)
+            self.number = min(last + 1, NUMBER_MAX)
+            self.ticket_id = self._context.rng.randbytes(REQUEST_ID_BYTES)
+        self.has_turn = False
+        keys = dict.fromkeys(read, False) | dict.fromkeys(written, True)
+        return cast("Call[bool]", TakeTurnCall(context=self._context, ticket=self, keys=keys, deadline=deadline))
+
+    def end(self) -> Call[None]:
+        """The call that lets the next transactions run."""
+        self.has_turn = False
+        return cast("Call[None]", EndTurnCall(self._context, self))
+
+
+class TakeTurnCall:
+    """Sets `Ticket.has_turn` unless a node fails or the deadline passes. Its result is whether it had to wait."""
+
+    def __init__(self, *, context: CallContext, ticket: Ticket, keys: dict[bytes, bool], deadline: float) -> None:
+        self._context = context
+        self._ticket = ticket
+        self._keys = keys
+        self._deadline = deadline
+        self._places: dict[str, Place] = {}
+        self._address = ""
+        self._has_waited = False
+
+    def start(self, now: float) -> Effect[bool]:
+        for key, writes in self._keys.items():
+            if (address := self._keeper_of(key, now)) is None:
+                return Finish(False)
+            place = self._places.setdefault(address, Place())
+            (place.written_keys if writes else place.read_keys).append(key)
+        # After a change of keys or leaders, the ticket would be in the way on a node that it no longer needs.
+        for address in sorted(self._ticket.addresses):
+            self._places.setdefault(address, Place())
+        return self._next_request(now)
+
+    def handle(self, event: Event, now: float) -> Effect[bool]:
+        if isinstance(event, AttemptFailed):
+            if event.error.reason == Reason.UNIMPLEMENTED:
+                self._context.without_turns_until[self._address] = now + UNSUPPORTED_S
+                self._ticket.addresses.discard(self._address)
+            elif event.error.reason in ENDPOINT_FAILURES:
+                self._context.routing.mark_unreachable(self._address, now)
+            return Finish(self._has_waited)
+        assert isinstance(event, ResponseReceived)
+        place = self._places[self._address]
+        place.renewed_at = now
+        place.is_first = event.response.is_first
+        self._has_waited |= not place.is_first
+        return self._next_request(now)
+
+    def _keeper_of(self, key: bytes, now: float) -> str | None:
+        """The leader of the key's partition, if it can be asked. A load balancer would spread a ticket's requests."""
+        routing = self._context.routing
+        partition = routing.partition_of(key)
+        address = routing.choose_endpoint(partition, (), now)
+        is_supported = now >= self._context.without_turns_until.get(address, -inf)
+        return address if is_supported and routing.is_healthy_leader(partition, address) else None
+
+    def _next_request(self, now: float) -> Effect[bool]:
+        behind = [address for address, place in self._places.items() if not place.is_first]
+        if not behind:
+            self._ticket.has_turn = True
+            return Finish(self._has_waited)
+        if now >= self._deadline:
+            return Finish(self._has_waited)
+        due = [address for address, place in self._places.items() if now - place.renewed_at >= RENEW_S]
+        if due:
+            # The oldest first, or slow responses could keep the ticket from ever reaching the last node.
+            self._address = min(due, key=lambda address: self._places[address].renewed_at)
+            wait_s = 0.0
+        else:
+            self._address = behind[0]
+            wait_s = min(RENEW_S, self._deadline - now)
+        ticket, place = self._ticket, self._places[self._address]
+        ticket.addresses.add(self._address)
+        request = TakeTurnRequest(
+            ticket_id=ticket.ticket_id,
+            number=ticket.number,
+            read_keys=place.read_keys,
+            written_keys=place.written_keys,
+            wait_ms=ceil(1000 * wait_s),
+        )
+        timeout_s = wait_s + self._context.config.attempt_timeout_s
+        return SendRequest(self._address, request, timeout_s, self._context.routing.metadata)
+
+
+class EndTurnCall:
+    """Removes a ticket from its nodes. It never fails, because a ticket that stays expires."""
+
+    def __init__(self, context: CallContext, ticket: Ticket) -> None:
+        self._context = context
+        self._ticket = ticket
+
+    def start(self, _now: float) -> Effect[None]:
+        if not self._ticket.addresses:
+            return Finish(None)
+        self._ticket.addresses.remove(address := min(self._ticket.addresses))
+        request = EndTurnRequest(ticket_id=self._ticket.ticket_id)
+        return SendRequest(address, request, END_S_MAX, self._context.routing.metadata)
+
+    def handle(self, _event: Event, now: float) -> Effect[None]:
+        return self.start(now)
