@@ -13,7 +13,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from itertools import count
@@ -53,6 +53,16 @@ class Sample(NamedTuple):
         return self.ended_at - self.started_at
 
 
+class Shares(NamedTuple):
+    """How much of a core the nodes and this process have used."""
+
+    nodes: float
+    load: float
+
+    def __str__(self) -> str:
+        return f"CPU of nodes {self.nodes:.0%}, of the load {self.load:.0%}"
+
+
 @dataclass(frozen=True, slots=True)
 class Baseline:
     """A workload without overload: successful requests per second in a closed loop, and the highest normal latency."""
@@ -60,14 +70,21 @@ class Baseline:
     workload: str
     capacity: float
     normal_s: float
+    shares: Shares
 
 
 @dataclass(frozen=True, slots=True)
 class OverloadRun:
-    """`offered` and `goodput` are multiples of the capacity. `errors` are all but OVERLOADED."""
+    """`offered` and `goodput` are multiples of the capacity. `errors` are all but OVERLOADED.
+
+    `goodput_by_cpu` compares the successes for each second of the nodes' CPU time instead. It is close to `goodput`
+    unless the nodes were idle, or other programs have used their core.
+    """
 
     offered: float
     goodput: float
+    goodput_by_cpu: float
+    shares: Shares
     refusals_s: Sequence[float]
     errors: Counter[str]
     recovery_s: float
@@ -81,7 +98,8 @@ class OverloadRun:
     def __str__(self) -> str:
         p50, p99 = (1000 * quantile(self.refusals_s, share) for share in (0.5, 0.99))
         return (
-            f"{self.offered:4.1f} x offered: goodput {self.goodput:4.0%}, refused in {p50:3.0f} ms (p99 {p99:4.0f}), "
+            f"{self.offered:4.1f} x offered: goodput {self.goodput:4.0%} ({self.goodput_by_cpu:.0%} by CPU time), "
+            f"{self.shares}, refused in {p50:3.0f} ms (p99 {p99:4.0f}), "
             f"{self.elections} leaderships lost, normal after {self.recovery_s:.1f} s, "
             f"other errors: {dict(self.errors) or 0}{'' if self.is_on_target else '  MISSED'}"
         )
@@ -98,7 +116,8 @@ def quantile(values: Sequence[float], share: float) -> float:
 class Load:
     """Sends the requests of one workload through one caller."""
 
-    def __init__(self, send: Send, workload: str, numbers: Iterator[int]) -> None:
+    def __init__(self, send: Send, workload: str, numbers: Iterator[int], nodes_cpu_s: Callable[[], float]) -> None:
+        self._nodes_cpu_s = nodes_cpu_s
         self._send = send
         self._workload = workload
         self._numbers = numbers
@@ -108,6 +127,13 @@ class Load:
         reason = await self._send(self._workload, next(self._numbers))
         return Sample(started_at, time.monotonic(), reason)
 
+    async def shares(self, begin: float, end: float) -> Shares:
+        await asyncio.sleep(begin - time.monotonic())
+        began_at, nodes_s, load_s = time.monotonic(), self._nodes_cpu_s(), time.process_time()
+        await asyncio.sleep(end - began_at)
+        seconds = time.monotonic() - began_at
+        return Shares((self._nodes_cpu_s() - nodes_s) / seconds, (time.process_time() - load_s) / seconds)
+
     async def baseline(self) -> Baseline:
         at_rest = [(await self.one()).seconds for _ in range(NORMAL_IN_A_ROW)]
         samples, begin = [], time.monotonic() + CAPACITY_S / 3
@@ -116,9 +142,10 @@ class Load:
             while time.monotonic() < begin + CAPACITY_S:
                 samples.append(await self.one())
 
+        shares = asyncio.create_task(self.shares(begin, begin + CAPACITY_S))
         await asyncio.gather(*(repeat() for _ in range(CAPACITY_CALLERS)))
         normal_s = max(NORMAL_S_MIN, NORMAL_FACTOR * quantile(at_rest, 0.5))
-        return Baseline(self._workload, successes_per_s(samples, begin, begin + CAPACITY_S), normal_s)
+        return Baseline(self._workload, successes_per_s(samples, begin, begin + CAPACITY_S), normal_s, await shares)
 
     async def start_at_rate(self, rate: float, begin: float, end: float) -> list[asyncio.Task[Sample]]:
         """If this process can't keep up, it offers less: a backlog in it would count as latency of the nodes."""
@@ -155,13 +182,18 @@ async def sum_of_terms(admin: AsyncClient) -> int:
 async def overload(load: Load, baseline: Baseline, factor: float, seconds: float, admin: AsyncClient) -> OverloadRun:
     terms, begin = await sum_of_terms(admin), time.monotonic()
     settled, end = begin + SETTLE_S, begin + SETTLE_S + seconds
+    measuring = asyncio.create_task(load.shares(settled, end))
     started = await load.start_at_rate(factor * baseline.capacity, begin, end)
     recovery_s = await load.recovery_s(baseline.normal_s)
     samples = await asyncio.gather(*started)
     steady = [each for each in samples if each.started_at >= settled]
+    goodput = successes_per_s(samples, settled, end) / baseline.capacity
+    shares = await measuring
     return OverloadRun(
         offered=len(steady) / seconds / baseline.capacity,
-        goodput=successes_per_s(samples, settled, end) / baseline.capacity,
+        goodput=goodput,
+        goodput_by_cpu=goodput * baseline.shares.nodes / shares.nodes,
+        shares=shares,
         refusals_s=[each.seconds for each in steady if each.reason == OVERLOADED],
         errors=Counter(each.reason for each in samples if each.reason not in (OK, OVERLOADED)),
         recovery_s=recovery_s,
@@ -169,18 +201,19 @@ async def overload(load: Load, baseline: Baseline, factor: float, seconds: float
     )
 
 
-async def measure(addresses: Sequence[str], token: str, options: argparse.Namespace) -> Runs:
+async def measure(cluster: Cluster, token: str, options: argparse.Namespace) -> Runs:
     """Print a line for each run."""
     runs, numbers = {}, count()
+    addresses = cluster.addresses
     async with AsyncClient(addresses, token=token, timeout=60) as admin:
         for workload in options.workloads:
             async with plain_grpc(addresses, token) as send:
-                baseline = await Load(send, workload, numbers).baseline()
-            print(f"{workload}: capacity {baseline.capacity:.0f}/s", flush=True)
+                baseline = await Load(send, workload, numbers, cluster.cpu_s).baseline()
+            print(f"{workload}: capacity {baseline.capacity:.0f}/s, {baseline.shares}", flush=True)
             for caller in options.callers:
                 for factor in options.factors:
                     async with CALLERS[caller](addresses, token) as send:
-                        load = Load(send, workload, numbers)
+                        load = Load(send, workload, numbers, cluster.cpu_s)
                         await load.one()
                         found = await overload(load, baseline, factor, options.seconds, admin)
                     runs[workload, caller, factor] = found
@@ -232,7 +265,7 @@ def run(options: argparse.Namespace) -> Runs:
         gc.disable()  # a collection would count as latency
         stack.callback(gc.enable)
         with busy_core():
-            return asyncio.run(measure(cluster.addresses, token, options))
+            return asyncio.run(measure(cluster, token, options))
 
 
 if __name__ == "__main__":
