@@ -17,6 +17,7 @@ from ringhold import AsyncClient, RingholdError
 from ringhold.api.client._core.calls import AttemptFailed, Call, Event, ResponseReceived, SendRequest
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.errors import Reason, error_for
+from ringhold.api.proto.ringhold.v1.kv_pb2 import TransactRequest
 from ringhold.api.proto.ringhold.v1.turns_pb2 import EndTurnRequest, TakeTurnRequest
 from ringhold.node.gateway.turns import LEASE_S
 from ringhold.node.runtime.clock import LoopClock
@@ -40,6 +41,8 @@ class SimulatedConnections:
     def __init__(self, network: ClientNetwork) -> None:
         self.refusal: RingholdError | None = None
         self.turn_requests = 0
+        self.closes_after_commit = False
+        self._is_closed = False
         self._network = network
 
     def check_usable(self) -> None:
@@ -55,6 +58,9 @@ class SimulatedConnections:
         return await asyncio.gather(*map(run, calls))
 
     async def send(self, send: SendRequest) -> Event:
+        if self._is_closed:
+            raise ValueError("the client is closed")
+        self._is_closed = self.closes_after_commit and isinstance(send.request, TransactRequest)
         if isinstance(send.request, TakeTurnRequest | EndTurnRequest):
             self.turn_requests += 1
             if self.refusal is not None:
@@ -192,6 +198,18 @@ def test_a_client_that_hangs_holds_up_its_rivals_for_one_lease() -> None:
         holder = await holder_of_the_turn(bank, bank.client())
         await bank.transfer(bank.client())
         assert LEASE_S - 0.2 < bank.latencies_s[-1] < LEASE_S + 0.2
+        await end_tasks([holder])
+
+    with_bank(2, scenario)
+
+
+def test_a_commit_is_reported_although_its_turn_cannot_be_ended() -> None:
+    async def scenario(bank: Bank, _: FaultFreeCluster) -> None:
+        holder = await holder_of_the_turn(bank, bank.client())
+        client = bank.client()
+        client._connections.closes_after_commit = True
+        await bank.transfer(client)
+        assert bank.queued_keys() == 2
         await end_tasks([holder])
 
     with_bank(2, scenario)

@@ -7,6 +7,7 @@ only save work: the comparisons of a commit keep it correct. See docs/internals/
 """
 
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from itertools import takewhile
 from math import inf
 from typing import Any, TypeAlias
@@ -69,7 +70,9 @@ class Turn:
     def close(self) -> None:
         """Lets the next transactions run."""
         try:
-            self._end_ticket()
+            # A client that was closed meanwhile can't send, and its ticket expires. The error would hide a commit.
+            with suppress(ValueError, RuntimeError):
+                self._end_ticket()
         finally:
             self._queue.pop(self, None)
             self.ended.set()
