@@ -4,14 +4,13 @@ As in delete_range.py, the token determines the commands completely. So a repeat
 reports the same number.
 
 The pages follow the order of the index, and a write can move the only matching entry of a record behind the position.
-So a deletion that has taken several pages passes over its selection again.
+So a deletion that has taken several reads ends with a sweep (queries/sweep.py).
 """
 
 import asyncio
 import random
 from dataclasses import replace
 from functools import partial
-from itertools import chain
 from typing import Annotated
 
 import msgspec
@@ -29,26 +28,23 @@ from ..statemachine.entry_conditions import encode_conditions
 from ..statemachine.levels import not_enabled, owner_at
 from ..statemachine.operations import DELETE_MATCHING, Command, encode_operation
 from ..statemachine.queries import QuerySpec
-from ..storage.keyspace import AFTER_END, END, entry_range
+from ..storage.keyspace import AFTER_END, END
 from .outcomes import applied_outcome
 from .queries.coverage import Coverage
 from .queries.index_query import index_page
 from .queries.plans import NOTHING, Plan, Planner
 from .queries.selections import invalid
+from .queries.sweep import Sweep, SweepPosition, common_prefixes, selected_entries
 
 KEYS_PER_PAGE_MAX = 256
 TOKEN_KEY_BYTES_MAX = 24 * KIB
 """A token must fit into a URL."""
 
-PASSES_MAX = 8
-"""Ends a deletion whose selection writers fill as fast as it is emptied. Usually the second pass finds nothing."""
-
 
 class PendingKeys(msgspec.Struct, array_like=True):
     """The content of a page token: the keys to delete, each after its anchor, and the token of the next matches.
 
-    `passes` counts the completed passes, and `has_found` says whether the present one has found a record. After its
-    last page, `is_repeated` says whether another one follows. Tokens of release 0.2.0 lack these three.
+    After the last of these pages, `sweep` says how the deletion goes on. Tokens of release 0.2.0 lack it.
     """
 
     request_id: Annotated[bytes, msgspec.Meta(max_length=REQUEST_ID_BYTES)]
@@ -56,17 +52,12 @@ class PendingKeys(msgspec.Struct, array_like=True):
         list[tuple[Annotated[int, msgspec.Meta(ge=1, le=2**62)], bytes]], msgspec.Meta(max_length=KEYS_PER_PAGE_MAX)
     ]
     following: bytes
-    passes: Annotated[int, msgspec.Meta(ge=0, le=PASSES_MAX)] = 0
-    has_found: bool = True
-    is_repeated: bool = False
+    sweep: SweepPosition | None = None
 
 
 def affected_prefixes(user: Permissions | None, key_prefix: bytes) -> tuple[bytes, ...]:
     """The prefixes of the keys under `key_prefix` that the user may read."""
-    readable = (b"",) if user is None else user.prefixes[Right.READ]
-    return tuple(
-        max(each, key_prefix) for each in readable if each.startswith(key_prefix) or key_prefix.startswith(each)
-    )
+    return common_prefixes((b"",) if user is None else user.prefixes[Right.READ], key_prefix)
 
 
 def is_one_value(spec: QuerySpec) -> bool:
@@ -111,8 +102,7 @@ class MatchDeletes:
         plan: Plan,
     ) -> kv_pb2.DeleteMatchesResponse:
         spec, limits, prefixes = plan.spec, self._coverage.limits, affected_prefixes(user, request.key_prefix)
-        selected = tuple(chain.from_iterable(entry_range(spec.index, each) for each in spec.ranges or [spec.bounds]))
-        spec = replace(spec, where=[*spec.where, selected], once=True, limit=limits.page_examined_max)
+        spec = replace(spec, where=[*spec.where, selected_entries(spec)], once=True, limit=limits.page_examined_max)
         reader = Permissions("", {Right.READ: prefixes})
         find = partial(index_page, self._coverage, query, topology, deadline, reader)
         if request.dry_run:
@@ -130,37 +120,42 @@ class MatchDeletes:
         if len(position.keys) > fitting:  # anybody can make a token, and its commands must fit into a frame (P11)
             raise page_token.invalid_token("the page token has more keys than a page of this query")
         count = 0
-        if position.keys:
-            # Nothing is deleted unless the indexes are still those that have found the keys.
+        if position.keys or position.sweep is not None:
+            # Nothing is deleted or scanned unless the indexes are still those that have found the keys.
             probe = replace(spec, bounds=NOTHING, ranges=(), limit=1)
             await self._coverage.gather(plan.groups[:1], probe, query, deadline)
+        if position.keys:
             count = await self._delete(position, operand, topology, deadline, user)
-        if request.page_token and not position.following and not position.is_repeated:
-            return kv_pb2.DeleteMatchesResponse(count=count)
-        query.page_token, query.limit = position.following, min(KEYS_PER_PAGE_MAX, limits.page_items_max, fitting)
         # Every entry of a record must find it: one that is its first by now may lie behind the position.
         every_entry = replace(spec, where=plan.spec.where, once=False, bytes_max=TOKEN_KEY_BYTES_MAX)
-        page = await find(plan._replace(spec=every_entry), identity=plan._replace(spec=spec).identity())
-        following = await self._pending_keys(page, topology, deadline)
-        is_first_page = not position.following
-        following.passes = min(PASSES_MAX, position.passes + (not page.next_page_token))
-        following.has_found = bool(page.matches) or (position.has_found and not is_first_page)
-        # A pass of one page has read each partition at one moment (P4), so it has seen every match.
-        if not page.next_page_token and not is_first_page and not is_one_value(spec):
-            following.is_repeated = following.passes == 1 or (following.has_found and following.passes < PASSES_MAX)
-        if not following.keys and not following.following and not following.is_repeated:
+        limit = min(KEYS_PER_PAGE_MAX, limits.page_items_max, fitting)
+        keys: list[bytes] = []
+        following, sweep = b"", position.sweep
+        if position.following or not request.page_token:
+            query.page_token, query.limit = position.following, limit
+            page = await find(plan._replace(spec=every_entry), identity=plan._replace(spec=spec).identity())
+            keys, following = [match.key for match in page.matches], page.next_page_token
+            # A page that skips the entries of other keys can consist of several reads.
+            is_one_read = not position.following and b"" in prefixes
+            sweep = None if following or is_one_read or is_one_value(spec) else SweepPosition(0, len(plan.groups))
+        if sweep is not None and not keys:
+            swept = plan._replace(spec=replace(every_entry, limit=limit, examined_max=limits.page_examined_max))
+            sweeping = Sweep(coverage=self._coverage, plan=swept, prefixes=prefixes, deadline=deadline)
+            keys, sweep = await sweeping.next_keys(sweep)
+        if not keys and not following and sweep is None:
             return kv_pb2.DeleteMatchesResponse(count=count)
-        token = page_token.encode(msgspec.msgpack.encode(following), checksum)
+        anchored = await self._anchored(keys, topology, deadline)
+        pending = PendingKeys(self._rng.randbytes(REQUEST_ID_BYTES), anchored, following, sweep)
+        token = page_token.encode(msgspec.msgpack.encode(pending), checksum)
         return kv_pb2.DeleteMatchesResponse(count=count, next_page_token=token)
 
-    async def _pending_keys(self, page: kv_pb2.GetByIndexResponse, topology: Topology, deadline: float) -> PendingKeys:
-        """Each key is anchored at the present log time of its partition."""
-        keys = {match.key: group_of_partition(partition_of(match.key, topology.partitions)) for match in page.matches}
+    async def _anchored(self, found: list[bytes], topology: Topology, deadline: float) -> list[tuple[int, bytes]]:
+        """Each key once, anchored at the present log time of its partition."""
+        keys = {key: group_of_partition(partition_of(key, topology.partitions)) for key in found}
         groups = sorted(set(keys.values()))
         reads = await asyncio.gather(*(self._coverage.router.read(group, (), deadline) for group in groups))
         anchors = {group: max(1, read.log_time_ms) for group, read in zip(groups, reads, strict=True)}
-        anchored = [(anchors[group], key) for key, group in keys.items()]
-        return PendingKeys(self._rng.randbytes(REQUEST_ID_BYTES), anchored, page.next_page_token)
+        return [(anchors[group], key) for key, group in keys.items()]
 
     def _decode(self, token: bytes, checksum: bytes, prefixes: tuple[bytes, ...]) -> PendingKeys:
         try:

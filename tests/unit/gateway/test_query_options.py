@@ -1,5 +1,6 @@
 """Chosen fields, explanations and deletion by a query."""
 
+import asyncio
 from contextlib import suppress
 from dataclasses import replace
 from random import Random
@@ -12,15 +13,17 @@ from support.client_core import set_request
 from support.small_cluster import small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold import AnyOf, Between, InvalidRequest, RingholdError, StartsWith
+from ringhold import AnyOf, Between, InvalidRequest, KeyNotFound, RingholdError, StartsWith
 from ringhold.api import page_token
 from ringhold.api.client._core.wire import options_request, query_request, with_fields
 from ringhold.api.index_values import UntypedText
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.delete_matches import PASSES_MAX, PendingKeys
+from ringhold.node.gateway.delete_matches import PendingKeys
+from ringhold.node.gateway.queries.coverage import Coverage
 from ringhold.node.gateway.routing.failures import to_failure
+from ringhold.node.statemachine.queries import FILTERS_MAX
 from ringhold.ring.access import Permissions, Right
 
 
@@ -87,9 +90,9 @@ def numbered_matches(count, first=0):
     return [set_request(f"k{number}", "", {"i": "m"}) for number in range(first, first + count)]
 
 
-async def delete_all(cluster, between_pages, change_token=bytes):
+async def delete_all(cluster, between_pages, change_token=bytes, where=(), **more):
     """Delete the whole index i, and call a function before each page but the first. Returns the number of pages."""
-    request = kv_pb2.DeleteMatchesRequest(query={"index": "i", "range": {}}, whole_index=True)
+    request = kv_pb2.DeleteMatchesRequest(query={"index": "i", "range": {}, "where": where}, whole_index=True, **more)
     pages = 1
     while token := (await cluster.nodes["a"].gateway.delete_matches(request, cluster.deadline)).next_page_token:
         request.page_token = change_token(token)
@@ -134,8 +137,42 @@ async def test_a_deletion_ends_although_writers_refill_its_selection():
             await cluster.store(*(set_request(f"n{page}/{each}", "", {"i": f"a{999 - page}"}) for each in range(4)))
             assert page < 999
 
-        assert await delete_all(cluster, refill) > PASSES_MAX
+        await delete_all(cluster, refill)
         assert not any(key.startswith(b"k") for key in await stored_keys(cluster))
+
+
+@pytest.mark.parametrize("kept", [0, 40, 200], ids=["one read", "some partitions at a time", "scans"])
+@pytest.mark.parametrize("conditions", [0, 1, FILTERS_MAX])
+@virtual_time
+async def test_a_record_is_deleted_that_evades_every_read_of_a_part_of_the_index(monkeypatch, kept, conditions):
+    """It is at the end of the index for a read from the start, and at the start for any other.
+
+    The records that must be kept are under another prefix, or do not meet the last condition.
+    """
+    async with small_cluster("a", "b", limits=Limits(page_items_max=4, page_examined_max=8)) as cluster:
+        others = [f"{'x/kept' if conditions else 'y/'}{number}" for number in range(kept)]
+        await cluster.store(*(set_request(key, "", {"i": "m", "j": "1", "last": "0"}) for key in others))
+        entries = {"j": "1", "last": "1"}
+        await cluster.store(*(set_request(f"x/{n}", "", {"i": "m", **entries}) for n in [*range(10), "moves"]))
+        gather = Coverage.gather
+
+        async def move_and_gather(coverage, groups, spec, *arguments):
+            moved = set_request("x/moves", "", {"i": "a" if spec.bounds.start else "z", **entries})
+            if await is_stored(b"x/moves"):
+                await cluster.store(moved)
+            return await gather(coverage, groups, spec, *arguments)
+
+        async def is_stored(key):
+            with suppress(KeyNotFound):
+                return await cluster.nodes["a"].gateway.get(kv_pb2.GetRequest(key=key), cluster.deadline)
+
+        where = [{"index": name, "equals": b"1"} for name in ["j"] * (conditions - 1) + ["last"] if conditions]
+        with monkeypatch.context() as patch:
+            patch.setattr(Coverage, "gather", move_and_gather)
+            await delete_all(cluster, lambda _: asyncio.sleep(0), where=where, key_prefix=b"x/")
+        assert not await is_stored(b"x/moves")
+        assert [key for key in map(str.encode, others) if not await is_stored(key)] == []
+        assert [number for number in range(10) if await is_stored(b"x/%d" % number)] == []
 
 
 @virtual_time
