@@ -184,14 +184,22 @@ class Permissions:
     def would_take_name(self, name: bytes, key: bytes) -> bool:
         """Whether an explicit entry of a record would use a name of other users, who can't even remove the entry.
 
-        >>> user = Permissions("a", {Right.QUERY: (), Right.INDEX: ()}, reserved_names={b"b_": (b"b/",)})
+        The right to query all names gives none of them to the user. One who may write all keys of a name's holders
+        could harm them anyway, so nothing is reserved against it.
+
+        >>> rights = {Right.QUERY: (b"",), Right.INDEX: (), Right.WRITE: (b"a/", b"b/1")}
+        >>> user = Permissions("a", rights, reserved_names={b"b_": (b"b/",)})
         >>> user.would_take_name(b"b_email", b"a/1"), user.would_take_name(b"b_email", b"b/1")
         (True, False)
         """
-        is_reserved = name.startswith(tuple(self.reserved_names))
-        if not is_reserved or self.allows(Right.QUERY, name) or self.allows(Right.INDEX, name):
+        if not name.startswith(tuple(self.reserved_names)) or self.allows(Right.INDEX, name):
             return False
-        return not any(name.startswith(names) and key.startswith(keys) for names, keys in self.reserved_names.items())
+        if any(prefix and name.startswith(prefix) for prefix in self.prefixes[Right.QUERY]):
+            return False
+        holders_keys = [keys for names, keys in self.reserved_names.items() if name.startswith(names)]
+        if any(key.startswith(keys) for keys in holders_keys):
+            return False
+        return not all(self.allows(Right.WRITE, prefix) for keys in holders_keys for prefix in keys)
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,11 +20,12 @@ from ..runtime.event_loop import idle_s
 from ..runtime.supervisor import Supervisor
 from .access.access_control import AccessControl
 from .access.caller import Caller
+from .access.reserved_names import ReservedNames
 from .admission import Admission
 from .call_counters import OK, CallCounters
 from .fair_share import FairShare, overloaded
 from .field_count import check_field_count
-from .methods import Method
+from .methods import KV, METHODS, Method
 from .observer import EndedRequest, RequestObserver
 from .unread_answers import SMALL_ANSWER_BYTES_MAX, UnreadAnswers
 from .watch_call import WatchCall
@@ -61,6 +62,7 @@ class Dispatcher:
         self.admission = Admission(bytes_max=limits.request_bytes_in_flight_max, clock=clock, idle_s=idle_s)
         self._share = FairShare(limits.requests_in_flight_max)
         self._access = access
+        self._reserved_names = ReservedNames(find=self._find, clock=clock)
         self._check_ready = check_ready
         self._cluster_id = cluster_id
         self._accepted_cluster_id = ""
@@ -133,10 +135,10 @@ class Dispatcher:
                 response = await self._access.run_change(method, message, caller, deadline, handler)
             elif user is None or not method.takes_user:
                 response = await handler(message, deadline)
-            elif method.operation_checks is None:
+            elif method.operation_checks is None and not (user.reserved_names and method.mutates):
                 response = await handler(message, deadline, user)
             else:
-                response = await self._access.run_batch(method, message, caller, deadline, handler)
+                response = await self._run_checked(method, message, caller, deadline)
 
             if message is not request:
                 response = response.SerializeToString()
@@ -238,6 +240,18 @@ class Dispatcher:
             error = error_for(Reason.UNKNOWN, "the node failed to process the request; its log has the error")
         self.counters.count_failure(method.name, error.reason)
         return error
+
+    async def _run_checked(self, method: Method, request: Any, caller: Caller, deadline: float) -> Any:
+        """Run a user's batch or write, after the checks that go beyond `authorize`."""
+        handler, user = self.handlers[method], caller.permissions
+        if method.operation_checks is not None:
+            return await self._access.run_batch(method, request, caller, deadline, handler, self._reserved_names)
+        await self._access.check_names(method, request, caller, deadline, self._reserved_names)
+        return await handler(request, deadline, user)
+
+    async def _find(self, query: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions) -> Any:
+        """An index query that the node makes itself, which no limit of a client applies to."""
+        return await self.handlers[METHODS[f"{KV}/GetByIndex"]](query, deadline, user)
 
     def _time_allowed_s(self, timeout_s: float | None) -> float:
         """The time until the response must be ready. It is less than the client's timeout, so that errors arrive."""

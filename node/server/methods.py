@@ -116,9 +116,9 @@ administration = partial(Method, is_for_operators=True, is_rate_limited=False)
 # fmt: off
 OPERATIONS: Final = (
     Method(f"{KV}/Get", kv_pb2.GetRequest, lambda node: node.gateway.get, check=READS, batch_field="get"),
-    # Its list needs no check here: `Limits.check_indexes` reads it up to the limit, and `check_set` only its names.
+    # Its list needs no check here: only `Limits.check_indexes` reads it, up to the limit.
     mutation(f"{KV}/Set", kv_pb2.SetRequest, lambda node: node.gateway.mutate,
-             check=rights.check_set, batch_field="set", long_list_reason=Reason.TOO_MANY_INDEX_ENTRIES),
+             check=rights.check_write, batch_field="set", long_list_reason=Reason.TOO_MANY_INDEX_ENTRIES),
     mutation(f"{KV}/Delete", kv_pb2.DeleteRequest, lambda node: node.gateway.mutate,
              check=rights.check_write, batch_field="delete"),
     mutation(f"{KV}/Increment", kv_pb2.IncrementRequest, lambda node: node.gateway.mutate,
@@ -221,8 +221,7 @@ METHODS: Final = {method.name: method for method in (
              check_lists=check_restored_batch, long_list_reason=Reason.BATCH_TOO_LARGE),
 
     Method(f"{LEGACY}/Get", legacy_pb2.GetRequest, lambda node: LegacyService(node.gateway).get, check=READS),
-    mutation(f"{LEGACY}/Set", legacy_pb2.SetRequest, lambda node: LegacyService(node.gateway).set,
-             check=rights.check_legacy_set),
+    mutation(f"{LEGACY}/Set", legacy_pb2.SetRequest, lambda node: LegacyService(node.gateway).set, check=WRITES),
     mutation(f"{LEGACY}/Delete", legacy_pb2.DeleteRequest, lambda node: LegacyService(node.gateway).delete,
              check=WRITES),
     Method(f"{LEGACY}/GetByIndex", legacy_pb2.GetByIndexRequest, lambda node: LegacyService(node.gateway).get_by_index,

@@ -21,6 +21,7 @@ from ...statemachine.levels import OWNER_LEVEL
 from .authentication import Authentication, token_id
 from .caller import Caller
 from .rate_limits import RateLimits
+from .reserved_names import ReservedNames
 from .rights import AccessPolicy, denial_of
 
 Handler: TypeAlias = Callable[..., Awaitable[Any]]
@@ -105,6 +106,16 @@ class AccessControl:
             if (permissions.requests_per_s_max or permissions.written_bytes_per_s_max) and method.is_rate_limited:
                 self.rate_limits.admit(permissions, method, request)
 
+    async def check_names(
+        self, method: AccessPolicy, request: Message, caller: Caller, deadline: float, names: ReservedNames
+    ) -> None:
+        """Raises RingholdError if a write that `authorize` has allowed may take the index name of another user."""
+        permissions = caller.permissions
+        assert permissions is not None
+        for error in (await names.refusals(permissions, request, deadline)).values():
+            self._log_refusal(method, permissions.user, caller, error)
+            raise error
+
     async def run_change(
         self, method: AccessPolicy, request: Message, caller: Caller, deadline: float, handler: Handler
     ) -> Any:
@@ -128,7 +139,13 @@ class AccessControl:
             self._audit("change_ended", method=method.name, user=author.user, number=number, **outcome)
 
     async def run_batch(
-        self, method: AccessPolicy, request: kv_pb2.BatchRequest, caller: Caller, deadline: float, handler: Handler
+        self,
+        method: AccessPolicy,
+        request: kv_pb2.BatchRequest,
+        caller: Caller,
+        deadline: float,
+        handler: Handler,
+        names: ReservedNames,
     ) -> Any:
         """Run those operations of a user's batch that are allowed. Each other one gets the error PERMISSION_DENIED.
 
@@ -139,6 +156,8 @@ class AccessControl:
         assert checks is not None
         operations = list(enumerate(request.operations))
         denied = {at: error for at, each in operations if (error := denial_of(each, permissions, checks))}
+        if permissions.reserved_names:
+            denied = await names.refusals(permissions, request, deadline) | denied
         if not denied:
             return await handler(request, deadline, permissions)
         self._log_refusal(method, permissions.user, caller, denied[min(denied)], operations=len(denied))
@@ -146,7 +165,7 @@ class AccessControl:
         if allowed := [each for at, each in operations if at not in denied]:
             rest = kv_pb2.BatchRequest(operations=allowed, request_id=request.request_id)
             results += (await handler(rest, deadline, permissions)).results
-        for at, error in denied.items():  # in ascending order, so that each insertion gets its final position
+        for at, error in sorted(denied.items()):  # in this order, each insertion gets its final position
             results.insert(at, kv_pb2.OperationResult(error=to_operation_error(error)))
         return kv_pb2.BatchResponse(results=results)
 

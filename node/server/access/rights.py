@@ -10,7 +10,6 @@ from dataclasses import KW_ONLY, dataclass
 from typing import Any, TypeAlias
 
 from ....api.errors import Reason, RingholdError, error_for, format_key
-from ....api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ....api.proto.ringhold.v1 import indexes_pb2, kv_pb2, turns_pb2
 from ....api.transactions import keys_of_transaction
 from ....ring.access import Permissions, Right
@@ -87,28 +86,6 @@ def check_write(permissions: Permissions, request: kv_pb2.SetRequest | kv_pb2.De
     require(permissions, Right.WRITE, request.key)
     if request.return_previous:
         require(permissions, Right.READ, request.key)
-
-
-def check_set(permissions: Permissions, request: kv_pb2.SetRequest) -> None:
-    check_write(permissions, request)
-    if permissions.reserved_names:
-        for name in dict.fromkeys(entry.name for entry in request.indexes):
-            check_explicit_entry(permissions, name, request.key)
-
-
-def check_legacy_set(permissions: Permissions, request: legacy_pb2.SetRequest) -> None:
-    require(permissions, Right.WRITE, request.key)
-    check_explicit_entry(permissions, request.index, request.key)
-
-
-def check_explicit_entry(permissions: Permissions, name: str, key: bytes) -> None:
-    """One explicit entry keeps an index of its name from being declared."""
-    if permissions.would_take_name(name.encode(), key):
-        message = (
-            f"the index name {format_key(name.encode())} belongs to another user, "
-            f"and user {permissions.user} does not have the right {Right.QUERY} for it"
-        )
-        raise error_for(Reason.PERMISSION_DENIED, message, {"right": Right.QUERY})
 
 
 def check_ticket(permissions: Permissions, request: turns_pb2.TakeTurnRequest) -> None:

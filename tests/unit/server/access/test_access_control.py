@@ -1,7 +1,7 @@
 """Which requests of clients are allowed, and what the audit log says."""
 
 from collections.abc import Callable
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from hashlib import sha256
 from typing import Any
 
@@ -16,6 +16,7 @@ from ringhold.node.runtime.clock import BootClock
 from ringhold.node.server.access.access_control import AccessControl
 from ringhold.node.server.access.authentication import Authentication
 from ringhold.node.server.access.caller import Caller
+from ringhold.node.server.access.reserved_names import ReservedNames
 from ringhold.node.server.access.token_cipher import with_encrypted_tokens
 from ringhold.node.server.methods import METHODS, METRICS, Method
 from ringhold.ring.access import AccessRules, Grant, Permissions, Right, Role, Token, User
@@ -73,7 +74,9 @@ async def run_batch(request: kv_pb2.BatchRequest, run: Any, access: AccessContro
     """As the user shop."""
     access, caller = access or access_control(RULES), plain_caller(SECRETS["shop"])
     authorize(access, "ringhold.v1.KV/Batch", request, caller)
-    return await access.run_batch(METHODS["ringhold.v1.KV/Batch"], request, caller, 0, run)
+    return await access.run_batch(
+        METHODS["ringhold.v1.KV/Batch"], request, caller, 0, run, ReservedNames(find=pytest.fail, clock=None)
+    )
 
 
 def ignore(_event: str, /, **_figures: object) -> None:
@@ -96,39 +99,6 @@ def access_control(
         clock=BootClock(),
         feature_level=lambda: level,
     )
-
-
-@pytest.mark.parametrize(
-    ("name", "key", "is_allowed"),
-    [
-        ("team_email", b"log/1", False),
-        ("team_email", b"orders/new/1", True),  # the team can remove it
-        ("city_team", b"log/1", True),  # the writer may query it
-        ("report_day", b"log/1", True),  # a reader can't declare it
-        ("other", b"log/1", True),  # the right for all names reserves none
-    ],
-)
-def test_an_explicit_entry_does_not_take_the_index_name_of_another_user(name, key, is_allowed) -> None:
-    rules = RULES.changed(
-        [
-            Role("names", (Grant(Right.INDEX, b"team_"), Grant(Right.INDEX, b"city_"))),
-            Role("keys", (Grant(Right.WRITE, b"orders/"),)),
-            Role("reports", (Grant(Right.INDEX, b"report_"), Grant(Right.READ))),
-            Role("any", (Grant(Right.INDEX), Grant(Right.WRITE, b"any/"))),
-            User("team", ("names", "keys")),
-            User("reports", ("reports",)),
-            User("any", ("any",)),
-        ]
-    )
-    written = kv_pb2.SetRequest(key=key, indexes=[{"name": "first"}, {"name": name}])
-    legacy = "api.DistributedStorageEngine/Set"
-    for method, request in (
-        ("ringhold.v1.KV/Set", written),
-        ("ringhold.v1.KV/Transact", kv_pb2.TransactRequest(otherwise=[{"set": written}])),
-        (legacy, METHODS[legacy].request_type(key=key, index=name)),
-    ):
-        with nullcontext() if is_allowed else pytest.raises(AccessDenied, match="belongs to another user"):
-            authorize(access_control(rules), method, request, plain_caller(SECRETS["shop"]))
 
 
 def test_at_level_1_a_transaction_that_only_reads_needs_the_right_to_write() -> None:
