@@ -24,6 +24,10 @@ FAILURES_SHOWN_MAX = 10
 LIST_WAIT_S_MAX = 2.0
 """How long a list of definitions waits for all groups, and then again for those that answer."""
 
+RETRY_WAIT_S_MAX = 5.0
+RETRY_PAUSE_S = 0.1
+"""How long a call that starts a failed build again waits for its end, and the pause before each look at it."""
+
 
 class IndexService:
     """Builds the parts of this package, and has the handlers. They raise RingholdError."""
@@ -69,12 +73,38 @@ class IndexService:
             index = describe(entry, copies, user)
             if not may_retry or index.state != pb2.INDEX_STATE_FAILED:
                 return pb2.CreateIndexResponse(index=index)
-            if any(each.state == NAME_TAKEN and each.entry.id == entry.id for copy in copies for each in copy.indexes):
-                # This removes the expired records with explicit entries, for which the index would fail again.
-                await self.catalogs.keys_with_entries(coordinator.partitions, name, deadline)
-            entry.attempt += 1
-            entry.has_failed = False
-            may_retry = not await coordinator.replace(catalog, catalog.entries, deadline)
+            if await self._build_again(entry, catalog, copies, deadline):
+                return pb2.CreateIndexResponse(index=await self._wait_for_build(entry, user, deadline))
+
+    async def _build_again(
+        self, entry: CatalogEntry, catalog: Catalog, copies: Sequence[GroupCatalog], deadline: float
+    ) -> bool:
+        """Start the failed build of an entry of `catalog` again. False if the catalog has changed meanwhile."""
+        if any(each.state == NAME_TAKEN and each.entry.id == entry.id for copy in copies for each in copy.indexes):
+            # This removes the expired records with explicit entries, for which the index would fail again.
+            await self.catalogs.keys_with_entries(self.coordinator.partitions, entry.name, deadline)
+        entry.attempt += 1
+        entry.has_failed = False
+        return await self.coordinator.replace(catalog, catalog.entries, deadline)
+
+    async def _wait_for_build(
+        self, built: CatalogEntry, user: Permissions | None, deadline: float
+    ) -> pb2.DeclaredIndex:
+        """The index when its build has ended, or as it is after a while. Raises ChangeRefused if it is dropped.
+
+        A program may poll a build by creating the index again. Each such call starts a failed build again, so only the
+        call itself can show the program that the build fails.
+        """
+        clock = self._context.clock
+        until = clock.now() + min(RETRY_WAIT_S_MAX, (deadline - clock.now()) / 2)
+        while True:
+            catalog, copies = await self.coordinator.reconcile(deadline)
+            if not any(each.id == built.id and not each.is_dropped for each in catalog.entries):
+                raise error_for(Reason.CHANGE_REFUSED, f"index {built.name!r} was dropped during its build")
+            index = describe(built, copies, user)
+            if index.state != pb2.INDEX_STATE_BUILDING or clock.now() >= until:
+                return index
+            await clock.sleep(RETRY_PAUSE_S)
 
     async def drop(
         self, request: pb2.DropIndexRequest, deadline: float, author: Author | None = None

@@ -1,19 +1,23 @@
 """The scrub compares the entries of unique indexes with their claims, and `health` reports duplicates (P16)."""
 
 import asyncio
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from random import Random
 
 import pytest
-from simulation.test_index_builds import damage_on, soon
+from simulation.test_index_builds import damage_on, settled, soon
 from simulation.test_unique_builds import built, holder_of, numbered, store
 from support.simulated_cluster import cluster
 from support.virtual_time import pass_time, virtual_time
 
+from ringhold.api.errors import DuplicateValue
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Claim
-from ringhold.api.proto.ringhold.v1.indexes_pb2 import DropIndexRequest
-from ringhold.node.indexes import claim_audit
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_FAILED, DropIndexRequest
+from ringhold.node.indexes import claim_audit, coordinator
 from ringhold.node.statemachine.steps import CANDIDATES_MAX
 from ringhold.node.statemachine.unique_entries import UniqueEntries
+from ringhold.ring.topology import FEATURE_LEVEL
 
 
 @contextmanager
@@ -108,6 +112,48 @@ async def test_values_that_move_during_a_scrub_are_no_finding():
             assert await damage_on(made.node(1)) == []
             await pass_time(0.003)
         moving.result()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_failure_shared", [False, True], ids=["level 2", "level 3"])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(1, 12))])
+@virtual_time
+async def test_indexes_that_fail_and_are_dropped_and_created_again_are_no_finding(monkeypatch, seed, is_failure_shared):
+    """Records get the same values whenever no index refuses that, and some expire, while a node scrubs."""
+    monkeypatch.setattr(claim_audit, "ENTRIES_MAX", 2)
+    if not is_failure_shared:
+        monkeypatch.setattr(coordinator, "FAILED_INDEXES_LEVEL", FEATURE_LEVEL + 1)
+    rng, keys = Random(seed), [b"k%d" % number for number in range(8)]
+    async with cluster() as made:
+        node = made.node(0)
+
+        async def write():
+            while True:
+                value = b'{"a": "v%d"}' % rng.randrange(6)
+                request = kv_pb2.SetRequest(key=rng.choice(keys), value=value, ttl_ms=rng.choice([0, 1_000]))
+                with suppress(DuplicateValue):
+                    await node.gateway.mutate(request, soon(node))
+                await pass_time(0.1 * rng.random())
+
+        async def change_the_index():
+            for unique in (True, False, True):
+                await store(node, {b"bad": {}})
+                assert (await built(node, unique)).state == INDEX_STATE_FAILED
+                await pass_time(rng.random())
+                await built(node, unique)
+                await store(node, dict.fromkeys([b"bad", *keys]))
+                await built(node, unique)
+                await pass_time(1 + rng.random())
+                await node.indexes.drop(DropIndexRequest(name="i"), soon(node))
+                await settled(node)
+
+        writing, changing = asyncio.ensure_future(write()), asyncio.ensure_future(change_the_index())
+        while not changing.done():
+            scrubbed = made.node(rng.randrange(3))
+            assert (await damage_on(scrubbed), scrubbed.scrubber.claims.indexes_with_duplicates) == ([], [])
+            await pass_time(0.1 * rng.random())
+        changing.result()
+        assert writing.cancel()
 
 
 @virtual_time

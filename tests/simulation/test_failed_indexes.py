@@ -8,8 +8,8 @@ from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.errors import ChangeRefused, Conflict, InvalidRequest
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
-from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_FAILED, INDEX_STATE_READY
-from ringhold.node.indexes import coordinator
+from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_BUILDING, INDEX_STATE_FAILED, INDEX_STATE_READY
+from ringhold.node.indexes import builder, coordinator
 from ringhold.node.replication.expiry import RecordExpiry
 from ringhold.ring.topology import FEATURE_LEVEL
 
@@ -75,6 +75,27 @@ async def test_below_its_level_a_failure_stays_in_its_partition(monkeypatch):
         monkeypatch.undo()
         await pass_time(coordinator.SETTLED_INTERVAL_S + 5)
         await put(node, elsewhere, UNFIT)
+
+
+@virtual_time
+async def test_a_program_that_polls_by_creating_the_index_again_sees_its_build_fail():
+    """Each call starts the failed build again, so its report is never that of an earlier build."""
+    async with cluster() as made:
+        await store(node := made.node(0), numbered(20) | {b"bad": {}})
+        await built(node, unique=False)
+        await put(node, b"worse", UNFIT)
+        index = await create(node)
+        assert (index.state, [each.key for each in index.failures]) == (INDEX_STATE_FAILED, [b"bad", b"worse"])
+
+
+@virtual_time
+async def test_a_call_does_not_wait_for_a_long_build(monkeypatch):
+    monkeypatch.setattr(builder, "STEP_RECORDS_MAX", 1)
+    monkeypatch.setattr(builder, "PAUSE_S_MIN", builder.PAUSE_S_MAX)
+    async with cluster(1) as made:
+        await store(node := made.node(0), numbered(60) | {b"bad": {}})
+        await built(node, unique=False)
+        assert (await create(node)).state == INDEX_STATE_BUILDING
 
 
 @pytest.fixture
