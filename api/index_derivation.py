@@ -17,6 +17,7 @@ from msgspec.structs import astuple
 from .errors import InvalidRequest
 from .index_definitions import DEFINITIONS_MAX, Conversion, IndexDefinition, IndexField, convert_text
 from .index_values import encode_index_value, join_fields
+from .slicing import Sliced, finished
 
 DEPTH_MAX = 64
 ELEMENTS_MAX = 1_000
@@ -27,6 +28,10 @@ ENTRIES_MAX = 128
 VALUE_BYTES_MAX = 1_024
 ENTRIES_BYTES_MAX = 16_384
 """The entries of one record in one index: their number, the size of each value, and that of all names and values."""
+
+ELEMENT_WORK_BYTES = 128
+VALUE_WORK_BYTES = 1_024
+"""Work is counted in bytes that are parsed. An element of an array, and a value or entry, count as so many more."""
 
 _NULL = Raw(b"null")
 _QUOTE, _ARRAY, _OBJECT, _N, _T, _F = b'"[{ntf'
@@ -64,6 +69,10 @@ class Deriver:
         >>> Deriver([IndexDefinition.parse("tag", b"", ["tags"])]).entries(b"k", b'{"tags": ["a", "b", "a"]}')
         [('tag', b'a'), ('tag', b'b')]
         """
+        return finished(self.entries_sliced(key, value))
+
+    def entries_sliced(self, key: bytes, value: bytes) -> Sliced[list[tuple[str, bytes]]]:
+        """As `entries`. With the most indexes, fields and elements, one record takes about a second."""
         if not key.startswith(self.prefixes) or not value.lstrip(b" \t\r\n").startswith(b"{"):
             return []
         if len(value) > DEPTH_MAX and is_too_deep(value):
@@ -72,25 +81,36 @@ class Deriver:
         try:
             outermost = astuple(self._decode(value if value.isascii() else value.decode()))
         except (msgspec.DecodeError, UnicodeDecodeError):
-            return []
+            outermost = ()
+        yield len(value) + VALUE_WORK_BYTES * len(self._plans)
+        return (yield from self._entries_of_fields(key, outermost)) if outermost else []
+
+    def _entries_of_fields(self, key: bytes, outermost: Sequence[Raw]) -> Sliced[list[tuple[str, bytes]]]:
         entries: list[tuple[str, bytes]] = []
         for definition, fields in self._plans:
             if not key.startswith(definition.prefix):
                 continue
             columns: list[Sequence[bytes | None]] = []
             for field, position, names in fields:
+                text = bytes(outermost[position])
                 try:
-                    columns.append(self._values(bytes(outermost[position]), names, field))
+                    if names or text[0] == _ARRAY:
+                        columns.append((yield from self._values(text, names, field)))
+                    else:
+                        columns.append((_encode(text, field.conversion),))
+                        if len(text) > VALUE_BYTES_MAX:
+                            yield len(text)
                 except (NotIndexable, InvalidRequest) as error:
                     raise NotIndexable(f"index {definition.name!r}, field {str(field)!r}: {error}") from None
-            entries += _combine(definition, columns)
+            entries += (combined := _combine(definition, columns))
+            if len(combined) > 1:
+                yield len(combined) * VALUE_WORK_BYTES
         return entries
 
-    def _values(self, text: bytes, names: Sequence[str], field: IndexField) -> Sequence[bytes | None]:
+    def _values(self, text: bytes, names: Sequence[str], field: IndexField) -> Sliced[Sequence[bytes | None]]:
         """The distinct values at the end of a path, of which `names` are left. None stands for null and missing."""
-        if not names and text[0] != _ARRAY:
-            return (_encode(text, field.conversion),)
         values: dict[bytes | None, None] = {}
+        encoded: set[bytes] = set()
         waiting, elements, size = [(text, 0)], 0, 0
         while waiting:
             text, depth = waiting.pop()
@@ -101,10 +121,15 @@ class Deriver:
                 if array is None or (elements := elements + len(array)) > ELEMENTS_MAX:
                     raise NotIndexable(f"its arrays have more than {ELEMENTS_MAX} elements")
                 waiting += [(bytes(element), depth) for element in reversed(array)]
+                yield 2 * len(text) + len(array) * ELEMENT_WORK_BYTES
             elif depth == len(names):
-                values[_encode(text, field.conversion)] = None
+                if text not in encoded:
+                    encoded.add(text)
+                    values[_encode(text, field.conversion)] = None
+                    yield len(text) + VALUE_WORK_BYTES
             elif text[0] == _OBJECT:
                 waiting.append((bytes(self._nested[names[depth]](text).field_0), depth + 1))
+                yield len(text) + ELEMENT_WORK_BYTES
             else:
                 values[None] = None
         return list(values) or (None,)

@@ -15,6 +15,7 @@ from .errors import InvalidRequest, Reason, format_key
 from .index_definitions import PATH_BYTES_MAX
 from .index_derivation import DEPTH_MAX, is_too_deep
 from .limits import MIB
+from .slicing import Sliced, finished
 
 SUMS_MAX = 64
 DIGITS_MAX = 100
@@ -73,7 +74,7 @@ class Patcher:
     """Applies patches, which together may cause a limited amount of work (P8)."""
 
     def __init__(self, work_bytes_max: int = WORK_BYTES_MAX) -> None:
-        self._work_left = work_bytes_max
+        self._work_left = self._work_left_at_pause = work_bytes_max
 
     def patched(self, value: bytes, merge: bytes, add: Mapping[str, str]) -> bytes:
         """The value after a patch that has passed `check_patch`. Raises NotPatchable and TooMuchWork.
@@ -81,15 +82,22 @@ class Patcher:
         >>> Patcher().patched(b'{"a": 1.10, "b": 0.1, "c": 1}', b'{"c": null}', {"b": "0.2", "d.e": "5"})
         b'{"a":1.10,"b":0.3,"d":{"e":5}}'
         """
+        return finished(self.patched_sliced(value, merge, add))
+
+    def patched_sliced(self, value: bytes, merge: bytes, add: Mapping[str, str]) -> Sliced[bytes]:
         self._spend(len(value))
-        if problem := _why_no_object(value):
+        problem = _why_no_object(value)
+        yield self._take_work()
+        if problem:
             raise NotPatchable(f"the stored value {problem}")
-        members = self._members(value)
+        members = yield from self._members(value)
         if merge:
-            self._merge(members, merge)
+            yield from self._merge(members, merge)
         for path, number in sorted(add.items()):
-            self._add(members, path, number)
-        return msgspec.json.encode(members)
+            yield from self._add(members, path, number)
+        patched = msgspec.json.encode(members)
+        yield len(patched) + len(members) * MEMBER_WORK_BYTES
+        return patched
 
     def field(self, value: bytes, path: str) -> bytes | None:
         """The JSON text at a dotted path; None unless the value is a JSON object that has it. Raises TooMuchWork.
@@ -97,33 +105,38 @@ class Patcher:
         >>> Patcher().field(b'{"a": {"b": 1.10}}', "a.b")
         b'1.10'
         """
+        return finished(self.field_sliced(value, path))
+
+    def field_sliced(self, value: bytes, path: str) -> Sliced[bytes | None]:
         self._spend(len(value))
-        if _why_no_object(value):
+        problem = _why_no_object(value)
+        yield self._take_work()
+        if problem:
             return None
         first, *inner = path.split(".")
-        member = self._members(value).get(first)
+        member = (yield from self._members(value)).get(first)
         for name in inner:
-            member = (self._object(member) or {}).get(name)
+            member = ((yield from self._object(member)) or {}).get(name)
         return bytes(member) if isinstance(member, Raw) else None
 
-    def _merge(self, target: Members, patch: bytes | Raw) -> None:
-        changes = self._members(patch)
+    def _merge(self, target: Members, patch: bytes | Raw) -> Sliced[None]:
+        changes = yield from self._members(patch)
         self._spend(len(changes) * CHANGE_WORK_BYTES)
         for name, change in changes.items():
             assert isinstance(change, Raw)
             if change == _NULL:
                 target.pop(name, None)
             elif _is_object(change):
-                target[name] = inner = self._object(target.get(name)) or {}
-                self._merge(inner, change)
+                target[name] = inner = (yield from self._object(target.get(name))) or {}
+                yield from self._merge(inner, change)
             else:
                 target[name] = change
 
-    def _add(self, target: Members, path: str, number: str) -> None:
+    def _add(self, target: Members, path: str, number: str) -> Sliced[None]:
         *outer, last = path.split(".")
         self._spend((len(outer) + 4) * CHANGE_WORK_BYTES)
         for name in outer:
-            inner = self._object(target.get(name, {}))
+            inner = yield from self._object(target.get(name, {}))
             if inner is None:
                 raise NotPatchable(f"nothing can be added to {_shown(path)}: {_shown(name)} is not an object")
             target[name] = inner
@@ -140,17 +153,24 @@ class Patcher:
         except decimal.DecimalException:
             raise NotPatchable(f"the exact sum in {_shown(path)} must have at most {NUMBER_LIMITS}") from None
 
-    def _object(self, member: "Raw | Members | None") -> Members | None:
+    def _object(self, member: "Raw | Members | None") -> Sliced[Members | None]:
         """The members of a member; None if it is no object."""
         if isinstance(member, Raw):
-            return self._members(member) if _is_object(member) else None
+            return (yield from self._members(member)) if _is_object(member) else None
         return member
 
-    def _members(self, text: bytes | Raw) -> Members:
+    def _members(self, text: bytes | Raw) -> Sliced[Members]:
         self._spend(len(text))
         members: Members = _decode_members(text)  # type: ignore[assignment]  # nothing else refers to the dict
         self._spend(len(members) * MEMBER_WORK_BYTES)
+        yield self._take_work()
         return members
+
+    def _take_work(self) -> int:
+        """What was spent since the last call."""
+        work = self._work_left_at_pause - self._work_left
+        self._work_left_at_pause = self._work_left
+        return work
 
     def _spend(self, work_bytes: int) -> None:
         self._work_left -= work_bytes

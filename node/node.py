@@ -171,7 +171,7 @@ class RunningNode:
         self.disk_space = DiskSpaceMonitor(
             device=self._parts.device,
             reusable_bytes=engine.reusable_bytes,
-            reserve_bytes=settings.disk_reserve_bytes,
+            reserve=self.replication.admission.reserve,
             clock=clock,
             publish=self._handle_event,
         )
@@ -345,6 +345,7 @@ class RunningNode:
         spawn, membership, replication = self.supervisor.spawn, self.membership, self.replication
         spawn("topology_follower", membership.topology_follower.run())
         spawn("disk_space", self.disk_space.run())
+        spawn("early_disk_space", self.disk_space.run_early_checks())
         if self.topology_store.current is not None:
             spawn("seed_check", membership.bootstrap.check_seeds())
             self._apply_topology(self.topology_store.current)

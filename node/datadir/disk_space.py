@@ -8,6 +8,7 @@ import asyncio
 import os
 from collections.abc import Callable
 from dataclasses import dataclass
+from math import inf
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
@@ -15,6 +16,7 @@ from ...api.durability import FILE_MODE
 from ...api.limits import MIB
 from ...api.system import allocate
 from ..runtime.clock import Clock
+from ..statemachine.cost import DISK_FACTOR
 from ..storage.folder_lock import folder_error
 
 RESERVE_BYTES_DEFAULT_MAX = 256 * MIB
@@ -27,6 +29,8 @@ RECOVERED_PERCENT = 110
 """Space is sufficient again at this percentage of the reserve. At 100 % the state could change at every check."""
 
 CHECK_INTERVAL_S = 1.0
+CHECK_INTERVAL_S_MIN = 0.02
+"""The device is checked sooner if what the node has written since the last check may have reached the reserve."""
 
 BALLAST_FILE = "ballast"
 BALLAST_BYTES_MAX = 16 * MIB
@@ -121,11 +125,32 @@ class Reserve:
         self.space = DiskSpace(0, 0)
         self.reusable_bytes = 0
         self.is_short = False
+        self.unchecked_bytes = 0
+        """What the node may have used of the device since `space` was read."""
+        self.is_check_due = asyncio.Event()
+        self._above_reserve_bytes = self._above_half_bytes = inf
 
     @property
     def bytes(self) -> int:
         """The reserve in bytes."""
         return reserve_in_bytes(self._reserve_bytes, self.space.total_bytes)
+
+    def charge(self, stored_bytes: int) -> None:
+        """Count an engine write. A request of a few MB can write more in a second than the reserve has."""
+        self.unchecked_bytes += stored_bytes * DISK_FACTOR
+        if self.unchecked_bytes > self._above_reserve_bytes and not self.is_short:
+            self.is_check_due.set()
+
+    def admits(self, stored_bytes: int) -> bool:
+        """Whether commands with this `Cost.stored` leave half of the reserve. They may reach it, and make it short."""
+        if self.unchecked_bytes + stored_bytes * DISK_FACTOR <= self._above_half_bytes:
+            return True
+        self.is_check_due.set()
+        return False
+
+    def would_admit_alone(self, stored_bytes: int) -> bool:
+        """As `admits`, if nothing else had been written since the last check."""
+        return stored_bytes * DISK_FACTOR <= self._above_half_bytes
 
     def has_room_for(self, growth_bytes: int) -> bool:
         """Whether this much more data leaves the reserve as it is.
@@ -143,6 +168,8 @@ class Reserve:
         """Update `is_short`. Returns whether it has changed."""
         before = self.is_short
         self.space, self.reusable_bytes = space, reusable_bytes
+        self._above_reserve_bytes = space.free_bytes + reusable_bytes - self.bytes if self.bytes else inf
+        self._above_half_bytes = self._above_reserve_bytes + self.bytes // 2
         required = self.bytes * RECOVERED_PERCENT // 100 if before else self.bytes
         self.is_short = space.free_bytes < required // 2 or space.free_bytes + reusable_bytes < required
         return self.is_short != before
@@ -156,30 +183,45 @@ class DiskSpaceChanged:
 
 
 class DiskSpaceMonitor:
-    """Checks the device once a second."""
+    """Checks the device once a second, and when the reserve asks for it."""
 
     def __init__(
         self,
         *,
         device: Device,
         reusable_bytes: Callable[[], int],
-        reserve_bytes: int | None,
+        reserve: Reserve,
         clock: Clock,
         publish: Callable[[DiskSpaceChanged], None],
     ) -> None:
-        self.reserve = Reserve(reserve_bytes)
+        self.reserve = reserve
         self._device = device
         self._reusable_bytes = reusable_bytes
         self._clock = clock
         self._publish = publish
+        self._checking = asyncio.Lock()
 
     async def run(self) -> None:
         """Run until cancelled. Raises EngineFailed, and OSError if the folder is gone."""
         while True:
+            await self._check()
+            await self._clock.sleep(CHECK_INTERVAL_S)
+
+    async def run_early_checks(self) -> None:
+        """As `run`, for the checks that the reserve asks for."""
+        while True:
+            await self.reserve.is_check_due.wait()
+            await self._check()
+            await self._clock.sleep(CHECK_INTERVAL_S_MIN)
+
+    async def _check(self) -> None:
+        async with self._checking:
+            self.reserve.is_check_due.clear()
+            charged = self.reserve.unchecked_bytes
             space = await self._device.disk_space()
+            self.reserve.unchecked_bytes -= charged  # the answer may lack what was written meanwhile
             if self.reserve.update(space, self._reusable_bytes()):
                 self._publish(DiskSpaceChanged(self.reserve.is_short))
-            await self._clock.sleep(CHECK_INTERVAL_S)
 
 
 def read_disk_space(folder: Path) -> DiskSpace:

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain, groupby
+from math import inf
 from typing import NamedTuple
 
 import msgspec
@@ -11,6 +12,7 @@ from ...api.limits import KIB, MIB
 from ..raft.replica import Replica
 from ..raft.states import CommittedEntry
 from ..statemachine.contract import StateMachine, UnknownCommand
+from ..statemachine.cost import SLICE_WORK_MAX
 from ..statemachine.staged import StagedBatch
 from ..storage import keyspace
 from ..storage.checksums import Damaged
@@ -27,8 +29,8 @@ class ApplierConfig:
       turn. A command reads the outcome of its request and the row of each mutation. That takes 15 to 20 µs for each
       row, including everything that follows, so that a slice takes less than 5 ms (P8). A single log entry keeps to the
       same limits.
-    * `bytes_read_max`: stored bytes that a slice reads. The rest of its entries become the *backlog* of their groups,
-      of which each write cycle applies one slice. So large records delay neither other groups nor storing (P12).
+    * `work_max`: the work of a slice (statemachine/cost.py). The rest of its entries become the *backlog* of their
+      groups, of which each write cycle applies one slice. So heavy records delay no other group, nor storing (P12).
     * `backlog_bytes_max`: a group whose backlog has entries of this size stores no further ones.
     * `bytes_stored_max`: log entries of all groups in one engine write. Further groups wait for the next cycle.
     * `compact_entries_min`, `compact_bytes_min`: a log is compacted if at least this much can be deleted. Lowering them
@@ -40,7 +42,7 @@ class ApplierConfig:
 
     reads_max: int = 192
     bytes_max: int = 64 * KIB
-    bytes_read_max: int = 4 * MIB
+    work_max: int = SLICE_WORK_MAX
     backlog_bytes_max: int = MIB
     bytes_stored_max: int = 512 * KIB
     compact_entries_min: int = 256
@@ -95,6 +97,8 @@ class Applier:
         self.state_machines: dict[int, StateMachine] = {}
         self.may_divide_entries = False
         """Whether a slice may end within an entry. Releases without feature level 2 can't continue from there."""
+        self.may_divide_ranges = False
+        """Whether it may end within a DELETE_RANGE, which needs feature level 3 for the same reason."""
         self.backlog: dict[int, list[EntryToApply]] = {}
         """The entries that were taken and are not applied yet. The group that has waited longest comes first."""
 
@@ -142,10 +146,10 @@ class Applier:
         If a row is damaged or a command unknown, none of the group's entries in this slice take effect, and no later
         ones until the rows are replaced.
         """
-        bytes_read_max, backlog = self.config.bytes_read_max, self.backlog
+        work_max, backlog = self.config.work_max, self.backlog
         staged = StagedBatch(self._engine, batch)
-        if self.may_divide_entries:
-            staged.pause_at_bytes = bytes_read_max
+        staged.pause_at_work = work_max if self.may_divide_entries else inf
+        staged.may_pause_ranges = self.may_divide_ranges
         staged.prefetch(
             chain.from_iterable(each.reads for each in slice_ if each.may_prefetch and each.group not in backlog)
         )
@@ -157,11 +161,14 @@ class Applier:
                 failures.setdefault(group, None)
             if group in failures:
                 continue
-            if group in backlog or staged.bytes_read >= bytes_read_max:
+            if group in backlog or staged.bytes_read + staged.cost.work >= work_max:
                 self._put_back(each)
                 continue
+            staged.changed_by.clear()
             try:
                 outcomes = state_machine.apply(committed.entry.index, committed.entry.content, staged)
+                if staged.changed_by:
+                    note_changes(committed.pending, staged.changed_by)
                 if outcomes is None:
                     self._put_back(each)
                 else:
@@ -211,6 +218,12 @@ class Applier:
         return count >= self.config.compact_entries_min or (
             log.size_bytes >= bytes_min and count > 0 and log.bytes_up_to(index) >= bytes_min
         )
+
+
+def note_changes(pending: Sequence[PendingCommand], changed_by: Iterable[tuple[int, int]]) -> None:
+    """Tell the commands of an entry what they have changed in this slice. None are pending at a follower."""
+    for position, changed in changed_by if pending else ():
+        pending[position].changed_bytes += changed
 
 
 def discard_staged(batch: WriteBatch, group: int) -> None:

@@ -9,6 +9,7 @@ import msgspec
 from ...api.errors import DataLoss, Overloaded, Reason
 from ...api.limits import KIB
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
+from ..datadir.disk_space import Reserve
 from ..runtime.backlog_limit import BacklogLimit
 from ..runtime.histogram import Histogram
 from ..storage.checksums import Damaged
@@ -80,6 +81,8 @@ class Applied(msgspec.Struct, frozen=True):
     proposed_at: float = 0.0
     entry_times: EntryTimes | None = None
     """Known only at the leader."""
+    changed_bytes: int = 0
+    """The `Cost.changed` of the command; 0 if it is small."""
 
     @property
     def stages(self) -> CommitStages:
@@ -118,6 +121,8 @@ class PendingCommand(msgspec.Struct, eq=False):
     observer: Callable[[CommandId, Applied | Exception], None] | None = None
     entry_times: EntryTimes | None = None
     """Set for the first command of an entry."""
+    changed_bytes: int = 0
+    """See `Applied`."""
 
     def is_abandoned(self) -> bool:
         """Whether all callers have gone, or have reached their deadlines."""
@@ -131,7 +136,11 @@ class CommandAdmission:
     commands that were applied recently, and `commit_times` all of them.
     """
 
-    def __init__(self, *, commands_max: int, bytes_max: int, latency: CommandLatency) -> None:
+    def __init__(
+        self, *, commands_max: int, bytes_max: int, latency: CommandLatency, reserve: Reserve | None = None
+    ) -> None:
+        self.reserve = reserve or Reserve(0)
+        """Of the node's disk, which must have room for the pending commands."""
         self.latency = latency
         self.commit_times = Histogram()
         self.pending_commands = 0
@@ -160,7 +169,10 @@ class CommandAdmission:
         return pending.repeats[-1]
 
     def admit(self, command_id: CommandId, size: int, now: float, is_urgent: bool = False) -> PendingCommand:
-        """Count a new command of `size` bytes. Raises Overloaded. Slow commits do not keep out an urgent one."""
+        """Count a new command whose `Cost.stored` is `size`. Raises Overloaded.
+
+        Slow commits do not keep out an urgent one.
+        """
         backlog = self.pending_bytes + self.pending_commands * COMMAND_OVERHEAD_BYTES
         is_full = self.pending_commands >= self._commands_max or self.pending_bytes >= self._bytes_max
         is_slow = now < self._backlog_limit.until and backlog >= self._backlog_limit.limit

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from xxhash import xxh3_64_intdigest
 
 from ...api.limits import MIB
+from ...api.slicing import finished
 from ..runtime.clock import Clock
 from ..statemachine.encoding import Verdict, split_expiry
 from ..statemachine.locks import Locks
@@ -100,7 +101,7 @@ class Predictions:
         prediction.rows.clear()
         for command_id, (operations, _) in prediction.commands.items():
             rehearsal = Rehearsal(read=read, revision=revision)
-            rehearsal.run(operations)
+            finished(rehearsal.run(operations))
             prediction.rows.update((key, (row, command_id)) for key, row in rehearsal.changes.items())
         prediction.is_outdated = False
 

@@ -3,19 +3,23 @@
 import asyncio
 from collections.abc import Sequence
 from functools import partial
+from typing import NamedTuple
 
 from xxhash import xxh3_64_digest
 
 from ...api.errors import Overloaded, Reason, Unavailable
 from ...api.index_derivation import Deriver
+from ...api.slicing import Sliced
 from ...ring.topology import SYSTEM_GROUP
-from ..raft.replica import QueuedCommand
+from ..raft.replica import QueuedCommand, Replica
 from ..raft.support import Support
 from ..runtime.clock import Clock
+from ..statemachine import cost
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
 from ..statemachine.derivation import additions_to
 from ..statemachine.operations import (
     PREDECESSOR,
+    SET,
     Addition,
     Command,
     Operation,
@@ -28,24 +32,49 @@ from ..statemachine.operations import (
 )
 from ..statemachine.records import RecordStateMachine
 from ..statemachine.rehearsal import PatchingRehearsal, Rehearsal
+from ..statemachine.unique_entries import written_content
 from ..storage.checksums import Damaged
 from .holds import Holds
-from .leader_transfer import LeaderTransfers
+from .leader_transfer import LeaderTransfers, disk_full_error
 from .lock_queues import LockQueues
 from .pending import (
     AnchorOutOfRange,
     Applied,
     CommandAdmission,
     CommandId,
+    PendingCommand,
     only_copy_damaged,
 )
 from .predictions import Predictions
+from .preparations import Preparation, Preparations, Steps
 from .replicas import ReplicaSet
 from .write_loop import WriteLoop
 
 ANCHOR_AHEAD_MS_MAX = 24 * 3600 * 1000
 """How far an anchor may be ahead of the log time below feature level 2. The log time falls back if the leader of an
 idle group changes, by up to six hours after one of release 8549a2d."""
+
+
+SMALL_COMMAND_BYTES_MAX = 512
+"""A smaller command has few and short index entries, so it is not parsed only to learn its cost."""
+
+
+class ProposalLimits(NamedTuple):
+    """See `GroupsConfig`."""
+
+    value_bytes_max: int
+    preparing_work_max: int
+    pending_bytes_max: int
+
+
+class Origin(NamedTuple):
+    """Of a client's command: what its repetitions are known by, and how far its anchor may be ahead of the log time."""
+
+    command_id: CommandId | None = None
+    ahead_ms_max: int = ANCHOR_AHEAD_MS_MAX
+
+
+OF_THE_NODE = Origin()
 
 
 class Proposals:
@@ -60,7 +89,7 @@ class Proposals:
         admission: CommandAdmission,
         transfers: LeaderTransfers,
         write_loop: WriteLoop,
-        value_bytes_max: int,
+        limits: ProposalLimits,
     ) -> None:
         self._clock = clock
         self._support = support
@@ -69,7 +98,14 @@ class Proposals:
         self._admission = admission
         self._transfers = transfers
         self._write_loop = write_loop
-        self._value_bytes_max = value_bytes_max
+        self._value_bytes_max = limits.value_bytes_max
+        self.preparations = Preparations(
+            replica_set=replica_set,
+            admission=admission,
+            clock=clock,
+            work_max=limits.preparing_work_max,
+            bytes_max=limits.pending_bytes_max,
+        )
         self.holds = Holds(replica_set=replica_set, admission=admission, write_loop=write_loop)
         self.lock_queues = LockQueues(replica_set=replica_set, clock=clock)
         self._predictions = Predictions(engine=replica_set.engine, clock=clock)
@@ -93,6 +129,8 @@ class Proposals:
             return self._propose_unlocked(group, command, encoded, after)
         parsed = command if isinstance(command, ParsedCommand) else parse_command(encoded)
         propose = partial(self._propose_unlocked, group, parsed, encoded, after)
+        if parsed.step is not None and parsed.step.WhichOneof("kind") in ("finish", "inquire"):
+            self.preparations.dismiss(group, parsed.step.attempt)
         if parsed.step is not None and parsed.is_resolve:  # whatever its anchor, because keys are locked until then
             propose = partial(self._propose_settling, group, parsed, encoded)
         return self.lock_queues.submit(group, parsed, len(encoded), propose, timeout_s)
@@ -102,6 +140,8 @@ class Proposals:
         if command.owner is not None:
             return True  # at the least, it may find the table of outcomes full
         # Its gateway knows only feature level 1, at which no command names a predecessor. These show a higher level.
+        if group in self.preparations.by_group:
+            return True
         state = self._replica_set.state_machines[group].state
         return bool(state.has_unique_index or state.prepared_parts or group in self.lock_queues.by_group)
 
@@ -112,34 +152,49 @@ class Proposals:
     def _propose_unlocked(
         self, group: int, command: Command | ParsedCommand, encoded: bytes, after: Command | ParsedCommand | None
     ) -> asyncio.Future[Applied]:
+        """Propose a command now, or when it has been prepared."""
+        machine = self._replica_set.state_machines.get(group)
+        if not isinstance(machine, RecordStateMachine) or not self._replicas[group].is_leader:
+            return self._propose_logged(group, command, encoded, ())
+        is_predicted = command.has_patches or after is not None
+        if is_predicted or self._predictions.followed:
+            command = command if isinstance(command, ParsedCommand) else parse_command(encoded)
+            is_predicted = is_predicted or bool(self._predictions.followed_among(group, command.operations))
+        if is_predicted or (machine.state.catalog_stamp and command.operations):
+            parsed = command if isinstance(command, ParsedCommand) else parse_command(encoded)
+            steps = self._prepare(group, machine, parsed, encoded, after, is_predicted=is_predicted)
+            attempt = b"" if parsed.step is None else parsed.step.attempt
+            preparation = Preparation((group, xxh3_64_digest(encoded)), len(encoded), steps, attempt)
+            return self.preparations.start(preparation, keeps_order=is_predicted)
+        logged = wrap_command(encoded, stamp, ()) if (stamp := machine.state.catalog_stamp) else encoded
+        if isinstance(command, ParsedCommand):
+            return self._propose_logged(group, command, logged, command.operations)
+        is_small = len(encoded) <= SMALL_COMMAND_BYTES_MAX
+        return self._propose_logged(group, command, logged, () if is_small else parse_operations(command.operations))
+
+    def _propose_logged(
+        self,
+        group: int,
+        command: Command | ParsedCommand,
+        logged: bytes,
+        operations: Sequence[Operation],
+        command_id: CommandId | None = None,
+    ) -> asyncio.Future[Applied]:
+        """Propose a command as it is `logged`. Its cost follows from `operations`, which have their additions."""
         anchor_ms = command.anchor_ms
         if command.is_resolve and (replica := self._replicas.get(group)) is not None:
             # Never too old for this leader's clock: the next leader's may be behind, and might still accept the
             # original request. Only the log time of the entry that resolves it is binding for all later leaders.
             anchor_ms = max(anchor_ms, replica.log_time_ms(self._clock.now()))
-        ahead_ms_max = ANCHOR_AHEAD_MS_MAX if command.owner is None else OWNED_ANCHOR_AHEAD_MS_MAX
-        machine = self._replica_set.state_machines.get(group)
-        if (command.has_patches or after is not None or self._predictions.followed) and isinstance(
-            machine, RecordStateMachine
-        ):
-            parsed = command if isinstance(command, ParsedCommand) else parse_command(encoded)
-            if parsed.has_patches or after is not None or self._predictions.followed_among(group, parsed.operations):
-                return self._propose_predicted(group, machine, parsed, encoded, after, anchor_ms, ahead_ms_max)
-        if machine is not None and machine.state.catalog_stamp and isinstance(machine, RecordStateMachine):
-            encoded = self._with_derived_entries(group, machine, command, encoded)
-        mutations, is_urgent = max(1, command.operation_count), command.step is not None and holds_locks(command)
-        return self.propose(group, encoded, anchor_ms, mutations, ahead_ms_max=ahead_ms_max, is_urgent=is_urgent)
-
-    def _with_derived_entries(
-        self, group: int, machine: RecordStateMachine, command: Command | ParsedCommand, encoded: bytes
-    ) -> bytes:
-        """Wrap a command for the applied catalog. If the log has a later one, the replicas reject it (P15)."""
-        try:
-            deriver, declared = machine.indexes.derivation(self._replica_set.engine)
-        except Damaged as error:
-            raise self._after_damage(group, error) from error
-        operations = command.operations if isinstance(command, ParsedCommand) else parse_operations(command.operations)
-        return wrap_command(encoded, machine.state.catalog_stamp, additions_to(operations, deriver, declared))
+        return self.propose(
+            group,
+            logged,
+            anchor_ms,
+            max(1, command.operation_count),
+            origin=Origin(command_id, ANCHOR_AHEAD_MS_MAX if command.owner is None else OWNED_ANCHOR_AHEAD_MS_MAX),
+            is_urgent=command.step is not None and holds_locks(command),
+            stored_bytes=cost_of(logged, operations).stored if operations else 0,
+        )
 
     def _after_damage(self, group: int, error: Damaged) -> Exception:
         """Begin the repair of the replica if there is another copy. Returns the error for the command."""
@@ -147,19 +202,20 @@ class Proposals:
             return self._replica_set.not_leader(group)
         return only_copy_damaged(group, error)
 
-    def _propose_predicted(
+    def _prepare(
         self,
         group: int,
         machine: RecordStateMachine,
         command: ParsedCommand,
         encoded: bytes,
         after: Command | ParsedCommand | None,
-        anchor_ms: int,
-        ahead_ms_max: int,
-    ) -> asyncio.Future[Applied]:
-        """Propose a command that has patches, must follow one, or changes what the next one is computed from."""
-        if not self._replicas[group].is_leader:
-            raise self._replica_set.not_leader(group)
+        *,
+        is_predicted: bool,
+    ) -> Steps:
+        """Propose a command with its additions, for the applied catalog. Under a later one, replicas reject it (P15).
+
+        `is_predicted`: it has patches, must follow a command, or changes what the next patch is computed from.
+        """
         # A repetition is known by what was sent: computed again, it would build on its own pending result.
         stamp = machine.state.catalog_stamp
         command_id = (group, xxh3_64_digest(encoded, stamp))
@@ -167,50 +223,57 @@ class Proposals:
             return repeated
         if command.has_patches and self._predictions.is_full(group):
             raise Overloaded(Reason.OVERLOADED, "too many patches wait for their commit", {"retry_after_ms": "50"})
+        deriver: Deriver | None = None
+        additions: list[Addition] = []
+        rehearsal: Rehearsal | None = None
         try:
-            additions, operations, rehearsal = self._rehearse(group, machine, command, len(encoded))
+            if stamp:
+                deriver, declared = machine.indexes.derivation(self._replica_set.engine)
+                additions = yield from additions_to(command.operations, deriver, declared)
+            operations: Sequence[Operation] = yield from with_additions(command.operations, additions)
+            if is_predicted:
+                size = len(encoded) + sum(len(added) for _, _, added in additions)
+                results, followed, rehearsal = yield from self._rehearse(
+                    group, machine, command, operations, deriver, size
+                )
+                additions = sorted(additions + results)
+                operations = followed if command.has_patches else operations
         except Damaged as error:
             raise self._after_damage(group, error) from error
         if after is not None:
             named = Command(after.request_id, after.anchor_ms, owner=after.owner)
             additions.append((command.operation_count, PREDECESSOR, named.encode()))
         logged = wrap_command(encoded, stamp, additions) if additions or stamp else encoded
-        mutations = max(1, command.operation_count)
-        outcome = self.propose(
-            group,
-            logged,
-            anchor_ms,
-            mutations,
-            ahead_ms_max=ahead_ms_max,
-            command_id=command_id,
-            is_urgent=holds_locks(command),
-        )
-        is_part = command.step is not None and command.step.HasField("prepare")  # it changes no record yet
-        self._predictions.add(command_id, () if is_part else operations, rehearsal)
-        self._admission.observe(command_id, self._predictions.complete)
+        outcome = self._propose_logged(group, command, logged, operations, command_id)
+        if rehearsal is not None:
+            is_part = command.step is not None and command.step.HasField("prepare")  # it changes no record yet
+            self._predictions.add(command_id, () if is_part else followed, rehearsal)
+            self._admission.observe(command_id, self._predictions.complete)
         return outcome
 
     def _rehearse(
-        self, group: int, machine: RecordStateMachine, command: ParsedCommand, size: int
-    ) -> tuple[list[Addition], Sequence[Operation], Rehearsal]:
-        """The additions to a command, its followed operations with them, and their rehearsal. Raises Damaged."""
+        self,
+        group: int,
+        machine: RecordStateMachine,
+        command: ParsedCommand,
+        operations: Sequence[Operation],
+        deriver: Deriver | None,
+        size: int,
+    ) -> Sliced[tuple[list[Addition], Sequence[Operation], Rehearsal]]:
+        """The results of the patches, the followed operations with them, and their rehearsal. Raises Damaged.
+
+        `operations` are those of the command with their derived entries, and `size` is its size with these.
+        """
         predictions, revision = self._predictions, machine.state.revision
-        deriver: Deriver | None = None
-        additions: list[Addition] = []
-        if machine.state.catalog_stamp:
-            deriver, declared = machine.indexes.derivation(self._replica_set.engine)
-            additions = additions_to(command.operations, deriver, declared)
-        operations = with_additions(command.operations, additions)
         log_time_ms = self._replicas[group].log_time_ms(self._clock.now())
         read = partial(predictions.row, group, log_time_ms, machine.parts.locks)
         predictions.renew(group, read, revision)
         if not command.has_patches:
             followed = predictions.followed_among(group, operations)
             rehearsal = Rehearsal(read=read, revision=revision, step=command.step)
-            rehearsal.run(followed)
-            return additions, followed, rehearsal
+            yield from rehearsal.run(followed)
+            return [], followed, rehearsal
         predictions.follow(group, operations)
-        size += sum(len(added) for _, _, added in additions)
         patching = PatchingRehearsal(
             read=read,
             revision=revision,
@@ -219,8 +282,8 @@ class Proposals:
             logged_bytes=size,
             step=command.step,
         )
-        results = patching.compute(operations)
-        return sorted(additions + results), with_additions(operations, results), patching
+        results = yield from patching.compute(operations)
+        return results, (yield from with_additions(operations, results)), patching
 
     def propose(
         self,
@@ -229,18 +292,18 @@ class Proposals:
         anchor_ms: int,
         mutations: int = 1,
         *,
-        ahead_ms_max: int = ANCHOR_AHEAD_MS_MAX,
-        command_id: CommandId | None = None,
+        origin: Origin = OF_THE_NODE,
         is_urgent: bool = False,
+        stored_bytes: int = 0,
     ) -> asyncio.Future[Applied]:
         """Propose a command. The future returns its outcome when the command is committed and applied.
 
         If the same command is already pending here, it is not appended again. The future then has the same outcome.
-        It is known by its bytes, or else by `command_id`.
+        It is known by its bytes, or else by `origin.command_id`.
 
         `mutations` is the number of mutations in the command. A full disk rejects commands that need space, but not
         those of the system group: they may admit the node that brings space. An urgent command is not rejected for
-        slow commits or compactions.
+        slow commits or compactions. `stored_bytes` is its `Cost.stored`, if that is known to exceed its size.
 
         Raises NotLeader, AnchorOutOfRange, Overloaded or Unavailable if the command was not appended and never will be.
         The future raises NotLeader for the same reason, and LeadershipLost if the outcome is unknown.
@@ -250,21 +313,21 @@ class Proposals:
         replica = self._replicas.get(group)
         if replica is None or not replica.is_leader or not replica.is_healthy:
             raise self._replica_set.not_leader(group)
-        command_id = command_id or (group, xxh3_64_digest(command))
+        command_id = origin.command_id or (group, xxh3_64_digest(command))
         repeated = self._admission.repeat(command_id)
         if repeated is not None:
             return repeated
-        is_a_disk_full = self._support.is_disk_full or self._support.full_disks
-        if is_a_disk_full and group != SYSTEM_GROUP and grows_data(parse_command(command)):
-            self._transfers.check_disk_space(replica, self._clock.now())
+        stored_bytes = stored_bytes or len(command)
+        if group != SYSTEM_GROUP:
+            self._check_disk_space(replica, command, stored_bytes)
         if self._write_loop.refuses_commands and group != SYSTEM_GROUP and not is_urgent:
             reason = "the storage engine is written to faster than it can compact its files"
             raise Overloaded(Reason.OVERLOADED, reason, {"retry_after_ms": "200"})
         now = self._clock.now()
         log_time_ms = replica.log_time_ms(now)
-        if not log_time_ms - DEDUPE_WINDOW_MS < anchor_ms <= log_time_ms + ahead_ms_max:
+        if not log_time_ms - DEDUPE_WINDOW_MS < anchor_ms <= log_time_ms + origin.ahead_ms_max:
             raise AnchorOutOfRange(log_time_ms)
-        pending = self._admission.admit(command_id, len(command), now, is_urgent)
+        pending = self._admission.admit(command_id, stored_bytes, now, is_urgent)
         if group in self.holds.by_group:
             self.holds.by_group[group].commands.append(QueuedCommand(command, pending, mutations))
         else:
@@ -272,12 +335,35 @@ class Proposals:
             self._write_loop.schedule(group)
         return pending.future
 
+    def _check_disk_space(self, replica: Replica[PendingCommand], command: bytes, stored_bytes: int) -> None:
+        """Raises Overloaded (DISK_FULL) unless the disks have room for the command, or it needs none."""
+        reserve, pending_bytes = self._admission.reserve, self._admission.pending_bytes
+        is_a_disk_full = self._support.is_disk_full or self._support.full_disks
+        has_room = self._support.is_disk_full or reserve.admits(pending_bytes + stored_bytes)
+        if has_room and not is_a_disk_full:
+            return
+        if not grows_data(parse_command(command)):
+            return
+        if is_a_disk_full:
+            self._transfers.check_disk_space(replica, self._clock.now())
+        if not has_room:
+            # The estimates for other commands are too high, and the next check of the device replaces them.
+            is_temporary = reserve.would_admit_alone(stored_bytes)
+            raise disk_full_error("the leader's disk has no room for this request", is_temporary=is_temporary)
 
-def with_additions(operations: Sequence[Operation], additions: Sequence[Addition]) -> list[Operation]:
+
+def with_additions(operations: Sequence[Operation], additions: Sequence[Addition]) -> Sliced[list[Operation]]:
     completed = list(operations)
     for position, kind, added in additions:
         completed[position] = with_addition(completed[position], kind, added)
+        if len(added) > SMALL_COMMAND_BYTES_MAX:
+            yield cost.parsing_work(added)
     return completed
+
+
+def cost_of(logged: bytes, operations: Sequence[Operation]) -> cost.Cost:
+    records = [(key, rest if kind == SET else written_content(kind, rest)) for kind, key, rest in operations]
+    return cost.cost_to_append(len(logged), [(key, content) for key, content in records if content])
 
 
 def holds_locks(command: Command | ParsedCommand) -> bool:

@@ -12,12 +12,15 @@ from math import inf
 
 from ...api.limits import MIB
 from ..context import NodeSettings
+from ..datadir.disk_space import Reserve
 from ..raft.log import BYTES_IN_MEMORY_MAX
 from ..raft.replica import Replica
 from ..raft.states import RecoveredReplica, ReplicaConfig
 from ..raft.support import Support
 from ..runtime.clock import Clock
 from ..runtime.histogram import Histogram
+from ..statemachine.cost import SLICE_WORK_MAX
+from ..statemachine.levels import DIVIDED_RANGES_LEVEL
 from ..storage.engine import Engine
 from .applier import Applier, ApplierConfig
 from .command_latency import CommandLatency
@@ -42,7 +45,7 @@ from .pending import (
     CommandAdmission,
     PendingCommand,
 )
-from .proposals import Proposals
+from .proposals import ProposalLimits, Proposals
 from .replicas import ReplicaSet
 from .write_loop import RaftTransport, WriteLoop
 
@@ -71,6 +74,8 @@ class GroupsConfig:
     * `pending_commands_max`, `pending_bytes_max`: commands without an outcome. More are refused as overload.
     * `answer_bytes_max`: rows that one batch may read from one group. Larger answers are refused.
     * `value_bytes_max`: the value that a patch may leave.
+    * `preparing_work_max`: a slice of deriving entries and computing patches (statemachine/cost.py).
+    * `disk_reserve_bytes`: see `Reserve`.
     * `log_cache_bytes`: applied entries in memory, of all logs together.
     * `replica`: the settings of each replica.
     * `timeout_factor`: by how much the timeouts are longer, because the peers are far away.
@@ -80,6 +85,8 @@ class GroupsConfig:
     pending_bytes_max: int = 64 * MIB
     answer_bytes_max: int = 3 * MIB
     value_bytes_max: int = MIB
+    preparing_work_max: int = SLICE_WORK_MAX
+    disk_reserve_bytes: int | None = 0
     log_cache_bytes: int = 64 * MIB
     replica: ReplicaConfig = field(default_factory=ReplicaConfig)
     applier: ApplierConfig = field(default_factory=ApplierConfig)
@@ -89,6 +96,7 @@ class GroupsConfig:
     def of(cls, settings: NodeSettings) -> "GroupsConfig":
         return cls(
             pending_bytes_max=settings.limits.request_bytes_in_flight_max,
+            disk_reserve_bytes=settings.disk_reserve_bytes,
             value_bytes_max=settings.limits.value_bytes_max,
             log_cache_bytes=settings.memory.log_cache_bytes,
             replica=ReplicaConfig(uses_leases=settings.reads == "lease"),
@@ -103,6 +111,15 @@ class NodeProcess:
 
     node_id: str
     generation: int
+
+
+def make_admission(config: GroupsConfig, latency: CommandLatency) -> CommandAdmission:
+    return CommandAdmission(
+        commands_max=config.pending_commands_max,
+        bytes_max=config.pending_bytes_max,
+        latency=latency,
+        reserve=Reserve(config.disk_reserve_bytes),
+    )
 
 
 class Replication:
@@ -133,9 +150,7 @@ class Replication:
         self._applier = Applier(engine, config.applier)
         self.loop_lags = Histogram()
         self.command_latency = CommandLatency(clock.now())
-        self.admission = CommandAdmission(
-            commands_max=config.pending_commands_max, bytes_max=config.pending_bytes_max, latency=self.command_latency
-        )
+        self.admission = make_admission(config, self.command_latency)
         self.transfers = transfers = LeaderTransfers(self._node_id, support)
         self.write_loop = write_loop = WriteLoop(
             engine=engine,
@@ -170,7 +185,7 @@ class Replication:
             admission=self.admission,
             transfers=transfers,
             write_loop=write_loop,
-            value_bytes_max=config.value_bytes_max,
+            limits=ProposalLimits(config.value_bytes_max, config.preparing_work_max, config.pending_bytes_max),
         )
         heartbeats = Heartbeats(support, self._replicas.values)
         self.inbox = RaftInbox(
@@ -198,6 +213,7 @@ class Replication:
     def set_feature_level(self, level: int) -> None:
         """Set the level that all nodes support, and that this node's folder is pinned to."""
         self._applier.may_divide_entries = level > 1
+        self._applier.may_divide_ranges = level >= DIVIDED_RANGES_LEVEL
 
     def set_disk_full(self, is_full: bool) -> None:
         """While the disk is full, refuse commands that need space, and refuse leadership."""

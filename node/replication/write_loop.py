@@ -34,6 +34,7 @@ from ..raft.states import Ready, Writes
 from ..runtime.batching import coalesce
 from ..runtime.clock import Clock
 from ..runtime.histogram import Histogram
+from ..statemachine.cost import stored_bytes
 from ..storage.engine import Engine, WriteBatch
 from .applier import AppliedEntry, Applier, EntryToApply
 from .commit_stages import EntryTimer
@@ -241,12 +242,13 @@ class WriteLoop:
         batch, began_at = WriteBatch(), self._clock.now()
         applied, failed = self._applier.apply(to_apply, batch) if to_apply else ((), ())
         self._outbox = []
-        stored, stored_bytes = self._stage_writes(to_store, batch)
+        stored, log_bytes = self._stage_writes(to_store, batch)
         self._send_outbox()  # now, so that the followers work in parallel with this write
-        self._applier.compact_logs(to_store, batch, stored_bytes)
+        self._applier.compact_logs(to_store, batch, log_bytes)
         assert self._sync_task is None or not stored, "the running sync would not make these entries durable"
         if batch:
             self._engine.write(batch)
+            self._admission.reserve.charge(stored_bytes(batch))
         for replica, writes in stored:
             if writes.entries and (pending := replica.pending_in(writes.last_index)):
                 times = self.entry_timer.record_write(replica.group, writes.last_index, self._clock.now())
@@ -300,7 +302,9 @@ class WriteLoop:
                 if (times := committed.pending[0].entry_times) is not None:
                     times.applied_at = now
                 for command, outcome in zip(committed.pending, each.outcomes, strict=True):
-                    result = Applied(outcome, replica.term, log_time_ms, command.proposed_at, times)
+                    result = Applied(
+                        outcome, replica.term, log_time_ms, command.proposed_at, times, command.changed_bytes
+                    )
                     self._admission.complete(command, result)
                     self._admission.record_applied(command, now)
         for group in {each.group: None for each in applied}:

@@ -189,9 +189,10 @@ class DeclaredIndexes:
             raise Damaged("the group has more records than its state says")
         self._state.bytes += len(content) - len(old_content)
         staged.changes[row_key] = add_checksum(row[:ROW_HEAD_BYTES] + content)
-        new = set(split_valid_indexes(content))
-        for entry in sorted(new.symmetric_difference(old)):
-            staged.changes[self._index_prefix + entry + key] = b"" if entry in new else None
+        staged.cost.add_rows(written=len(key) + len(content))
+        lost, gained = staged.cost.add_entries(key, old, split_valid_indexes(content))
+        staged.changes.update((self._index_prefix + entry + key, None) for entry in lost)
+        staged.changes.update((self._index_prefix + entry + key, b"") for entry in gained)
 
 
 def _share_failures(adopted: GroupCatalog) -> None:

@@ -8,6 +8,8 @@ from collections.abc import Container, Sequence
 
 from ...api.index_derivation import Deriver, NotIndexable
 from ...api.limits import KIB
+from ...api.slicing import Sliced
+from .cost import ENTRY_WORK
 from .encoding import NO_INDEXES, decode_indexes, encode_derived, value_of
 from .operations import ENTRIES, REFUSAL, SET, Addition, Operation, record_content
 
@@ -15,7 +17,7 @@ ADDED_BYTES_MAX = 512 * KIB
 """Once the additions to a command have this size, its further records are refused, so that it fits into a frame."""
 
 
-def additions_to(operations: Sequence[Operation], deriver: Deriver, declared: Container[str]) -> list[Addition]:
+def additions_to(operations: Sequence[Operation], deriver: Deriver, declared: Container[str]) -> Sliced[list[Addition]]:
     """The derived entries or the refusal of each operation that has any. `declared` are the names of the indexes."""
     additions: list[Addition] = []
     size = 0
@@ -25,16 +27,25 @@ def additions_to(operations: Sequence[Operation], deriver: Deriver, declared: Co
             continue
         try:
             if not content.startswith(NO_INDEXES):
-                for name, _ in decode_indexes(content):
-                    if name in declared:
-                        raise NotIndexable(f"index {name!r} is declared, so it takes no explicit entries")
-            entries = key.startswith(deriver.prefixes) and deriver.entries(key, value_of(content))
+                yield check_explicit(content, declared)
+            entries = yield from deriver.entries_sliced(key, value_of(content))
             if entries and size >= ADDED_BYTES_MAX:
                 raise NotIndexable(f"the records before it have {size} bytes of index entries: write fewer at a time")
         except NotIndexable as error:
             additions.append((position, REFUSAL, str(error).encode()))
+            yield len(content)
             continue
         if entries:
             additions.append((position, ENTRIES, encoded := encode_derived(entries)))
             size += len(encoded)
+            yield len(entries) * ENTRY_WORK
     return additions
+
+
+def check_explicit(content: bytes, declared: Container[str]) -> int:
+    """Returns the work. Raises NotIndexable if a content has an entry under the name of a declared index."""
+    explicit = decode_indexes(content)
+    for name, _ in explicit:
+        if name in declared:
+            raise NotIndexable(f"index {name!r} is declared, so it takes no explicit entries")
+    return len(explicit) * 4 * ENTRY_WORK

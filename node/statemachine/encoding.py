@@ -119,11 +119,11 @@ def _has_only(content: bytes, mark: int) -> bool:
 
 def encode_derived(entries: Iterable[IndexEntry]) -> bytes:
     """The entries of declared indexes, as a content has them."""
-    encoded = b""
+    parts: list[bytes] = []
     for name, value in entries:
         entry = escape(name.encode()) + escape(value)
-        encoded += (DERIVED | len(entry)).to_bytes(SIZE_BYTES, "big") + entry
-    return encoded
+        parts += ((DERIVED | len(entry)).to_bytes(SIZE_BYTES, "big"), entry)
+    return b"".join(parts)
 
 
 def with_derived(content: bytes, entries: bytes) -> bytes:
@@ -135,12 +135,13 @@ def with_derived(content: bytes, entries: bytes) -> bytes:
 
 def replace_derived(content: bytes, name: bytes, entries: bytes) -> bytes:
     """Replace the derived entries of one index, whose `name` is escaped. Raises ValueError."""
-    start, kept = SIZE_BYTES, b""
+    start, parts = SIZE_BYTES, []
     for entry in split_indexes(content):
         end = start + SIZE_BYTES + len(entry)
         if not (content[start] & 0x80 and entry.startswith(name)):
-            kept += content[start:end]
+            parts.append(content[start:end])
         start = end
+    kept = b"".join(parts)
     return (len(kept) + len(entries)).to_bytes(SIZE_BYTES, "big") + kept + entries + content[start:]
 
 

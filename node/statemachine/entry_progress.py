@@ -19,11 +19,13 @@ class EntryProgress(msgspec.Struct):
     version: int = 0
     operations: int = 0
     effects: bytes = b""
+    range_bytes: int = 0
 
     def end_command(self) -> tuple[int, bytes]:
         """Return the version and the effects of a command whose operations have all run."""
         ended = self.version, self.effects
         self.version, self.operations, self.effects = 0, 0, b""
+        self.range_bytes = 0
         return ended
 
     def pause(self, state: GroupState, entry: LogEntry) -> None:
@@ -36,6 +38,7 @@ class EntryProgress(msgspec.Struct):
                 version=self.version,
                 operations=self.operations,
                 effects=self.effects,
+                range_bytes=self.range_bytes,
             )
         )
 
@@ -46,5 +49,6 @@ class EntryProgress(msgspec.Struct):
             raise Damaged("the state of the group has the beginning of another entry")
         self.history_changes = stored.history_changes
         self.version, self.operations, self.effects = stored.version, stored.operations, stored.effects
+        self.range_bytes = stored.range_bytes
         self.outcomes += [b""] * (stored.commands - len(self.outcomes))
         state.ClearField("unfinished")

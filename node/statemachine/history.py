@@ -134,6 +134,7 @@ class History:
             new = with_expiry(new, max(0, expiries.new_ms - state.log_time_ms))
         change = _CHANGE_HEAD.pack(kind, len(key), len(new)) + key + new + old
         staged.changes[history_key(self._group, revision)] = add_checksum(change)
+        staged.cost.work += len(change)
         state.history_changes += 1
         state.history_bytes += size_of(change)
         if state.history_excess_until_ms and len(old) > len(new):
@@ -170,6 +171,7 @@ class History:
         if size > state.history_bytes or not state.history_changes:
             raise Damaged("the history is larger than the state of the group says")
         staged.changes[key] = None
+        staged.cost.work += size
         state.history_changes -= 1
         state.history_bytes -= size
 

@@ -112,6 +112,7 @@ class Instants:
         start = prefix + instant.swept_until  # RocksDB is slow on ranges of deleted rows
         rows = staged.scan(start, prefix_end(prefix), limit=SWEPT_ROWS_MAX, bytes_max=SWEPT_BYTES_MAX)
         staged.changes.update((key, None) for key, _ in rows)
+        staged.cost.work += sum(len(key) + len(stored) for key, stored in rows)
         if is_cut(rows, SWEPT_ROWS_MAX, SWEPT_BYTES_MAX):
             instant.swept_until = rows[-1][0].removeprefix(prefix) + b"\x00"
         else:
@@ -133,6 +134,7 @@ class Instants:
                 if staged.get(place) is None:
                     staged.changes[place] = preserved = stored if is_old else ABSENT
                     instant.preserved_bytes += len(place) + len(preserved)
+                    staged.cost.work += len(preserved)
 
     def read_step(self, engine: Reader, instant: KeptInstant, prefix: bytes, after: bytes) -> ReadStep:
         """The first records of an instant after a key. The engine must have all that was applied. Raises Damaged."""

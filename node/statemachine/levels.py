@@ -28,6 +28,9 @@ BACKUPS_LEVEL = 2
 FAILED_INDEXES_LEVEL = 3
 """The catalog tells all partitions that an index has failed in one of them."""
 
+DIVIDED_RANGES_LEVEL = 3
+"""A range delete may pause between its records."""
+
 
 def owner_at(feature_level: int, user: Permissions | None) -> bytes | None:
     """The `Command.owner` for a request. `user` is None if the cluster has no users."""

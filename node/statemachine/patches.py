@@ -143,6 +143,8 @@ def result_for(operand: bytes, row: bytes) -> tuple[int, bytes]:
 
 def explicit_entries(content: bytes) -> bytes:
     """The explicit entries of a stored content, each after its size. Raises Damaged."""
+    if content[SIZE_BYTES : SIZE_BYTES + 1] >= b"\x80":  # the first is derived, like up to thousands after it
+        return b""
     try:
         entries = split_indexes(content)
     except ValueError as error:

@@ -16,6 +16,7 @@ from ..storage.engine import Reader, WriteBatch
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, prefix, row_ranges
 from .branches import NAMED_BYTES_MAX, NO_EFFECT, Branches, Evaluate
 from .contract import advance, stage_state
+from .cost import SLICE_WORK_MAX, UNCHARGED_BYTES_MAX, cost_to_append
 from .declared_indexes import DeclaredIndexes
 from .dedupe import DEDUPE_BYTES_MAX, DEDUPE_RECORDS_MAX, READ_ONLY_KEPT_BYTES_MAX, DedupeTable, storable
 from .encoding import (
@@ -132,9 +133,15 @@ class RecordStateMachine:
         else:
             self.dedupe.evict(len(commands), staged)
             self._progress = EntryProgress(state.history_changes, [])
-        progress = self._progress
+        progress, cost = self._progress, staged.cost
         for command in commands[len(progress.outcomes) :]:
-            if (outcome := None if staged.must_pause else self._run(command, staged)) is None:
+            if staged.must_pause:
+                break
+            changed_before = cost.written + cost.deleted
+            outcome = self._run(command, staged)
+            if (changed := cost.written + cost.deleted - changed_before) > UNCHARGED_BYTES_MAX:
+                staged.changed_by.append((len(progress.outcomes), changed))
+            if outcome is None:
                 break
             progress.outcomes.append(outcome)
         assert state.revision >= revision_before, "a version would be used twice"
@@ -274,7 +281,7 @@ class RecordStateMachine:
         if kind == TRANSACT:
             progress.effects = self._branches.transact(command, staged)
         elif kind == DELETE_RANGE:
-            progress.effects = self._delete_range(Bounds(key, rest), staged)
+            return self._delete_range(Bounds(key, rest), staged)
         elif kind in KEEPING_HISTORY:
             self.history.keep(kind)
             progress.effects = NO_EFFECT
@@ -301,12 +308,12 @@ class RecordStateMachine:
         return b"" if stored is None else verify_checksum(stored)
 
     def _remove_all_expired(self, keys: Sequence[bytes], progress: EntryProgress, staged: StagedBatch) -> bool:
-        """Returns False after a pause."""
+        """Returns False after a pause. It passes a key first, because finding its place may take a whole slice."""
         while self.state.expiring_keys and progress.operations < len(keys):
-            if staged.must_pause:
-                return False
             self._remove_expired(keys[progress.operations], staged)
             progress.operations += 1
+            if staged.must_pause and progress.operations < len(keys):
+                return False
         return True
 
     def _remove_expired(self, key: bytes, staged: StagedBatch) -> None:
@@ -317,27 +324,32 @@ class RecordStateMachine:
             self.expiry_index.detach(key, row, expiry_ms, staged)
             self._change_records([(DELETE, key, b"")], staged, Expiries(old_ms=self.state.log_time_ms))
 
-    def _delete_range(self, bounds: Bounds, staged: StagedBatch) -> bytes:
-        """Delete the first records of a range. Returns the effect of each Delete, and the next key if there is one.
+    def _delete_range(self, bounds: Bounds, staged: StagedBatch) -> bool:
+        """Delete the first records of a range. Its effects are that of each Delete, and the next key if there is one.
 
+        Returns False after a pause; what it has passed is gone then, so it continues at the start of the range.
         It ends before a locked key, whose record may not exist yet. Raises NotApplied if that is the first.
         """
-        locked = self.parts.locks.first_key(*bounds)
+        progress, locked = self._progress, self.parts.locks.first_key(*bounds)
         ((start, end),) = row_ranges([self._group], Bounds(bounds.start, locked or bounds.end))
-        effects, size = b"", 0
         while start < end and (rows := staged.scan(start, end, limit=RANGE_ROWS_PER_SCAN, bytes_max=RANGE_BYTES_MAX)):
             for stored_key, stored in rows:
                 key = stored_key[PREFIX_BYTES:]
-                if len(effects) == RANGE_KEYS_MAX or size >= RANGE_BYTES_MAX:
-                    return effects + encode_effect(FOUND, len(key)) + key
+                if len(progress.effects) == RANGE_KEYS_MAX or progress.range_bytes >= RANGE_BYTES_MAX:
+                    progress.effects += encode_effect(FOUND, len(key)) + key
+                    return True
                 if self.state.expiring_keys:
                     self._remove_expired(key, staged)
-                effects += self._evaluate((DELETE, key, b""), staged)
-                size += len(stored)
+                progress.effects += self._evaluate((DELETE, key, b""), staged)
+                progress.range_bytes += len(stored)
+                if staged.may_pause_ranges and staged.must_pause:
+                    return False
             start = rows[-1][0] + b"\x00"
-        if locked and not effects:
-            raise NotApplied(Verdict.LOCKED)
-        return effects + encode_effect(FOUND, len(locked)) + locked if locked else effects
+        if locked:
+            if not progress.effects:
+                raise NotApplied(Verdict.LOCKED)
+            progress.effects += encode_effect(FOUND, len(locked)) + locked
+        return True
 
     def _patch(self, operations: Sequence[Operation], evaluate: Evaluate, staged: StagedBatch) -> bytes:
         """Apply operations with patches among them, without a pause. Raises OtherBase, and then stages nothing."""
@@ -382,6 +394,7 @@ class RecordStateMachine:
             self.expiry_index.detach(key, row, old_expiry_ms, staged)
         if plain.kind is None:
             assert row, "only a record that exists can keep its content"
+            staged.cost.add_rows(written=len(key) + len(row))
             effect = NO_EFFECT if plain.versions else encode_effect(EXPIRY_SET, version_of(row))
         elif plain.versions:
             effect = self._restore(key, plain, row, Expiries(old_expiry_ms, expiry_ms), staged)
@@ -405,6 +418,11 @@ class RecordStateMachine:
             return b""
         changes: dict[bytes, bytes] = {}
         versions, size = [], 0
+        cost = cost_to_append(
+            0, [(key, rest[RESTORED_CONTENT_AT:]) for kind, key, rest in operations if kind == RESTORE]
+        )
+        if cost.work > SLICE_WORK_MAX:  # `_evaluate` can pause
+            return b""
         for kind, key, rest in operations:
             row_key = row_prefix + key
             if kind != RESTORE or not rest.startswith(NO_TTL) or row_key in changes or staged.get(row_key) is not None:
@@ -418,6 +436,8 @@ class RecordStateMachine:
         if not all(may_keep_version(state, int.from_bytes(each, "big"), 0) for each in (min(versions), max(versions))):
             return b""
         staged.changes.update(changes)
+        staged.cost.work += cost.work
+        staged.cost.written += cost.written
         state.revision += len(versions)
         state.keys += len(versions)
         state.bytes += size
@@ -447,7 +467,8 @@ class RecordStateMachine:
         state = self.state
         revision, keys, size, has_history = state.revision, state.keys, state.bytes, state.history_until_ms
         effects: list[int] = []
-        has_instants = len(state.instants)
+        has_instants, cost = len(state.instants), staged.cost
+        pause_at = staged.pause_at_work
         for kind, key, content in operations:
             row_key = self._row_prefix + key
             stored = staged.get(row_key)
@@ -472,18 +493,22 @@ class RecordStateMachine:
                 new = ROW + (versions or version + create_version) + content
                 staged.changes[row_key] = add_checksum(new)
                 size += len(content) - len(old_content)
+                # As `add_rows`, but faster. The row that is replaced is work, and no cost for the user.
+                cost.written += (written := len(key) + len(content))
+                cost.work += written + len(old)
             else:
                 new = b""
                 staged.changes[row_key] = None
                 note_deleted(state, old)
                 keys -= 1
                 size -= record_bytes(key, old_content)
+                cost.add_rows(deleted=len(key) + len(old_content))
             if has_history:
                 self.history.record(revision, key, old, new, expiries, staged)
             new_content = content or NO_INDEXES  # a Delete has no content
             if old_content[:SIZE_BYTES] != NO_INDEXES or new_content[:SIZE_BYTES] != NO_INDEXES:
                 self._replace_entries(key, old_content, new_content, staged)
-            if stored is not None and staged.must_pause:
+            if cost.work >= pause_at - staged.bytes_read:  # as `must_pause`, but faster
                 break
         if keys < 0 or size < 0:
             raise Damaged("the group has more records than its state says")
@@ -493,17 +518,15 @@ class RecordStateMachine:
     def _replace_entries(self, key: bytes, old_content: bytes, new_content: bytes, staged: StagedBatch) -> None:
         """Delete the index entries that only the old content has, and add those that only the new one has."""
         try:
-            old = () if old_content is NO_INDEXES else split_indexes(old_content)
+            old = [] if old_content is NO_INDEXES else split_indexes(old_content)
         except ValueError as error:  # from a snapshot: the checksum is right, the content is not
             raise Damaged(f"the index entries of a row can't be read: {error}") from error
-        new = split_valid_indexes(new_content)
-        kept = {*old} & {*new} if old else ()  # with declared indexes, a record can have thousands (P8)
-        for entry in old:
-            if entry not in kept:
-                staged.changes[self._index_prefix + entry + key] = None
-        for entry in new:
-            if entry not in kept:
-                staged.changes[self._index_prefix + entry + key] = b""
+        lost, gained = staged.cost.add_entries(key, old, split_valid_indexes(new_content))
+        changes, index_prefix = staged.changes, self._index_prefix
+        for entry in lost:
+            changes[index_prefix + entry + key] = None
+        for entry in gained:
+            changes[index_prefix + entry + key] = b""
 
 
 def grants_of(command: ParsedCommand) -> Grants:

@@ -10,7 +10,9 @@ from ...api.limits import MIB
 from ...api.merge_patch import WORK_BYTES_MAX, NotPatchable, Patcher, TooMuchWork
 from ...api.proto.ringhold.storage.v1.records_pb2 import TransactionStep
 from ...api.relations import field_relates
+from ...api.slicing import Sliced
 from ..storage.checksums import Damaged
+from .cost import ENTRY_WORK, ROW_WORK, parsing_work
 from .encoding import (
     NO_INDEXES,
     NOT_INDEXABLE,
@@ -72,37 +74,52 @@ class Rehearsal:
         self._entries: dict[bytes, set[bytes] | None] = {}
         """If there are grants: each key of the command, with the index entries of its row once they are needed."""
 
-    def run(self, operations: Sequence[Operation]) -> None:
+    def run(self, operations: Sequence[Operation]) -> Sliced[None]:
         """Run operations that have their additions. Raises Damaged."""
         try:
-            self._run(operations)
+            yield from self._run(operations)
         except (OtherBase, ReadTooMuch):
             self.changes.clear()
 
-    def _run(self, operations: Sequence[Operation]) -> None:
+    def _run(self, operations: Sequence[Operation]) -> Sliced[None]:
         if not is_transaction(operations):
             if grants := self._transaction_step.decide.grants:
                 self._grants = {grant.entry: grant for grant in grants}
                 self._entries = {key: None for _, key, _ in operations}
             for position, operation in enumerate(operations):
-                self._step(position, operation)
+                yield from self._step(position, operation)
             return
         compared, then = BRANCH_SIZES.unpack(operations[0][2])
         steps = list(enumerate(operations))[1:]
         is_part, revision = self._transaction_step.HasField("prepare"), self._revision
         succeeded = not self._transaction_step.decide.comparisons_fail
-        succeeded = succeeded and all(self._step(*each) for each in steps[:compared])
+        succeeded = succeeded and (yield from self._all_pass(steps[:compared]))
         branches = [steps[compared : compared + then]] if succeeded else []
         if is_part or not succeeded:  # a comparison may fail in another partition
             branches.append(steps[compared + then :])
         for branch in branches:
             self._revision = revision
-            if not all(self._step(*each) for each in branch) or is_part:
+            if not (yield from self._all_pass(branch)) or is_part:
                 self.changes.clear()
 
-    def _step(self, _position: int, operation: Operation) -> bool:
+    def _all_pass(self, steps: Sequence[tuple[int, Operation]]) -> Sliced[bool]:
+        """Run operations until one is refused."""
+        for position, operation in steps:
+            if not (yield from self._step(position, operation)):
+                return False
+        return True
+
+    def _step(self, _position: int, operation: Operation) -> Sliced[bool]:
         """Returns False if the operation is refused."""
-        return operation[0] != REFUSE and self._change(operation, self._row(operation[1]))
+        if operation[0] == REFUSE:
+            return False
+        row = self._row(operation[1])
+        yield self._work_of(operation, row)
+        return self._change(operation, row)
+
+    def _work_of(self, operation: Operation, row: bytes) -> int:
+        """Only the check of a unique index parses entries."""
+        return ROW_WORK + (parsing_work(row) + parsing_work(operation[2]) if self._grants else len(row))
 
     def _row(self, key: bytes) -> bytes:
         row = self.changes[key] if key in self.changes else self._read(key)
@@ -163,39 +180,40 @@ class PatchingRehearsal(Rehearsal):
         self._patcher = Patcher(max(WORK_BYTES_MAX, 8 * value_bytes_max))
         self._additions: list[Addition] = []
 
-    def compute(self, operations: Sequence[Operation]) -> list[Addition]:
+    def compute(self, operations: Sequence[Operation]) -> Sliced[list[Addition]]:
         """The additions to the patches, which must be valid. Raises Damaged."""
         try:
-            self._run(operations)
+            yield from self._run(operations)
         except ReadTooMuch:
             patches = [position for position, (kind, _, _) in enumerate(operations) if kind in PATCH_KINDS]
             self.changes.clear()
             return [(position, TOO_MUCH, TOO_MUCH_MESSAGE) for position in patches]
         return self._additions
 
-    def _step(self, position: int, operation: Operation) -> bool:
+    def _step(self, position: int, operation: Operation) -> Sliced[bool]:
         if operation[0] not in PATCH_KINDS:
-            return super()._step(position, operation)
+            return (yield from super()._step(position, operation))
         if self._room >= 0:
             row = self._row(operation[1])
+            yield self._work_of(operation, row)
             try:
                 return self._change(operation, row)  # its condition, or the lack of a record, may refuse it
             except OtherBase:
-                result = self._result(operation, row)
+                result = yield from self._result(operation, row)
             if result is not None:
                 self._additions.append((position, PATCH_RESULT, result))
                 return self._change(with_addition(operation, PATCH_RESULT, result), row)
         self._additions.append((position, TOO_MUCH, TOO_MUCH_MESSAGE))
         return False
 
-    def _result(self, operation: Operation, row: bytes) -> bytes | None:
+    def _result(self, operation: Operation, row: bytes) -> Sliced[bytes | None]:
         """None if it is beyond the limits of the command, as all further ones are then."""
         kind, key, rest = operation
         requested, value = split_operation(kind, rest)[2], value_of(row[ROW_HEAD_BYTES:]) if row else b"{}"
         try:
             is_comparison = kind & ~CONDITIONAL == COMPARE_FIELD
-            content = self._compared(requested, value) if is_comparison else self._patched(key, requested, value)
-            result = encode_result(row, VALUE, content)
+            computed = self._compared(requested, value) if is_comparison else self._patched(key, requested, value)
+            result = encode_result(row, VALUE, (yield from computed))
         except NotPatchable as error:
             result = encode_result(row, NOT_PATCHABLE, str(error).encode())
         except NotIndexable as error:
@@ -206,18 +224,20 @@ class PatchingRehearsal(Rehearsal):
         self._room -= len(result)
         return result if self._room >= 0 else None
 
-    def _patched(self, key: bytes, requested: bytes, old_value: bytes) -> bytes:
+    def _patched(self, key: bytes, requested: bytes, old_value: bytes) -> Sliced[bytes]:
         """Raises NotPatchable, NotIndexable and TooMuchWork."""
-        value = self._patcher.patched(old_value, *decode_requested(requested))
+        value = yield from self._patcher.patched_sliced(old_value, *decode_requested(requested))
         if len(value) > self._value_bytes_max:
             raise NotPatchable(f"the new value has {len(value)} bytes, at most {self._value_bytes_max} are allowed")
-        entries = self._deriver.entries(key, value) if self._deriver else ()
+        entries = (yield from self._deriver.entries_sliced(key, value)) if self._deriver else []
+        yield len(entries) * ENTRY_WORK
         return with_derived(NO_INDEXES, encode_derived(entries)) + value
 
-    def _compared(self, requested: bytes, value: bytes) -> bytes:
+    def _compared(self, requested: bytes, value: bytes) -> Sliced[bytes]:
         """Raises TooMuchWork."""
         path, operator, operand = decode_relation(requested)
-        return NO_INDEXES + (HOLDS if field_relates(self._patcher.field(value, path), operator, operand) else FAILS)
+        field = yield from self._patcher.field_sliced(value, path)
+        return NO_INDEXES + (HOLDS if field_relates(field, operator, operand) else FAILS)
 
 
 def entries_in(content: bytes) -> set[bytes]:

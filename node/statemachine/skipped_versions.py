@@ -10,7 +10,7 @@ from .history import History
 from .staged import StagedBatch
 
 DELETION_BYTES = 8 * KIB
-"""Deleting a change counts as reading this much more, so that an entry also pauses among small changes (P8)."""
+"""Deleting a change counts as this much more work, so that an entry also pauses among small changes (P8)."""
 
 
 def raise_revision(state: GroupState, command: BackupCommand, history: History, staged: StagedBatch) -> bool:
@@ -24,7 +24,7 @@ def raise_revision(state: GroupState, command: BackupCommand, history: History, 
         if staged.must_pause:
             return False
         history.delete_oldest(staged)
-        staged.bytes_read += DELETION_BYTES
+        staged.cost.work += DELETION_BYTES
     # Two backups may have the same floor, and different versions of a key that was deleted between their restores.
     if (floor, command.restore_id) != (state.skipped_until, state.restore_id):
         state.skipped_after, state.skipped_until, state.restore_id = state.revision, floor, command.restore_id

@@ -3,7 +3,9 @@
 from collections.abc import Iterable, Sequence
 from math import inf
 
+from ..storage.cache import CACHED_ROW_BYTES_MAX
 from ..storage.engine import Reader, Row, WriteBatch, rows_within
+from .cost import Cost
 
 CACHED_KEYS_MAX = 8_192
 
@@ -19,21 +21,36 @@ class StagedBatch:
     StagedBatch, for changes that may be discarded.
     """
 
-    __slots__ = ("_cache", "_reader", "bytes_read", "changes", "pause_at_bytes")
+    __slots__ = (
+        "_cache",
+        "_reader",
+        "bytes_read",
+        "changed_by",
+        "changes",
+        "cost",
+        "may_pause_ranges",
+        "pause_at_work",
+    )
 
     def __init__(self, reader: "Reader | StagedBatch", batch: WriteBatch) -> None:
         self._reader = reader
-        self.pause_at_bytes = inf
-        """When this much has been read, a state machine continues its entry in another batch."""
+        self.pause_at_work = inf
+        """When `bytes_read` and the work of `cost` have reached this, an entry is continued in another batch."""
+        self.may_pause_ranges = False
+        """Whether it may do so within a DELETE_RANGE."""
+        self.cost: Cost = reader.cost if isinstance(reader, StagedBatch) else Cost()
+        """Of the changes. Those that are discarded have taken their time, too."""
+        self.changed_by: list[tuple[int, int]] = []
+        """The positions of costly commands in the entry that is being applied, each with its `Cost.changed`."""
         self.bytes_read = 0
-        """The size of all values that were returned. A row is read before it is rewritten, so this bounds both."""
+        """The size of all values that were returned."""
         self.changes = batch.changes
         """The new value of each changed key, None for a key that is deleted. To put or delete a row, add it here."""
         self._cache: dict[bytes, bytes | None] = {}
 
     @property
     def must_pause(self) -> bool:
-        return self.bytes_read >= self.pause_at_bytes
+        return self.bytes_read + self.cost.work >= self.pause_at_work
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value under `key` after the changes of the batch; None if there is none."""
@@ -43,6 +60,8 @@ class StagedBatch:
             value = self._cache[key]
         else:
             value = self._reader.get(key)
+            if value and len(value) > CACHED_ROW_BYTES_MAX and not isinstance(self._reader, StagedBatch):
+                self._cache[key] = value  # the engine does not keep it, and a command reads its rows several times
         if value:
             self.bytes_read += len(value)
         return value

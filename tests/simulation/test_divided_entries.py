@@ -15,7 +15,7 @@ PAUSE_S = 0.005
 
 def with_tiny_slices(original):
     def make_groups(self, *, config, **parts):
-        original(self, config=replace(config, applier=ApplierConfig(bytes_read_max=1)), **parts)
+        original(self, config=replace(config, applier=ApplierConfig(work_max=1)), **parts)
 
     return make_groups
 

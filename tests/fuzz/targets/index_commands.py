@@ -7,6 +7,7 @@ from fuzz.targets.commands import operation
 from support.record_group import GROUP, START_MS, Group
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, IndexCommand
+from ringhold.api.slicing import finished
 from ringhold.node.indexes.builder import next_step
 from ringhold.node.statemachine.catalog import encode_index_command, load_catalog, next_unfinished
 from ringhold.node.statemachine.contract import UnknownCommand
@@ -41,7 +42,7 @@ def command(choices: Choices, group: Group) -> bytes:
     if not stamp:
         return encoded
     derivation = group.state_machine.indexes.derivation(group.rows)
-    return wrap_command(encoded, stamp, additions_to(parse_command(encoded).operations, *derivation))
+    return wrap_command(encoded, stamp, finished(additions_to(parse_command(encoded).operations, *derivation)))
 
 
 def check(data: bytes) -> None:

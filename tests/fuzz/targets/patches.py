@@ -5,6 +5,7 @@ from fuzz.choices import Choices
 from ringhold.api.errors import RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
+from ringhold.api.slicing import finished
 from ringhold.node.gateway.leader.service import parse_proposed
 from ringhold.node.statemachine.contract import UnknownCommand
 from ringhold.node.statemachine.encoding import Verdict, decode_outcome, decode_row
@@ -84,7 +85,7 @@ def check(data: bytes) -> None:
         rehearsal = PatchingRehearsal(
             read=row, revision=machine.state.revision, deriver=None, value_bytes_max=40, logged_bytes=len(encoded)
         )
-        logged = wrap_command(encoded, 0, rehearsal.compute(command.operations))
+        logged = wrap_command(encoded, 0, finished(rehearsal.compute(command.operations)))
         if is_damaged := choices.byte() % 8 == 7:
             at = len(logged) - choices.byte() % 32
             logged = logged[:at] + choices.octets() + logged[at + 1 :]

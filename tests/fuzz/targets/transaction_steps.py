@@ -136,7 +136,7 @@ def apply(machine: RecordStateMachine, engine: MemoryEngine, entry: LogEntry, *,
     staged, index = StagedBatch(engine, batch := WriteBatch()), machine.state.applied_index + 1
     staged.prefetch(machine.keys_to_prefetch(index, entry))
     if pauses:
-        staged.pause_at_bytes = 2_000 if machine.state.applied_index % 2 else 500
+        staged.pause_at_work = 2_000 if machine.state.applied_index % 2 else 500
     outcomes = machine.apply(index, entry, staged)
     engine.write(batch)
     return outcomes

@@ -63,7 +63,7 @@ async def test_the_monitor_reports_changes_only() -> None:
     """It checks the device once a second."""
     device, changes = FakeDevice(500, 1_000), list[DiskSpaceChanged]()
     watch = DiskSpaceMonitor(
-        device=device, reusable_bytes=lambda: 0, reserve_bytes=100, clock=LoopClock(), publish=changes.append
+        device=device, reusable_bytes=lambda: 0, reserve=Reserve(100), clock=LoopClock(), publish=changes.append
     )
     running = asyncio.ensure_future(watch.run())
     for free, expected in ((500, []), (50, [True]), (105, [True]), (200, [True, False])):

@@ -27,7 +27,7 @@ from ringhold.node.storage.memory import MemoryEngine
 
 VALUE = bytes(64 * KIB)
 KEYS = [b"%02d" % number for number in range(90)]
-CONFIG = GroupsConfig(applier=ApplierConfig(bytes_read_max=2 * len(VALUE)))
+CONFIG = GroupsConfig(applier=ApplierConfig(work_max=2 * len(VALUE)))
 PRESENT = Condition(ConditionKind.PRESENT)
 MUTATIONS = {
     "touch": lambda key: encode_touch(key, 60_000),

@@ -12,6 +12,7 @@ from ringhold.api.index_definitions import IndexDefinition
 from ringhold.api.index_derivation import DEPTH_MAX, ELEMENTS_MAX, Deriver, NotIndexable, is_too_deep
 from ringhold.api.index_values import encode_index_value
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, IndexCommand
+from ringhold.api.slicing import finished
 from ringhold.node.indexes.builder import next_step
 from ringhold.node.statemachine import records
 from ringhold.node.statemachine.catalog import READY, encode_index_command, load_catalog
@@ -28,7 +29,7 @@ DECLARE = encode_index_command(
 
 def wrapped(request_id, key, value):
     command = Command(request_id, START_MS, encode_set(key, value)).encode()
-    return wrap_command(command, 1, additions_to(parse_command(command).operations, DERIVER, {"i"}))
+    return wrap_command(command, 1, finished(additions_to(parse_command(command).operations, DERIVER, {"i"})))
 
 
 @given(st.lists(st.none() | st.booleans() | st.integers() | st.text(max_size=20), max_size=20), st.booleans())

@@ -52,22 +52,22 @@ COMMANDS = st.one_of(
 ENTRIES = st.lists(st.lists(st.tuples(st.integers(0, 20), COMMANDS), max_size=4), min_size=1, max_size=6)
 
 
-def step(rows, machine, entry, pause_at_bytes):
+def step(rows, machine, entry, pause_at_work):
     batch = WriteBatch()
     staged = StagedBatch(rows, batch)
-    staged.pause_at_bytes = pause_at_bytes
+    staged.pause_at_work, staged.may_pause_ranges = pause_at_work, True
     outcomes = machine.apply(machine.state.applied_index + 1, entry, staged)
     rows.write(batch)
     return outcomes
 
 
-def replay(entries, pause_at_bytes, *, restarts=False):
+def replay(entries, pause_at_work, *, restarts=False):
     """The stored rows, and the outcomes of each entry."""
     rows, machine, outcomes = DictEngine(), RecordStateMachine(group=GROUP, state=GroupState()), []
     for number, commands in enumerate(entries):
         encoded = [command_of(*each, request_id=b"%d" % name, anchor_ms=START_MS) for name, each in commands]
         entry = LogEntry(term=1 + number // 2, log_time_ms=START_MS + 10 * number, commands=encoded)
-        while (found := step(rows, machine, entry, pause_at_bytes)) is None:
+        while (found := step(rows, machine, entry, pause_at_work)) is None:
             assert load_state(rows, GROUP).applied_index == number
             if restarts:
                 machine = RecordStateMachine(group=GROUP, state=load_state(rows, GROUP))
@@ -75,14 +75,14 @@ def replay(entries, pause_at_bytes, *, restarts=False):
     return rows.rows, outcomes
 
 
-@given(entries=ENTRIES, pause_at_bytes=st.integers(1, 400))
-def test_pauses_change_neither_rows_nor_outcomes(entries, pause_at_bytes):
+@given(entries=ENTRIES, pause_at_work=st.integers(1, 400))
+def test_pauses_change_neither_rows_nor_outcomes(entries, pause_at_work):
     """Any entries, paused at any size, give what they give without a pause."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(history, "HISTORY_BYTES_MAX", 3 * history.CHANGE_BYTES_MIN)
         rows, outcomes = replay(entries, 2**60)
-        assert replay(entries, pause_at_bytes) == (rows, outcomes)
-        assert replay(entries, pause_at_bytes, restarts=True)[0] == rows
+        assert replay(entries, pause_at_work) == (rows, outcomes)
+        assert replay(entries, pause_at_work, restarts=True)[0] == rows
 
 
 def test_a_paused_entry_does_not_change_the_members(monkeypatch):

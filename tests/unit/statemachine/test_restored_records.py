@@ -73,7 +73,7 @@ def test_one_entry_skips_revisions_however_long_the_history_is():
     while outcomes is None:
         assert state.revision == 3_000
         before, staged = state.history_changes, StagedBatch(group.rows, batch := WriteBatch())
-        staged.pause_at_bytes = ApplierConfig().bytes_read_max
+        staged.pause_at_work = ApplierConfig().work_max
         outcomes = machine.apply(state.applied_index + 1, entry, staged)
         group.rows.write(batch)
         assert 0 < before - state.history_changes <= 512

@@ -489,20 +489,22 @@ class StepRecord(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., version: _Optional[int] = ..., entries: _Optional[bytes] = ..., problem: _Optional[str] = ..., other_key: _Optional[bytes] = ...) -> None: ...
 
 class UnfinishedEntry(_message.Message):
-    __slots__ = ("term", "history_changes", "commands", "version", "operations", "effects")
+    __slots__ = ("term", "history_changes", "commands", "version", "operations", "effects", "range_bytes")
     TERM_FIELD_NUMBER: _ClassVar[int]
     HISTORY_CHANGES_FIELD_NUMBER: _ClassVar[int]
     COMMANDS_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     OPERATIONS_FIELD_NUMBER: _ClassVar[int]
     EFFECTS_FIELD_NUMBER: _ClassVar[int]
+    RANGE_BYTES_FIELD_NUMBER: _ClassVar[int]
     term: int
     history_changes: int
     commands: int
     version: int
     operations: int
     effects: bytes
-    def __init__(self, term: _Optional[int] = ..., history_changes: _Optional[int] = ..., commands: _Optional[int] = ..., version: _Optional[int] = ..., operations: _Optional[int] = ..., effects: _Optional[bytes] = ...) -> None: ...
+    range_bytes: int
+    def __init__(self, term: _Optional[int] = ..., history_changes: _Optional[int] = ..., commands: _Optional[int] = ..., version: _Optional[int] = ..., operations: _Optional[int] = ..., effects: _Optional[bytes] = ..., range_bytes: _Optional[int] = ...) -> None: ...
 
 class HardState(_message.Message):
     __slots__ = ("term", "voted_for")

@@ -1,0 +1,97 @@
+"""The one measure of what a command costs: the bytes that it parses, logs, writes and deletes (P8, P12).
+
+A command of a few bytes can rewrite a large record, and each index entry repeats the key of its record. So the size of
+a request says little. Slices, the disk reserve, the memory budget and the limits of roles all charge this measure
+instead. See docs/internals/cost.md.
+"""
+
+from collections.abc import Iterable
+
+import msgspec
+
+from ...api.limits import KIB, MIB
+from ..storage.engine import WriteBatch
+from ..storage.keyspace import END
+from .encoding import NO_INDEXES, SIZE_BYTES
+
+ROW_WORK = KIB
+ENTRY_WORK = 128
+"""*Work* is processor time, counted in bytes: a MiB takes about 5 ms. Writing or deleting a row counts as so many more
+bytes, and so does parsing an index entry. No outcome depends on work, so replicas may count it differently."""
+
+SLICE_WORK_MAX = 2 * MIB
+"""After this much, work pauses until other callbacks have run. Raising it delays all other requests for longer."""
+
+DISK_FACTOR = 2
+"""How much of its device an engine may need for a byte, with half-empty pages and its write-ahead log."""
+
+UNCHARGED_BYTES_MAX = KIB
+"""A role is charged for what a command changes beyond its own size only if that is more. Each row has some overhead."""
+
+
+class Cost(msgspec.Struct):
+    """A tally. `work` includes the other fields, and all that was only parsed."""
+
+    work: int = 0
+    logged: int = 0
+    written: int = 0
+    deleted: int = 0
+
+    @property
+    def stored(self) -> int:
+        """What the disk and the memory of a node must have room for."""
+        return self.logged + self.written
+
+    @property
+    def changed(self) -> int:
+        """What the limit of a role counts."""
+        return self.written + self.deleted
+
+    def add_rows(self, *, written: int = 0, deleted: int = 0) -> None:
+        """Count the keys and values of records."""
+        self.written += written
+        self.deleted += deleted
+        self.work += written + deleted
+
+    def add_entries(self, key: bytes, old: list[bytes], new: list[bytes]) -> tuple[list[bytes], list[bytes]]:
+        """Count the change of the index entries of a record. Returns those that it loses, and those that it gains."""
+        self.work += (len(old) + len(new)) * ENTRY_WORK
+        if old and new:
+            kept = {*old} & {*new}
+            old = [entry for entry in old if entry not in kept]
+            new = [entry for entry in new if entry not in kept]
+        deleted = sum(map(len, old)) + len(old) * len(key)
+        written = sum(map(len, new)) + len(new) * len(key)
+        self.deleted += deleted
+        self.written += written
+        self.work += deleted + written + (len(old) + len(new)) * ROW_WORK
+        return old, new
+
+
+def entries_in(content: bytes) -> tuple[int, int]:
+    """The number and the size of the index entries in a content, without parsing them. The number may be too high."""
+    size = int.from_bytes(content[:SIZE_BYTES], "big")
+    return content.count(END, SIZE_BYTES, SIZE_BYTES + size) // 2, size
+
+
+def parsing_work(encoded: bytes) -> int:
+    """The work of parsing a command, or a part of one, that may contain index entries."""
+    return len(encoded) + encoded.count(END) // 2 * ENTRY_WORK
+
+
+def cost_to_append(logged_bytes: int, records: Iterable[tuple[bytes, bytes]]) -> Cost:
+    """The cost of a command as far as a leader knows it in advance. `records` are the keys and contents in it."""
+    cost = Cost(work=logged_bytes, logged=logged_bytes)
+    for key, content in records:
+        cost.written += len(key) + len(content)
+        if not content.startswith(NO_INDEXES):
+            count, size = entries_in(content)
+            cost.written += size + count * len(key)
+            cost.work += count * (ROW_WORK + ENTRY_WORK)
+    cost.work += cost.written
+    return cost
+
+
+def stored_bytes(batch: WriteBatch) -> int:
+    """The size of an engine write. The keys of deleted rows count, because an engine first writes them, too."""
+    return sum(map(len, batch.changes)) + sum(map(len, filter(None, batch.changes.values())))

@@ -1,0 +1,152 @@
+"""Small requests that cause much work or much data, on whole nodes (P8, P12). See docs/internals/cost.md."""
+
+import asyncio
+import json
+
+import pytest
+from simulation.machines import DISK_RESERVE_BYTES
+from support.simulated_cluster import cluster, put, remove, value_of
+from support.virtual_time import pass_time, virtual_time
+
+from ringhold.api import index_derivation
+from ringhold.api.errors import Overloaded
+from ringhold.api.limits import KIB, MIB
+from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
+from ringhold.node.statemachine.cost import SLICE_WORK_MAX
+from ringhold.node.storage.memory import MemoryEngine
+
+ARRAY = json.dumps({"t": [number % 10 for number in range(1_000)]}, separators=(",", ":")).encode()
+ARRAYS_PER_SLICE = SLICE_WORK_MAX // (1_000 * index_derivation.ELEMENT_WORK_BYTES)
+TAGS = json.dumps({"t": [f"{number:x}" for number in range(128)]}).encode()
+LONG_KEYS = [(b"{a}%02d" % number).ljust(4 * KIB, b"k") for number in range(24)]
+"""With TAGS, each has half a MiB of entries in one index."""
+
+
+class Tally:
+    """Sums amounts for each iteration of the event loop in which there are any."""
+
+    def __init__(self):
+        self.sums, self._is_open = [], False
+
+    def add(self, amount):
+        if not self._is_open:
+            self.sums.append(0)
+            self._is_open = True
+            asyncio.get_running_loop().call_soon(setattr, self, "_is_open", False)
+        self.sums[-1] += amount
+
+
+@pytest.fixture
+def derived(monkeypatch):
+    """Counts how often the entries of a record in an index are derived."""
+    tally, combine = Tally(), index_derivation._combine
+
+    def counting(*arguments):
+        tally.add(1)
+        return combine(*arguments)
+
+    monkeypatch.setattr(index_derivation, "_combine", counting)
+    return tally
+
+
+@pytest.fixture
+def written(monkeypatch):
+    """The size of the keys in each engine write."""
+    sizes, write = [], MemoryEngine.write
+
+    def counting(engine, batch):
+        sizes.append(sum(map(len, batch.changes)))
+        write(engine, batch)
+
+    monkeypatch.setattr(MemoryEngine, "write", counting)
+    return sizes
+
+
+async def iteration_with(condition):
+    """As `eventually`, but no virtual time passes while slices run."""
+    while not condition():  # noqa: ASYNC110
+        await asyncio.sleep(0)
+
+
+def soon(node):
+    return node._clock.now() + 30
+
+
+async def declare(node, name="i"):
+    request = indexes_pb2.CreateIndexRequest(definition={"name": name, "fields": ["t"]})
+    await node.indexes.create(request, soon(node))
+    await settle(node, [indexes_pb2.INDEX_STATE_READY])
+
+
+async def settle(node, states):
+    while sorted({each.state for each in (await node.indexes.list_definitions(None, soon(node))).indexes}) != states:
+        await pass_time(0.2)
+
+
+async def batch(node, operations):
+    """The reason of each failure."""
+    response = await node.gateway.batch(kv_pb2.BatchRequest(operations=operations), soon(node))
+    return [each.error.reason for each in response.results if each.HasField("error")]
+
+
+def sets(keys, value):
+    return [{"set": {"key": key, "value": value}} for key in keys]
+
+
+def keys_of(count):
+    return [b"{a}%d" % number for number in range(count)]
+
+
+@virtual_time
+async def test_a_batch_of_arrays_is_derived_once_and_in_slices(derived):
+    """A write that arrives meanwhile is committed before the last array is derived."""
+    async with cluster(1) as made:
+        await declare(node := made.node(0))
+        heavy = asyncio.ensure_future(batch(node, sets(keys_of(1_000), ARRAY)))
+        await iteration_with(lambda: derived.sums)
+        light = asyncio.ensure_future(put(node, b"{a}light", b"{}"))
+        await iteration_with(lambda: node.replication.admission.pending_commands)
+        assert node.replication.proposals.preparations.by_group
+        assert (await heavy, await light) == ([], 1)
+    assert sum(derived.sums) == 1_001
+    assert max(derived.sums) <= 2 * ARRAYS_PER_SLICE + 2
+
+
+@pytest.mark.parametrize("gateway", [0, 1, 2])
+@virtual_time
+async def test_the_writes_of_a_key_keep_their_order_behind_a_heavy_command(gateway):
+    """The light commands of a batch do not overtake one that waits for its entries, nor is a patch added twice."""
+    async with cluster(3) as made:
+        await declare(node := made.node(gateway))
+        count = [{"patch": {"key": b"{a}0", "add": {"n": "1"}}}]
+        heavy = sets(keys_of(60), ARRAY)
+        assert await batch(node, [*sets([b"{a}0"], b"{}"), *heavy, *sets([b"{a}0"], b'{"n":5}'), *count * 2]) == []
+        assert await value_of(node, b"{a}0") == b'{"n":7}'
+        assert await batch(node, [{"patch": {"key": key, "merge": b'{"p":1}'}} for key in keys_of(60)]) == []
+        assert json.loads(await value_of(node, b"{a}59")) == json.loads(ARRAY) | {"p": 1}
+
+
+@virtual_time
+async def test_entries_with_long_keys_are_written_and_deleted_in_slices(written):
+    """An engine write has a slice, and the record that ends it."""
+    async with cluster(1) as made:
+        await declare(node := made.node(0))
+        assert await batch(node, sets(LONG_KEYS, TAGS)) == []
+        request = kv_pb2.DeleteRangeRequest(prefix=b"{a}")
+        while token := (await node.gateway.delete_range(request, soon(node))).next_page_token:
+            request.page_token = token
+    assert sum(written) > 24 * MIB
+    assert max(written) < SLICE_WORK_MAX + MIB
+
+
+@virtual_time
+async def test_a_batch_whose_entries_would_pass_the_reserve_is_refused():
+    """It has 120 kB and would write 12 MiB. Single records are accepted until the disk is short, and can be deleted."""
+    async with cluster(1, sizes=[8 * MIB]) as made:
+        await declare(node := made.node(0))
+        assert set(await batch(node, sets(LONG_KEYS, TAGS))) == {"DISK_FULL"}
+        with pytest.raises(Overloaded, match="disk"):  # noqa: PT012
+            for key in LONG_KEYS:
+                await put(node, key, TAGS)
+        assert DISK_RESERVE_BYTES // 2 < (await made.machines[0].device.disk_space()).free_bytes < 3 * MIB
+        assert await remove(node, LONG_KEYS[0])
