@@ -14,7 +14,16 @@ from ..gateway.routing.router import Router
 from ..replication.pending import keys_locked
 from ..replication.replication import Replication
 from ..statemachine.catalog import BUILDING, definition_of, encode_index_command, load_catalog, next_unfinished
-from ..statemachine.encoding import DERIVED, ROW_HEAD_BYTES, decode_indexes, decode_row, encode_derived
+from ..statemachine.cost import ROW_WORK, SLICE_WORK_MAX, Cost, cost_to_append, decoding_work
+from ..statemachine.encoding import (
+    DERIVED,
+    NO_INDEXES,
+    ROW_HEAD_BYTES,
+    decode_indexes,
+    decode_row,
+    encode_derived,
+    with_derived,
+)
 from ..statemachine.records import RecordStateMachine
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
@@ -105,7 +114,11 @@ class IndexBuilder:
         if not self._has_work(group):
             return False
         command, now_ms = encode_index_command(IndexCommand(step=step)), self._groups.log_time_ms(group)
-        applied = self._replication.proposals.propose(group, command, now_ms, max(1, len(step.records)))
+        cost = cost_to_append(
+            len(command), [(each.key, with_derived(NO_INDEXES, each.entries)) for each in step.records]
+        )
+        mutations = max(1, len(step.records))
+        applied = self._replication.proposals.propose(group, command, now_ms, mutations, stored_bytes=cost.stored)
         self.records += step.examined
         if not step.next:
             figures = {"partition": partition_of_group(group), "index": index.entry.name}
@@ -115,27 +128,33 @@ class IndexBuilder:
 
 
 def next_step(reader: Reader, group: int, stamp: int, index: LocalIndex) -> IndexStep:
-    """The step at the position of an index that is being built or dropped. Raises Damaged."""
+    """The step at the position of an index that is being built or dropped. Raises Damaged.
+
+    It ends after a slice of work, here and at the replicas, which apply a step without a pause.
+    """
     entry = index.entry
     deriver = deriver_of(definition_of(entry)) if index.state == BUILDING else deriver_of()
     bounds = keyspace.Bounds(index.position, keyspace.keys_with_prefix(entry.prefix).end)
     ((start, end),) = keyspace.row_ranges([group], bounds)
     step, size, examined = IndexStep(stamp=stamp, id=entry.id, start=index.position), 0, 0
+    cost = Cost()
     for stored_key, stored in reader.scan(start, end, limit=STEP_RECORDS_MAX, bytes_max=STEP_BYTES_MAX):
         key, row = stored_key[keyspace.PREFIX_BYTES :], verify_checksum(stored)
         try:
             record, derived = decode_row(row), decode_indexes(row[ROW_HEAD_BYTES:], DERIVED)
         except ValueError as error:
             raise Damaged(f"a row can't be read: {error}") from error
+        cost.work += decoding_work(row[ROW_HEAD_BYTES:])
         try:
-            entries = deriver.entries(key, record.value)
+            entries = cost.run(deriver.entries_sliced(key, record.value))
         except NotIndexable as error:
             step.records.add(key=key, version=record.version, problem=str(error))
         else:
-            if entries != [each for each in derived if each[0] == entry.name]:
+            if entries != (old := [each for each in derived if each[0] == entry.name]):
+                cost.work += (len(entries) + len(old)) * (len(key) + ROW_WORK)
                 size += len(step.records.add(key=key, version=record.version, entries=encode_derived(entries)).entries)
         examined += 1
-        if size >= STEP_BYTES_MAX:
+        if size >= STEP_BYTES_MAX or cost.work >= SLICE_WORK_MAX:
             break
     if examined:
         step.examined, step.next = examined, key + b"\x00"

@@ -4,7 +4,7 @@ Each check is a generator that reads slices of a few milliseconds (P8), each in 
 writes do not disturb it, because a record and its index entries change in one batch. See docs/operate/troubleshoot.md.
 """
 
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -13,6 +13,7 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from google.protobuf.message import DecodeError
 
+from ...api.index_definitions import IndexDefinition
 from ...api.index_derivation import NotIndexable, deriver_of
 from ...api.keys import prefix_end
 from ...api.limits import KIB
@@ -33,6 +34,7 @@ from ..statemachine.catalog import (
     has_unique_index,
     load_catalog,
 )
+from ..statemachine.cost import ROW_WORK, SLICE_WORK_MAX, Cost, decoding_work
 from ..statemachine.dedupe import SHARES_MINUTE, decode_share, decode_stored_outcome
 from ..statemachine.encoding import DERIVED, ROW_HEAD_BYTES, IndexEntry, decode_indexes, decode_row, split_expiry
 from ..statemachine.history import decode_change
@@ -46,6 +48,9 @@ from ..storage.keyspace import Bounds, Kind
 
 ROWS_PER_SLICE_MAX = 32
 BYTES_PER_SLICE_MAX = 256 * KIB
+"""A slice also ends by its work (statemachine/cost.py), because a small row can have many entries or a large record."""
+
+ENTRIES_PER_LOOKUP = 256
 
 COUNT_S_MAX = 5.0
 """How long a scrub keeps one view to count the records of a group. The engine must keep all data that is replaced in
@@ -81,7 +86,7 @@ class ScrubFinding(NamedTuple):
 
 
 class ScrubStep(NamedTuple):
-    """The result of one slice."""
+    """The result of one slice. A check that ends early has verified the first `records` of its rows."""
 
     records: int
     bytes: int
@@ -184,7 +189,7 @@ def check_range(open_view: OpenView, bounds: Bounds, check: CheckRows) -> ScrubS
             if not rows:
                 return
             step = check(view, rows)
-        start, limit = rows[-1][0] + b"\x00", next_limit(limit, step.bytes)
+        start, limit = rows[step.records - 1][0] + b"\x00", next_limit(limit, step.bytes)
         yield step
 
 
@@ -213,13 +218,13 @@ def check_records(open_view: OpenView, now: Now, group: int, counted: RecordCoun
                 view, counted.is_one_view = open_view(), False
             try:
                 rows = view.scan(start, end, limit=limit, bytes_max=2 * BYTES_PER_SLICE_MAX)
-                step = check_record_rows(view, group, rows, counted)
+                step = yield from check_record_rows(view, group, rows, counted)
             except ViewClosed:
                 counted.is_one_view = False
                 continue
             if not rows:
                 break
-            start, limit = rows[-1][0] + b"\x00", next_limit(limit, step.bytes)
+            start, limit = rows[step.records - 1][0] + b"\x00", next_limit(limit, step.bytes)
             yield step
     finally:
         view.close()
@@ -294,8 +299,14 @@ def count_findings(group: int, counted: RecordCount) -> list[ScrubFinding]:
     return [ScrubFinding(DamagedPart.ROWS, description, keyspace.state_key(group))]
 
 
-def check_record_rows(view: EngineView, group: int, rows: Sequence[Row], counted: RecordCount) -> ScrubStep:
-    """Verify records, and that all of their index entries exist. Adds the records to `counted`."""
+def check_record_rows(
+    view: EngineView, group: int, rows: Sequence[Row], counted: RecordCount
+) -> Generator[ScrubStep, None, ScrubStep]:
+    """Verify the first records, and that all of their index entries exist. Adds them to `counted`.
+
+    Yields an empty step for each pause within a record.
+    """
+    cost, count = Cost(), 0
     findings: list[ScrubFinding] = []
     wanted: dict[bytes, bytes] = {}
     try:
@@ -303,6 +314,9 @@ def check_record_rows(view: EngineView, group: int, rows: Sequence[Row], counted
     except Damaged:
         catalog = None  # `check_group` reports it
     for stored_key, stored in rows:
+        if count and cost.work + len(wanted) * ROW_WORK >= SLICE_WORK_MAX:
+            break
+        count += 1
         key = keyspace.split_row_key(stored_key)[1]
         record = parse(stored, decode_row)
         if isinstance(record, str):
@@ -316,15 +330,35 @@ def check_record_rows(view: EngineView, group: int, rows: Sequence[Row], counted
                 ScrubFinding(DamagedPart.ROWS, f"the record of {abbreviate(key)} has no expiry entry", entry)
             )
         derived = derived_entries(stored)
-        if catalog is not None and (problem := derivation_problem(catalog, key, record.value, derived)):
+        cost.work += decoding_work(stored[HEADER_BYTES + ROW_HEAD_BYTES :])
+        if catalog is not None and (problem := (yield from check_derived(catalog, key, record.value, derived, cost))):
             findings.append(ScrubFinding(DamagedPart.ROWS, f"the record of {abbreviate(key)} {problem}", stored_key))
         wanted |= {keyspace.index_key(group, name, value, key): key for name, value in (*record.indexes, *derived)}
-    for entry, found in zip(wanted, view.get_many(list(wanted)), strict=True):
-        if found is None:
-            name = keyspace.split_index_key(entry)[1]
-            description = f"the record of {abbreviate(wanted[entry])} has no entry in index {name}"
-            findings.append(ScrubFinding(DamagedPart.ROWS, description, entry))
-    return ScrubStep(len(rows), size_of(rows) + sum(map(len, wanted)), findings)
+    findings += yield from check_entries_exist(view, wanted, cost)
+    return ScrubStep(count, size_of(rows[:count]) + sum(map(len, wanted)), findings)
+
+
+def check_entries_exist(
+    view: EngineView, wanted: Mapping[bytes, bytes], cost: Cost
+) -> Generator[ScrubStep, None, list[ScrubFinding]]:
+    """`wanted` has the stored keys of index entries, each with the key of its record."""
+    findings, entries = [], list(wanted)
+    for start in range(0, len(entries), ENTRIES_PER_LOOKUP):
+        some, work_before = entries[start : start + ENTRIES_PER_LOOKUP], cost.work
+        for entry, found in zip(some, view.get_many(some), strict=True):
+            if found is None:
+                name = keyspace.split_index_key(entry)[1]
+                description = f"the record of {abbreviate(wanted[entry])} has no entry in index {name}"
+                findings.append(ScrubFinding(DamagedPart.ROWS, description, entry))
+        cost.work += sum(map(len, some)) + len(some) * ROW_WORK
+        yield from pause_if_due(work_before, cost)
+    return findings
+
+
+def pause_if_due(work_before: int, cost: Cost) -> ScrubSteps:
+    """Pause if another slice has been completed since `work_before`."""
+    if cost.work // SLICE_WORK_MAX > work_before // SLICE_WORK_MAX:
+        yield ScrubStep(0, 0)
 
 
 def derived_entries(stored: bytes) -> list[IndexEntry]:
@@ -335,50 +369,71 @@ def derived_entries(stored: bytes) -> list[IndexEntry]:
         return []  # their index keys are then reported as having no record
 
 
-def derivation_problem(catalog: GroupCatalog, key: bytes, value: bytes, derived: Sequence[IndexEntry]) -> str:
+def check_derived(
+    catalog: GroupCatalog, key: bytes, value: bytes, derived: Sequence[IndexEntry], cost: Cost
+) -> Generator[ScrubStep, None, str]:
     """How the derived entries of a record contradict the catalog of its partition (P15). Empty if they do not."""
     states = {index.entry.name: index.state for index in catalog.indexes}
-    for name, _ in derived:
-        if states.get(name) not in (*MAINTAINED, DROPPING):
-            return f"has a derived entry in index {name}, which is not declared"
-    for definition in definitions_in(catalog, MAINTAINED):
-        found = {entry for entry in derived if entry[0] == definition.name}
-        if found or states[definition.name] == READY:
-            try:
-                if found != set(deriver_of(definition).entries(key, value)):
-                    return f"does not have the entries that the definition of index {definition.name} gives"
-            except NotIndexable as error:
-                return f"can't be indexed: {error}"
+    by_name: dict[str, set[IndexEntry]] = {}
+    for entry in derived:
+        by_name.setdefault(entry[0], set()).add(entry)
+    definitions = {definition.name: definition for definition in definitions_in(catalog, MAINTAINED)}
+    ready = [name for name in definitions if states[name] == READY]
+    for name in dict.fromkeys([*by_name, *ready]):
+        if states.get(name) != DROPPING:
+            work_before = cost.work
+            if problem := derivation_problem(name, definitions.get(name), key, value, by_name.get(name, set()), cost):
+                return problem
+            yield from pause_if_due(work_before, cost)
+    return ""
+
+
+def derivation_problem(
+    name: str, definition: IndexDefinition | None, key: bytes, value: bytes, found: set[IndexEntry], cost: Cost
+) -> str:
+    """As `check_derived`, for the entries in one index."""
+    if definition is None:
+        return f"has a derived entry in index {name}, which is not declared"
+    try:
+        if found != set(cost.run(deriver_of(definition).entries_sliced(key, value))):
+            return f"does not have the entries that the definition of index {name} gives"
+    except NotIndexable as error:
+        return f"can't be indexed: {error}"
     return ""
 
 
 def check_index_rows(view: EngineView, rows: Sequence[Row]) -> ScrubStep:
-    """Verify that each index entry has a record with that value."""
+    """Verify that each of the first index entries has a record with that value."""
     findings: list[ScrubFinding] = []
-    wanted: list[tuple[bytes, str, bytes, bytes]] = []
+    stored_rows: dict[bytes, bytes | None] = {}
+    work = count = 0
     for stored_key, _ in rows:
+        if work >= SLICE_WORK_MAX:
+            break
+        count += 1
         try:
             group, name, value, key = keyspace.split_index_key(stored_key)
         except ValueError as error:
             findings.append(ScrubFinding(DamagedPart.ROWS, f"an index entry can't be read: {error}", stored_key))
             continue
-        wanted.append((stored_key, name, value, keyspace.row_key(group, key)))
-    row_keys = list(dict.fromkeys(row_key for *_, row_key in wanted))
-    stored_rows = dict(zip(row_keys, view.get_many(row_keys), strict=True))
-    for stored_key, name, value, row_key in wanted:
-        reason = entry_problem(stored_rows[row_key], name, value)
-        if reason:
-            description = f"an entry of index {name} for {abbreviate(keyspace.split_row_key(row_key)[1])}: {reason}"
+        if key not in stored_rows:
+            stored_rows[key] = view.get(keyspace.row_key(group, key))
+        work += decoding_work((stored_rows[key] or b"")[HEADER_BYTES + ROW_HEAD_BYTES :])
+        if reason := entry_problem(stored_rows[key], name, value):
+            description = f"an entry of index {name} for {abbreviate(key)}: {reason}"
             findings.append(ScrubFinding(DamagedPart.ROWS, description, stored_key))
     size = sum(len(stored) for stored in stored_rows.values() if stored is not None)
-    return ScrubStep(len(rows), size_of(rows) + size, findings)
+    return ScrubStep(count, size_of(rows[:count]) + size, findings)
 
 
 def check_expiry_rows(view: EngineView, rows: Sequence[Row]) -> ScrubStep:
-    """Verify that each expiry entry has a record that expires at that time."""
+    """Verify that each of the first expiry entries has a record that expires at that time."""
     findings: list[ScrubFinding] = []
-    size = size_of(rows)
+    size = count = 0
     for entry, _ in rows:
+        if size >= SLICE_WORK_MAX:
+            break
+        count += 1
         expiry_ms, key = keyspace.split_expiry_key(entry)
         stored = view.get(keyspace.row_key(keyspace.group_of(entry), key)) or b""
         size += len(stored)
@@ -386,7 +441,7 @@ def check_expiry_rows(view: EngineView, rows: Sequence[Row]) -> ScrubStep:
         if isinstance(record, str) or record.expiry_ms != expiry_ms:
             description = f"an expiry entry for {abbreviate(key)} does not match its record"
             findings.append(ScrubFinding(DamagedPart.ROWS, description, entry))
-    return ScrubStep(len(rows), size, findings)
+    return ScrubStep(count, size_of(rows[:count]) + size, findings)
 
 
 def entry_problem(stored: bytes | None, name: str, value: bytes) -> str:

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 import msgspec
 
 from ...api.limits import KIB, MIB
+from ...api.slicing import Result, Sliced
 from ..storage.engine import WriteBatch
 from ..storage.keyspace import END
 from .encoding import NO_INDEXES, SIZE_BYTES
@@ -47,6 +48,15 @@ class Cost(msgspec.Struct):
         """What the limit of a role counts."""
         return self.written + self.deleted
 
+    def run(self, steps: Sliced[Result]) -> Result:
+        """Run a computation without pauses, and count its work, also if it raises."""
+        try:
+            while True:
+                self.work += next(steps)
+        except StopIteration as end:
+            result: Result = end.value
+            return result
+
     def add_rows(self, *, written: int = 0, deleted: int = 0) -> None:
         """Count the keys and values of records."""
         self.written += written
@@ -77,6 +87,11 @@ def entries_in(content: bytes) -> tuple[int, int]:
 def parsing_work(encoded: bytes) -> int:
     """The work of parsing a command, or a part of one, that may contain index entries."""
     return len(encoded) + encoded.count(END) // 2 * ENTRY_WORK
+
+
+def decoding_work(content: bytes) -> int:
+    """The work of reading a content, and of taking its index entries apart into names and values."""
+    return len(content) + entries_in(content)[0] * 4 * ENTRY_WORK
 
 
 def cost_to_append(logged_bytes: int, records: Iterable[tuple[bytes, bytes]]) -> Cost:

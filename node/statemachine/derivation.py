@@ -9,7 +9,7 @@ from collections.abc import Container, Sequence
 from ...api.index_derivation import Deriver, NotIndexable
 from ...api.limits import KIB
 from ...api.slicing import Sliced
-from .cost import ENTRY_WORK
+from .cost import ENTRY_WORK, decoding_work
 from .encoding import NO_INDEXES, decode_indexes, encode_derived, value_of
 from .operations import ENTRIES, REFUSAL, SET, Addition, Operation, record_content
 
@@ -27,7 +27,10 @@ def additions_to(operations: Sequence[Operation], deriver: Deriver, declared: Co
             continue
         try:
             if not content.startswith(NO_INDEXES):
-                yield check_explicit(content, declared)
+                for name, _ in decode_indexes(content):
+                    if name in declared:
+                        raise NotIndexable(f"index {name!r} is declared, so it takes no explicit entries")
+                yield decoding_work(content)
             entries = yield from deriver.entries_sliced(key, value_of(content))
             if entries and size >= ADDED_BYTES_MAX:
                 raise NotIndexable(f"the records before it have {size} bytes of index entries: write fewer at a time")
@@ -40,12 +43,3 @@ def additions_to(operations: Sequence[Operation], deriver: Deriver, declared: Co
             size += len(encoded)
             yield len(entries) * ENTRY_WORK
     return additions
-
-
-def check_explicit(content: bytes, declared: Container[str]) -> int:
-    """Returns the work. Raises NotIndexable if a content has an entry under the name of a declared index."""
-    explicit = decode_indexes(content)
-    for name, _ in explicit:
-        if name in declared:
-            raise NotIndexable(f"index {name!r} is declared, so it takes no explicit entries")
-    return len(explicit) * 4 * ENTRY_WORK

@@ -7,6 +7,8 @@ import msgspec
 from msgspec import Raw
 
 from ...api.index_derivation import is_too_deep
+from ...api.merge_patch import MEMBER_WORK_BYTES
+from ...api.slicing import Sliced
 from .encoding import ROW_HEAD_BYTES, split_expiry, value_of, with_expiry
 
 PATHS_MAX = 32
@@ -30,20 +32,23 @@ def chosen_by(paths: Iterable[str]) -> Chosen:
     return {name: chosen_by(inner) if all(inner) else None for name, inner in rests.items()}
 
 
-def project_row(row: bytes, chosen: Chosen) -> bytes:
+def project_row(row: bytes, chosen: Chosen) -> Sliced[bytes]:
     """The row with its value cut. A value that is no JSON object, or is nested too deeply for an index, becomes {}."""
     plain, expiry_ms = split_expiry(row)
     value = value_of(plain[ROW_HEAD_BYTES:])
+    is_cut_away = is_too_deep(value)
+    yield len(row)
     try:
-        cut = b"{}" if is_too_deep(value) else _project(value, chosen)
+        cut = b"{}" if is_cut_away else (yield from _project(value, chosen))
     except (msgspec.DecodeError, UnicodeDecodeError):
         cut = b"{}"
     return with_expiry(plain[: len(plain) - len(value)] + cut, expiry_ms)
 
 
-def _project(text: bytes, chosen: Chosen) -> bytes:
+def _project(text: bytes, chosen: Chosen) -> Sliced[bytes]:
     """An array on the way is kept whole, because cutting each element would not be bounded by the paths (P8)."""
     members = _MEMBERS.decode(text)
+    yield len(text) + len(members) * MEMBER_WORK_BYTES
     kept: dict[str, Raw] = {}
     for name, inner in chosen.items():
         if name in members:
@@ -51,5 +56,5 @@ def _project(text: bytes, chosen: Chosen) -> bytes:
             if inner is None or member.startswith(b"["):
                 kept[name] = members[name]
             elif member.startswith(b"{"):
-                kept[name] = Raw(_project(member, inner))
+                kept[name] = Raw((yield from _project(member, inner)))
     return msgspec.json.encode(kept)

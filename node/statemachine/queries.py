@@ -235,13 +235,18 @@ def query_in_slices(
 
 
 def _projected(matches: Sequence[Match], fields: Sequence[str]) -> Generator[None, None, list[Match]]:
-    chosen, size = chosen_by(fields), 0
+    chosen, work = chosen_by(fields), 0
     projected: list[Match] = []
     for pair, row in matches:
-        projected.append((pair, project_row(row, chosen)))
-        if (size := size + len(row) + BYTES_PER_SLICE // PAIRS_PER_SLICE) >= BYTES_PER_SLICE:
-            size = 0
-            yield
+        steps = project_row(row, chosen)
+        work += BYTES_PER_SLICE // PAIRS_PER_SLICE
+        try:
+            while True:
+                if (work := work + next(steps)) >= BYTES_PER_SLICE:
+                    work = 0
+                    yield
+        except StopIteration as end:
+            projected.append((pair, end.value))
     return projected
 
 

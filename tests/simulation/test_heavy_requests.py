@@ -4,7 +4,7 @@ import asyncio
 import json
 
 import pytest
-from simulation.machines import DISK_RESERVE_BYTES
+from simulation.machines import DISK_RESERVE_BYTES, PARTITIONS
 from support.simulated_cluster import cluster, put, remove, value_of
 from support.virtual_time import pass_time, virtual_time
 
@@ -12,8 +12,11 @@ from ringhold.api import index_derivation
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
+from ringhold.node.scrub import checks
 from ringhold.node.statemachine.cost import SLICE_WORK_MAX
 from ringhold.node.storage.memory import MemoryEngine
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import group_of_partition
 
 ARRAY = json.dumps({"t": [number % 10 for number in range(1_000)]}, separators=(",", ":")).encode()
 ARRAYS_PER_SLICE = SLICE_WORK_MAX // (1_000 * index_derivation.ELEMENT_WORK_BYTES)
@@ -72,9 +75,11 @@ def soon(node):
     return node._clock.now() + 30
 
 
-async def declare(node, name="i"):
-    request = indexes_pb2.CreateIndexRequest(definition={"name": name, "fields": ["t"]})
-    await node.indexes.create(request, soon(node))
+async def declare(node, *names):
+    for name in names or ["i"]:
+        await node.indexes.create(
+            indexes_pb2.CreateIndexRequest(definition={"name": name, "fields": ["t"]}), soon(node)
+        )
     await settle(node, [indexes_pb2.INDEX_STATE_READY])
 
 
@@ -150,3 +155,38 @@ async def test_a_batch_whose_entries_would_pass_the_reserve_is_refused():
                 await put(node, key, TAGS)
         assert DISK_RESERVE_BYTES // 2 < (await made.machines[0].device.disk_space()).free_bytes < 3 * MIB
         assert await remove(node, LONG_KEYS[0])
+
+
+@virtual_time
+async def test_a_build_and_a_drop_are_sliced_by_their_work(derived, written):
+    """Neither the arrays that a step derives nor the long keys of its entries show in the size of its command."""
+    async with cluster(1) as made:
+        node = made.node(0)
+        assert (
+            await batch(node, sets(keys_of(64), ARRAY) + sets([b"{a}z" + key[4:] for key in LONG_KEYS[:10]], TAGS))
+            == []
+        )
+        await declare(node)
+        await node.indexes.drop(indexes_pb2.DropIndexRequest(name="i"), soon(node))
+        await settle(node, [])
+    assert sum(derived.sums) == 74
+    assert max(derived.sums) <= ARRAYS_PER_SLICE + 1
+    assert sum(written) > 10 * MIB
+    assert max(written) < SLICE_WORK_MAX + MIB
+
+
+@virtual_time
+async def test_a_scrub_pauses_between_the_indexes_of_a_record(derived):
+    """And it still verifies each record in each index, and each entry."""
+    async with cluster(1) as made:
+        await declare(node := made.node(0), *(f"i{number}" for number in range(32)))
+        assert await batch(node, sets(keys_of(5), ARRAY)) == []
+        engine, records, findings = made.machines[0].engine, 0, []
+        derived.sums.clear()
+        group = group_of_partition(partition_of(b"{a}", PARTITIONS))
+        for step in checks.check_group(engine.snapshot, node._clock.now, group, counted := checks.RecordCount()):
+            records, findings = records + step.records, [*findings, *step.findings]
+            await asyncio.sleep(0)
+    assert (findings, counted.keys, sum(derived.sums)) == ([], 5, 5 * 32)
+    assert 5 * 32 * 10 < records < 5 * 32 * 10 + 20
+    assert max(derived.sums) <= ARRAYS_PER_SLICE + 1

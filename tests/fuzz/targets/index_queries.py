@@ -18,6 +18,7 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.selections import selects_whole_index
+from ringhold.api.slicing import finished
 from ringhold.node.gateway.queries.selections import equal_values, selected_ranges
 from ringhold.node.statemachine.encoding import StoredRecord, decode_row
 from ringhold.node.statemachine.projection import chosen_by, project_row
@@ -72,9 +73,9 @@ def check_selection(choices: Choices) -> None:
 def check_projection(choices: Choices) -> None:
     """Any value becomes a JSON object, which a second cut leaves as it is."""
     chosen = chosen_by(choices.pick(PATHS) for _ in range(choices.byte() % 4))
-    row = project_row(StoredRecord(choices.json_text(DOCUMENT), 1, 1).encode(), chosen)
+    row = finished(project_row(StoredRecord(choices.json_text(DOCUMENT), 1, 1).encode(), chosen))
     assert decode_row(row).value.startswith(b"{")
-    assert project_row(row, chosen) == row
+    assert finished(project_row(row, chosen)) == row
 
 
 async def ask_as_client(choices: Choices, cluster: SmallCluster) -> None:
