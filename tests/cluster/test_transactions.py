@@ -17,6 +17,7 @@ from ringhold import (
     Client,
     CompareField,
     CompareNumber,
+    Conflict,
     Get,
     Grant,
     Increment,
@@ -264,6 +265,69 @@ def test_collections_and_views_share_a_transaction(client: Client) -> None:
     with pytest.raises(ModelMismatch) as caught:
         accounts.transaction(lambda txn: txn.get("odd"))
     assert caught.value.key == b"account/odd"
+
+
+@pytest.mark.parametrize(
+    ("method", "arguments", "stored"),
+    [
+        *[("increment", {"by": 2}, each) for each in (None, "5", "-7", "-0", "07", "", "-", " 1", "1" * 5_000)],
+        *[("increment", {"by": by}, str(2**63 - 1)) for by in (1, -1, 2**63)],
+        *[("patch", {"add": {"a.n": 0.2}}, each) for each in (None, '{"a": {"n": 0.1}, "b": 1.10}', '{"a": 1}', "[]")],
+        ("patch", {}, "{}"),
+    ],
+    ids=lambda each: str(each)[:20],
+)
+def test_a_function_patches_and_increments_like_the_cluster(client: Client, method, arguments, stored) -> None:
+    """The value, the entries, the TTL and the reason of an error are the same."""
+
+    def outcome(key, call):
+        if stored is not None:
+            client.set(key, stored, {"tag": "t"}, ttl=3_600)
+        try:
+            call()
+        except (Conflict, InvalidRequest, KeyNotFound) as error:
+            return type(error), error.reason
+        record = client.get(key)
+        return record.value, record.indexes, record.ttl_s is None
+
+    inside = outcome("a", lambda: client.transaction(lambda txn: getattr(txn, method)("a", **arguments)))
+    assert inside == outcome("b", lambda: getattr(client, method)("b", **arguments))
+
+
+def test_patches_and_increments_are_part_of_the_run(client: Client) -> None:
+    """Each sees the writes before it, and a change by somebody else repeats the function."""
+    sums = []
+
+    def function(txn):
+        txn.set("a", '{"x": 1, "y": 2}')
+        txn.patch("a", {"y": None}, add={"x": 1})
+        sums.append((txn.increment("n", ttl=3_600), txn.increment("n", 2)))
+        if len(sums) == 1:
+            client.set("n", "10")
+
+    client.transaction(function)
+    assert (sums, values(client, "a"), values(client, "n")) == ([(1, 3), (11, 13)], [b'{"x":2}'], [b"13"])
+
+
+def test_a_transaction_keeps_the_fields_of_a_newer_model(client: Client) -> None:
+    """Only a put of a key that it has not read, or has deleted, replaces the whole record."""
+    accounts = client.collection(Account, prefix="account/")
+    client.batch([Set(accounts.key(key), '{"balance": 5, "phone": "555"}') for key in "abcd"])
+
+    def function(txn):
+        txn.put("a", Account(txn.get("a").value.balance + 1))
+        txn.patch("a", add={"balance": 1})
+        txn.patch("b", {"balance": 0})
+        txn.put("c", Account(1))
+        txn.get("d")
+        txn.delete("d")
+        txn.put("d", Account(2))
+        with pytest.raises(ModelMismatch, match="balance"):
+            txn.patch("b", {"balance": "none"})
+
+    accounts.transaction(function)
+    stored = [each.value for each in client.with_codec("json").scan(prefix="account/")]
+    assert stored == [{"balance": 7, "phone": "555"}, {"balance": 0, "phone": "555"}, {"balance": 1}, {"balance": 2}]
 
 
 @pytest.mark.usefixtures("client")

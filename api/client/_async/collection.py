@@ -100,6 +100,14 @@ class AsyncCollection(Generic[Model]):
         value = load_model(self.model, record.value, record.key)
         return replace(record, key=record.key.removeprefix(self.prefix), value=value)
 
+    def encoded(self, value: Model, stored: bytes | None) -> bytes:
+        """Returns what a transaction writes for an object: its JSON, with the unknown fields of a `stored` value."""
+        return self._writer.encode(value) if stored is None else self._writer.encode_over(stored, value)
+
+    def patched(self, record: Record, changes: Mapping[str, object] | None, add: Mapping[str, Amount] | None) -> bytes:
+        """Returns the value that `patch` makes of a record that the client has read. Transactions use it."""
+        return ModelPatch(writer=self._writer, changes=changes, amounts=add).applied_to(record.key, record.value)
+
     @overload
     async def get(self, key: Text, **options: Unpack[ReadOptions]) -> Record[Model]: ...
 

@@ -40,6 +40,7 @@ from ..operations import (
     Set,
     SetOptions,
     StartsWith,
+    Sums,
     Touch,
     UpdateOptions,
     WatchOptions,
@@ -102,6 +103,16 @@ class AsyncView(Generic[Decoded]):
     def decoded(self, record: Record[Any]) -> Record[Decoded]:
         """Returns a record that the client has read under `key(…)` as the view would."""
         return replace(record, key=record.key.removeprefix(self.prefix), value=self._decode(record.key, record.value))
+
+    def encoded(self, value: Decoded, stored: bytes | None) -> bytes:
+        """Returns what a transaction writes for `value`. Only a collection keeps something of the `stored` value."""
+        return self.codec.encode(value)
+
+    def patched(self, record: Record, changes: Fields | None, add: Sums | None) -> bytes:
+        """Returns the value that `patch` makes of a record that the client has read. Transactions use it."""
+        from .._core.record_changes import patched_value
+
+        return patched_value(record.value, Patch(record.key, changes, add=add))
 
     @overload
     async def get(self, key: Text, **options: Unpack[ReadOptions]) -> Record[Decoded]: ...

@@ -20,12 +20,14 @@ from ...errors import (
     TransactionConflict,
     format_key,
 )
+from ...proto.ringhold.v1.kv_pb2 import IncrementRequest
 from .._core.conflicts import transaction_pause_s
 from .._core.read_sets import ReadSet, Records
+from .._core.record_changes import incremented_number
 from .._core.retry_state import without_doubt
 from .._core.value_codecs import Codec, Decoded
 from .._transport.channels import now_s
-from ..operations import Delete, Indexes, Set
+from ..operations import Delete, Fields, Increment, Indexes, Set, Sums
 from ..results import Record
 from .base_client import BaseClient
 
@@ -46,6 +48,10 @@ class KeySpace(Protocol[Decoded]):
     def key(self, key: Text) -> bytes: ...
 
     def decoded(self, record: Record) -> Record[Decoded]: ...
+
+    def encoded(self, value: Decoded, stored: bytes | None) -> bytes: ...
+
+    def patched(self, record: Record, changes: Any, add: Any) -> bytes: ...
 
 
 class TransactionScope(Generic[Decoded]):
@@ -80,9 +86,9 @@ class TransactionScope(Generic[Decoded]):
 
         The versions of a record that the transaction has written are 0.
         """
+        if default is NoDefault.NO_DEFAULT:
+            return self._space.decoded(self._whole_record(key))
         (record,) = self.get_many([key])
-        if record is None and default is NoDefault.NO_DEFAULT:
-            raise KeyNotFound(Reason.KEY_NOT_FOUND, "there is no record under this key").with_key(self._space.key(key))
         return record or default
 
     def exists(self, key: Text) -> bool:
@@ -124,8 +130,12 @@ class TransactionScope(Generic[Decoded]):
         ttl: Duration | None = None,
         keep_ttl: bool = False,
     ) -> None:
-        """Stores `value` at the commit. Like `Client.set`, it replaces the explicit index entries and the TTL."""
-        whole_key, encoded = self._space.key(key), self._space.codec.encode(value)
+        """Stores `value` at the commit. Like `Client.set`, it replaces the explicit index entries and the TTL.
+
+        In a collection, a record that the run has read keeps the fields that the model does not know.
+        """
+        whole_key = self._space.key(key)
+        encoded = self._space.encoded(value, self._reads.known_value(whole_key))
         entries = {} if indexes is None else indexes
         self._reads.write(whole_key, Set(whole_key, encoded, entries, ttl=ttl, keep_ttl=keep_ttl))
 
@@ -137,6 +147,33 @@ class TransactionScope(Generic[Decoded]):
         """Removes `key` at the commit, if it has a record."""
         whole_key = self._space.key(key)
         self._reads.write(whole_key, Delete(whole_key))
+
+    def patch(self, key: Text, changes: Fields | None = None, *, add: Sums | None = None) -> None:
+        """Reads the record, and changes it at the commit as the `patch` of the client, view or collection would.
+
+        Raises KeyNotFound without a record. The record keeps its TTL and its explicit index entries.
+        """
+        record = self._whole_record(key)
+        value = self._space.patched(record, changes, add)
+        self._reads.write(record.key, Set(record.key, value, record.indexes, keep_ttl=True))
+
+    def increment(self, key: Text, by: int = 1, *, ttl: Duration | None = None) -> int:
+        """Reads the number under `key`, and adds `by` at the commit like `Client.increment`. Returns the sum."""
+        whole_key = self._space.key(key)
+        Increment(whole_key, by, ttl=ttl).fill(IncrementRequest())  # checks the arguments
+        (record,) = self._whole_records([key])
+        if record is None:
+            self._reads.write(whole_key, Set(whole_key, b"%d" % by, ttl=ttl))
+            return by
+        number = incremented_number(whole_key, record.value, by)
+        self._reads.write(whole_key, Set(whole_key, b"%d" % number, record.indexes, keep_ttl=True))
+        return number
+
+    def _whole_record(self, key: Text) -> Record:
+        (record,) = self._whole_records([key])
+        if record is None:
+            raise KeyNotFound(Reason.KEY_NOT_FOUND, "there is no record under this key").with_key(self._space.key(key))
+        return record
 
     def _whole_records(self, keys: Iterable[Text]) -> list[Record | None]:
         client, reads, whole_keys = self._space.client, self._reads, [self._space.key(key) for key in keys]

@@ -64,6 +64,11 @@ class ReadSet:
             ttl_s = before.ttl_s
         return Record(key, write.value, 0, 0, indexes_of(request.indexes), ttl_s=ttl_s)
 
+    def known_value(self, key: bytes) -> bytes | None:
+        """The value as the run sees it. None without a record, and if the run has neither read nor written the key."""
+        known = self.writes.get(key) or self.read.get(key)
+        return None if known is None or isinstance(known, Delete) else known.value
+
     def write(self, key: bytes, write: Set[bytes] | Delete) -> None:
         """Replaces an earlier write of the key, with the effect that both would have. Raises InvalidRequest."""
         earlier = self.writes.get(key)
