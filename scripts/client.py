@@ -47,6 +47,7 @@ CLASSES = (
     "Lock",
     "Matches",
     "OldAdminMethods",
+    "PageMigration",
     "PatchMethods",
     "RateLimiter",
     "Results",

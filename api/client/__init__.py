@@ -121,7 +121,9 @@ if TYPE_CHECKING:
     from ._async.transactions import AsyncTransactionScope
     from ._blocking.collection import Collection
     from ._blocking.transactions import TransactionScope
+    from ._core.model_checks import RecordProblem
     from ._core.model_indexes import Index, RecordPage
+    from ._core.model_migrations import MigrationProgress
     from ._core.models import ModelMismatch
     from .deprecated import *  # noqa: F403
 else:
@@ -134,10 +136,15 @@ else:
         from ._async.transactions import AsyncTransactionScope
         from ._blocking.collection import Collection
         from ._blocking.transactions import TransactionScope
+        from ._core.model_checks import RecordProblem
         from ._core.model_indexes import Index, RecordPage
+        from ._core.model_migrations import MigrationProgress
         from ._core.models import ModelMismatch
 
-        kinds = AsyncCollection, AsyncTransactionScope, Collection, Index, ModelMismatch, RecordPage, TransactionScope
+        kinds = (
+            *(AsyncCollection, Collection, Index, MigrationProgress, ModelMismatch, RecordPage, RecordProblem),
+            *(AsyncTransactionScope, TransactionScope),
+        )
         loaded = {kind.__name__: kind for kind in kinds}
         globals().update(loaded)
         return loaded[name]
@@ -216,6 +223,7 @@ __all__ = [
     "Lock",
     "Match",
     "Matches",
+    "MigrationProgress",
     "ModelMismatch",
     "Move",
     "MutationResult",
@@ -240,6 +248,7 @@ __all__ = [
     "Record",
     "RecordMapping",
     "RecordPage",
+    "RecordProblem",
     "RemoveNode",
     "RequestOutcome",
     "RequestStages",

@@ -36,6 +36,7 @@ GUIDES = (
     "declared-indexes",
     "queries",
     "models",
+    "changing-models",
     "watches",
     "recipes",
     "retries",

@@ -909,7 +909,10 @@ class AsyncResults(AsyncIterator[Item]):
         return self._pages.token_at(self._fetched[0]) if self._fetched else self._pages.token_after_page()
 
     def converted(self, convert: Callable[[Any], Any]) -> "AsyncResults[Any]":
-        """From now on returns what `convert` makes of each result. Views use it."""
+        """From now on returns what `convert` makes of each result. Views use it.
+
+        A result of which it makes None is left out.
+        """
         self._convert = convert
         return self
 
@@ -930,18 +933,22 @@ class AsyncResults(AsyncIterator[Item]):
             if (page := await self._next_page()) is None:
                 return None
             self._fetched.extend(page)
-        rest = list(self._fetched if self._convert is None else map(self._convert, self._fetched))
+        rest = list(self._fetched)
+        if self._convert is not None:
+            rest = [each for each in map(self._convert, rest) if each is not None]
         self._fetched.clear()
         return rest
 
     async def __anext__(self) -> Item:
-        while not self._fetched:
-            page = await self._next_page()
-            if page is None:
-                raise StopAsyncIteration
-            self._fetched.extend(page)
-        result: Item = self._fetched.popleft()
-        return result if self._convert is None else self._convert(result)
+        while True:
+            while not self._fetched:
+                page = await self._next_page()
+                if page is None:
+                    raise StopAsyncIteration
+                self._fetched.extend(page)
+            result: Item = self._fetched.popleft()
+            if self._convert is None or (result := self._convert(result)) is not None:
+                return result
 
 
 class AsyncMatches(AsyncResults[Match[Found]]):

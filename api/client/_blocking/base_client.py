@@ -908,7 +908,10 @@ class Results(Iterator[Item]):
         return self._pages.token_at(self._fetched[0]) if self._fetched else self._pages.token_after_page()
 
     def converted(self, convert: Callable[[Any], Any]) -> "Results[Any]":
-        """From now on returns what `convert` makes of each result. Views use it."""
+        """From now on returns what `convert` makes of each result. Views use it.
+
+        A result of which it makes None is left out.
+        """
         self._convert = convert
         return self
 
@@ -929,18 +932,22 @@ class Results(Iterator[Item]):
             if (page := self._next_page()) is None:
                 return None
             self._fetched.extend(page)
-        rest = list(self._fetched if self._convert is None else map(self._convert, self._fetched))
+        rest = list(self._fetched)
+        if self._convert is not None:
+            rest = [each for each in map(self._convert, rest) if each is not None]
         self._fetched.clear()
         return rest
 
     def __next__(self) -> Item:
-        while not self._fetched:
-            page = self._next_page()
-            if page is None:
-                raise StopIteration
-            self._fetched.extend(page)
-        result: Item = self._fetched.popleft()
-        return result if self._convert is None else self._convert(result)
+        while True:
+            while not self._fetched:
+                page = self._next_page()
+                if page is None:
+                    raise StopIteration
+                self._fetched.extend(page)
+            result: Item = self._fetched.popleft()
+            if self._convert is None or (result := self._convert(result)) is not None:
+                return result
 
 
 class Matches(Results[Match[Found]]):

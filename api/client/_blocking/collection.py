@@ -3,6 +3,7 @@
 
 import time
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
@@ -11,6 +12,7 @@ from ...arguments import (
     Duration,
     NoDefault,
     Text,
+    check_bool,
     check_int,
     check_keys,
     check_seconds,
@@ -18,10 +20,13 @@ from ...arguments import (
     to_bytes,
     wrong_type,
 )
-from ...errors import ConditionNotMet, Conflict, Reason, format_key
+from ...errors import ConditionNotMet, Conflict, InvalidRequest, Reason, RingholdError, format_key
 from .._core.conflicts import conflict_pauses
 from .._core.declared_indexes import DeclaredIndex
+from .._core.hints import warn_program
+from .._core.model_checks import MissedRecords, RecordChecker, RecordProblem
 from .._core.model_indexes import ModelIndex, ModelQueryOptions, ModelSelection, RecordPage, indexes_of_model
+from .._core.model_migrations import Migration, MigrationFunction, MigrationProgress
 from .._core.model_patches import Amount, ModelPatch
 from .._core.model_writes import ModelWriter, OnLoss
 from .._core.models import ModelMismatch, check_is_object, is_model, load_model, suggestion
@@ -31,11 +36,15 @@ from ..operations import DeleteOptions, GetManyOptions, ReadOptions, SetOptions
 from ..results import Record
 from .base_client import Result, Results
 from .indexes import IndexMethods
+from .migrations import PageMigration
 
 if TYPE_CHECKING:
     from .transactions import TransactionScope
 
 Fallback = TypeVar("Fallback")
+
+SAMPLE_RECORDS = 200
+"""So many are checked at each start of a program."""
 
 
 class Collection(Generic[Model]):
@@ -62,21 +71,29 @@ class Collection(Generic[Model]):
         self._writer = ModelWriter(model, on_loss)
         self.codec: Codec[Model] = Codec(self._writer.encode, partial(load_model, model))
         self._indexes = indexes_of_model(model, prefix, check_str("index_prefix", index_prefix))
+        self._checker = RecordChecker(model=model, prefix=prefix, indexes=self._indexes)
         self._known_to_exist: set[ModelIndex] = set()
 
     def __repr__(self) -> str:
         return f"<Collection of {self.model.__name__} at {format_key(self.prefix)} in {self.client!r}>"
 
-    def ensure_indexes(self, *, wait: bool = True, timeout: Duration | None = None) -> list[DeclaredIndex]:
+    def ensure_indexes(
+        self, *, wait: bool = True, check_records: bool = True, timeout: Duration | None = None
+    ) -> list[DeclaredIndex]:
         """Creates the indexes of the model that do not exist yet. Several processes may call it at the same time.
 
         Raises ChangeRefused if a name has another definition. With `wait` it returns when all are ready, and raises
         Conflict if a record can't be indexed. It drops no index.
+
+        With `wait` and `check_records` it warns if an index does not find records by the values that `get` shows. For
+        that it reads all records after a build, and otherwise the first 200.
         """
+        check_bool("check_records", check_records)
         existing = {each.name: each for each in self.client.index_definitions(timeout=timeout)}
         for index in self._indexes.values():
             if found := existing.get(index.definition.name):
                 index.check_definition(found)
+        ready = {name for name, each in existing.items() if each.state == "READY"}
         for waits in (False, True) if wait else (False,):  # so the builds run side by side
             for index in self._indexes.values():
                 name = index.definition.name
@@ -90,7 +107,70 @@ class Collection(Generic[Model]):
                         timeout=timeout,
                     )
         self._known_to_exist.update(self._indexes.values())
+        if wait and check_records and self._indexes:
+            has_built = any(each.definition.name not in ready for each in self._indexes.values())
+            self._warn_of_missed_records(None if has_built else SAMPLE_RECORDS, timeout)
         return [existing[index.definition.name] for index in self._indexes.values()]
+
+    def _warn_of_missed_records(self, limit: int | None, timeout: Duration | None) -> None:
+        missed = MissedRecords(self._checker)
+        records = self.client.scan(prefix=self.prefix, limit=limit, timeout=timeout)
+        with suppress(RingholdError):  # the indexes are ready, also for a user who may not scan
+            while (page := records.next_page()) is not None:
+                missed.add(page)
+        missed.warn()
+
+    def check(self, *, limit: int | None = None, timeout: Duration | None = None) -> list[RecordProblem]:
+        """Reads all records, and lists those that don't fit the model or that one of its indexes would miss.
+
+        It stops after `limit` problems. `timeout` is that of each page.
+        """
+        if limit is not None and check_int("limit", limit) < 1:
+            raise InvalidRequest(Reason.ARGUMENT_INVALID, f"limit is {limit}, it must be at least 1")
+        problems: list[RecordProblem] = []
+        for record in self.client.scan(prefix=self.prefix, timeout=timeout):
+            problems += self._checker.problems(record)
+            if limit is not None and len(problems) >= limit:
+                break
+        return problems[:limit]
+
+    def migrate(
+        self,
+        function: MigrationFunction | None = None,
+        *,
+        resume_token: str | None = None,
+        on_progress: Callable[[MigrationProgress], object] | None = None,
+        dry_run: bool = False,
+        page_size: int = 100,
+        timeout: Duration | None = None,
+    ) -> MigrationProgress:
+        """Rewrites all records as the model writes them, and keeps unknown fields, TTLs and explicit index entries.
+
+        `function` first gets the JSON object of each record as a dict. It changes that, or returns another dict, or an
+        object of the model, which replaces the whole record. It must leave a migrated record as it is: it runs again if
+        somebody else changes the record meanwhile, and for a part of a page after `resume_token`.
+
+        A record that still does not fit, or that an index refuses, stays as it is. It is in the `problems` of the
+        result, and the call warns of them. `on_progress` is called after each page. `dry_run` only counts.
+        """
+        check_bool("dry_run", dry_run)
+        if on_progress is not None and not callable(on_progress):
+            raise wrong_type("on_progress", "a function of the progress", on_progress)
+        migration = Migration(writer=self._writer, function=function)
+        records = self.client.scan(prefix=self.prefix, page_size=page_size, page_token=resume_token, timeout=timeout)
+        progress = MigrationProgress()
+        while (page := records.next_page()) is not None:
+            step = PageMigration(client=self.client, prefix=self.prefix, migration=migration, timeout=timeout)
+            if dry_run:
+                step.rehearse(page)
+            else:
+                step.run(page)
+            progress = progress.after(len(page), step.rewritten, step.problems, records.next_page_token)
+            if on_progress is not None:
+                on_progress(progress)
+        if progress.failed and not dry_run:
+            warn_program(f"{progress.failed} of the records were not migrated: {progress.problems[0].message}")
+        return progress
 
     def key(self, key: Text) -> bytes:
         """Returns `key` with the prefix of the collection, for methods that only the client has."""
@@ -200,12 +280,17 @@ class Collection(Generic[Model]):
 
         `value` is a value, `AnyOf`, `Between` or `StartsWith`; a tuple of these for leading fields; or a mapping from
         the names of these fields. `where` has the same for further indexes. See `Client.find` for the rest.
+
+        A record that does not fit raises ModelMismatch. With `on_mismatch` it is left out, and this function gets the
+        error. It still counts for `limit`.
         """
         if unknown := options.keys() - ModelQueryOptions.__optional_keys__:
             hint = suggestion(min(unknown), sorted({"limit", *ModelQueryOptions.__optional_keys__}))
             raise TypeError(f"a query has no option {min(unknown)!r}{hint}")
         query: dict[str, Any] = dict(options)
         index, token = self._index(name), query.pop("page_token", None)
+        if (on_mismatch := query.pop("on_mismatch", None)) is not None and not callable(on_mismatch):
+            raise wrong_type("on_mismatch", "a function of the error", on_mismatch)
         if not isinstance(where := query.pop("where", None) or {}, Mapping):
             raise wrong_type("where", "a mapping from the names of indexes", where)
         conditions = {self._index(other): wanted for other, wanted in where.items()}
@@ -219,7 +304,16 @@ class Collection(Generic[Model]):
         )
         matches.within(self.prefix, token, lambda match: match)
         matches.after_empty_page(partial(self._check_existence, {index, *conditions}, options.get("timeout")))
-        return matches.converted(lambda match: self.decoded(match.record))
+        return matches.converted(lambda match: self._fitting(match.record, on_mismatch))
+
+    def _fitting(self, record: Record, on_mismatch: Callable[[ModelMismatch], object] | None) -> Record[Model] | None:
+        try:
+            return self.decoded(record)
+        except ModelMismatch as error:
+            if on_mismatch is None:
+                raise
+            on_mismatch(error)
+            return None
 
     def page(
         self,

@@ -1,6 +1,6 @@
 """The indexes that a model declares: their definitions, and the selections of queries in them."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import date, datetime
 from decimal import Decimal
@@ -24,9 +24,10 @@ from .models import (
     is_mapping,
     is_model,
     is_pydantic,
-    resolve_path,
+    path_choices,
     suggestion,
 )
+from .plain_models import json_form
 
 ModelValue: TypeAlias = FieldSelection | Enum | None
 ModelSelection: TypeAlias = ModelValue | tuple[ModelValue, ...] | Mapping[str, ModelValue]
@@ -42,12 +43,14 @@ PYDANTIC_TIMES = {
 """These classes of pydantic are no subclasses of what they stand for."""
 
 NUMBERS = (int, float, Decimal)
+INDEXED_AS_THEY_ARE = (str, *NUMBERS, date, UUID)
 
 
 class ModelQueryOptions(TypedDict, total=False):
     """The options of `find` and `page` that they have in common."""
 
     where: Mapping[str, ModelSelection] | None
+    on_mismatch: Callable[[ModelMismatch], object] | None
     descending: bool
     page_token: str | None
     hash_tag: Text | None
@@ -90,12 +93,12 @@ class ModelIndexField:
     def __init__(self, model: type, path: str) -> None:
         self.path = path
         self._label = f"{model.__name__}.{path}"
-        steps = resolve_path(model, path)
-        self._kinds = [
-            PYDANTIC_TIMES.get(getattr(each, "__name__", ""), each) for each in element_types(steps[-1].annotation)
-        ]
-        conversions = set(map(conversion_of, self._kinds))
-        if any(is_model(each) or is_mapping(each) for each in self._kinds):
+        choices = path_choices(model, path)
+        steps = [each[-1] for each in choices]  # the last member of a union determines the definition
+        self._kinds = [kind for each in choices[-1] for kind in kinds_of(each)]
+        self._within = next((each.owner for each in reversed(steps) if is_pydantic(each.owner)), None)
+        conversions = set(map(conversion_of, kinds_of(steps[-1])))
+        if any(is_model(each) or is_mapping(each) for each in kinds_of(steps[-1])):
             raise self._error("is an object: name one of its fields")
         if len(conversions) > 1:
             raise self._error("has several types that an index would convert differently")
@@ -111,15 +114,30 @@ class ModelIndexField:
         """Checks the types of a selection, and turns its values into index values. Raises ModelMismatch."""
         match given:
             case AnyOf(values):
-                return AnyOf(*map(self._index_value, values))
+                return AnyOf(*map(self.exact_value, values))
             case Between(start, end):
                 return Between(self._index_value(start), self._index_value(end), include_end=given.include_end)
             case StartsWith():
                 if self.stored.conversion or all(each in (*NUMBERS, bool) for each in self._kinds):
                     raise self._error("is no text, so it has no prefix")
                 return given
-        value: FieldSelection | None = self._index_value(given)
+        value: FieldSelection | None = self.exact_value(given)
         return value
+
+    def exact_value(self, given: Any) -> Any:
+        """The index value for a test of equality. For bytes, URLs and the like it is the text that the model writes.
+
+        Such texts have another order than their values, so the bounds of a range are not converted.
+        """
+        value = self._index_value(given)
+        if value is None or isinstance(value, INDEXED_AS_THEY_ARE) or hasattr(value, "get_secret_value"):
+            return value
+        if not any(isinstance(kind, type) and kind is not Any and isinstance(value, kind) for kind in self._kinds):
+            return value
+        try:
+            return json_form(value, self._within)
+        except (TypeError, ValueError):
+            raise self._error(f"can't be {given!r}, which has no form in JSON") from None
 
     def _index_value(self, value: Any) -> Any:
         if value is None:
@@ -137,6 +155,10 @@ class ModelIndexField:
 
     def _error(self, problem: str) -> ModelMismatch:
         return ModelMismatch(f"{self._label} {problem}", self.path)
+
+
+def kinds_of(field: ModelField) -> list[Any]:
+    return [PYDANTIC_TIMES.get(getattr(each, "__name__", ""), each) for each in element_types(field.annotation)]
 
 
 def outdated_name(field: ModelField) -> str:
@@ -158,7 +180,7 @@ def fits(value: object, kind: Any) -> bool:
     """Whether a query may compare a field with a value. Any value may be the JSON form of an unknown type."""
     if get_origin(kind) is Literal:
         return value in [each.value if isinstance(each, Enum) else each for each in get_args(kind)]
-    if not isinstance(kind, type):
+    if kind is Any or not isinstance(kind, type):
         return True
     if issubclass(kind, Enum):
         return value in [each.value for each in kind]
@@ -175,13 +197,13 @@ class ModelIndex:
     def __init__(self, *, model: type, declared: Index, name: str, prefix: bytes) -> None:
         self._label = f"index {declared.name!r} of {model.__name__}"
         try:
-            self._fields = {path: ModelIndexField(model, path) for path in declared.fields}
+            self.fields = {path: ModelIndexField(model, path) for path in declared.fields}
         except ModelMismatch as error:
             raise ModelMismatch(f"index {declared.name!r}: {error}", error.field) from None
-        fields = tuple(self._fields[path].stored for path in declared.fields)
+        fields = tuple(self.fields[path].stored for path in declared.fields)
         self.definition = IndexDefinition(name, prefix, fields, declared.unique)
         self.stored_fields = tuple(map(str, self.definition.fields))
-        self._outdated_fields = tuple(str(self._fields[path].outdated) for path in declared.fields)
+        self._outdated_fields = tuple(str(self.fields[path].outdated) for path in declared.fields)
         self._model = model
 
     def check_definition(self, found: DeclaredIndex) -> None:
@@ -206,18 +228,18 @@ class ModelIndex:
         if isinstance(given, Mapping):
             given = self._in_order(given)
         values = given if isinstance(given, tuple) else (given,)
-        if len(values) > len(self._fields):
-            raise ModelMismatch(f"{self._label} has no more fields than {', '.join(self._fields)}")
+        if len(values) > len(self.fields):
+            raise ModelMismatch(f"{self._label} has no more fields than {', '.join(self.fields)}")
         if not values or values[0] is None:  # so that a missing value does not find all
-            first = next(iter(self._fields))
+            first = next(iter(self.fields))
             raise ModelMismatch(f"{self._label} needs a value for {first!r}: it has no entries for None", first)
-        return tuple(field.selection(value) for field, value in zip(self._fields.values(), values, strict=False))
+        return tuple(field.selection(value) for field, value in zip(self.fields.values(), values, strict=False))
 
     def _in_order(self, by_name: Mapping[str, ModelValue]) -> tuple[ModelValue, ...]:
         for name in by_name:
-            if name not in self._fields:
-                raise ModelMismatch(f"{self._label} has no field {name!r}{suggestion(str(name), self._fields)}", name)
-        leading = list(self._fields)[: len(by_name)]
+            if name not in self.fields:
+                raise ModelMismatch(f"{self._label} has no field {name!r}{suggestion(str(name), self.fields)}", name)
+        leading = list(self.fields)[: len(by_name)]
         for name in leading:
             if name not in by_name:
                 raise ModelMismatch(f"{self._label} needs a value for {name!r} to select by a later field", name)

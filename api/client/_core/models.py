@@ -219,16 +219,11 @@ def has_serializer(field: ModelField) -> bool:
     )
 
 
-def resolve_path(model: type, path: str) -> list[ModelField]:
-    """The field for each name of a dotted path. It may pass through arrays and dictionaries. Raises ModelMismatch.
-
-    If several members of a union have the name, it is the field of the last one.
-    """
-    return [choices[-1] for choices in path_choices(model, path)]
-
-
 def path_choices(model: type, path: str) -> list[list[ModelField]]:
-    """Like `resolve_path`, with the fields of all members of a union."""
+    """The fields for each name of a dotted path: several if members of a union share the name.
+
+    The path may pass through arrays and dictionaries. Raises ModelMismatch.
+    """
     steps: list[list[ModelField]] = []
     names = path.split(".")
     within = None

@@ -151,3 +151,17 @@ def adapter_of(model: Any, name: str) -> Any:
 
     values: Any = GenericAlias(list, (model_fields(model)[name].annotation,))
     return TypeAdapter(values, config=model.model_config)
+
+
+def json_form(value: object, within: Any) -> Any:
+    """What is written for a value in a field without a serializer, `within` a pydantic model or None."""
+    if within is None:
+        return msgspec.to_builtins(value)
+    return adapter_of_any(within).dump_python([value], mode="json")[0]
+
+
+@lru_cache(MODELS_CACHED_MAX)
+def adapter_of_any(model: Any) -> Any:
+    from pydantic import TypeAdapter
+
+    return TypeAdapter(list[Any], config=model.model_config)

@@ -18,6 +18,7 @@ GUIDES = (
     "declared-indexes",
     "queries",
     "models",
+    "changing-models",
     "watches",
     "recipes",
     "retries",

@@ -1,0 +1,80 @@
+"""Rewrites the records of a collection page by page, while others change them. See docs/guide/changing-models.md."""
+
+import asyncio
+from collections.abc import Sequence
+
+from ...arguments import Duration, check_seconds, to_bytes
+from ...errors import ConditionNotMet, Reason, RingholdError, format_key
+from .._core.conflicts import conflict_pauses
+from .._core.model_checks import RecordProblem
+from .._core.model_migrations import Migration, batches_of
+from .._core.models import ModelMismatch
+from .._transport.channels import now_s
+from ..operations import Set
+from ..results import Record
+from .base_client import AsyncBaseClient
+
+REFUSALS = (Reason.DUPLICATE_VALUE, Reason.RECORD_NOT_INDEXABLE, Reason.VALUE_TOO_LARGE)
+"""The errors that concern one record. Any other one ends the migration."""
+
+
+class AsyncPageMigration:
+    """The migration of one page, which counts the `rewritten` records and collects the `problems`."""
+
+    def __init__(
+        self, *, client: AsyncBaseClient, prefix: bytes, migration: Migration, timeout: Duration | None
+    ) -> None:
+        self._client = client
+        self._prefix = prefix
+        self._migration = migration
+        self._timeout = timeout
+        self.rewritten = 0
+        self.problems: list[RecordProblem] = []
+
+    def rehearse(self, records: Sequence[Record]) -> None:
+        self.rewritten += len(self._writes(records))
+
+    async def run(self, records: Sequence[Record]) -> None:
+        """Reads a record again if somebody else has changed it, until the timeout."""
+        client, timeout = self._client, self._timeout
+        timeout_s = client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
+        changed = await self._store(self._writes(records))
+        deadline, pauses = now_s() + timeout_s, conflict_pauses()
+        while changed and now_s() < deadline:
+            await asyncio.sleep(next(pauses))
+            present = [each for each in await client.get_many(changed, timeout=timeout) if each is not None]
+            changed = await self._store(self._writes(present))
+        for key in changed:
+            self._fail(key, "", f"somebody else has kept changing {format_key(key)}: migrate again")
+
+    def _writes(self, records: Sequence[Record]) -> list[Set[bytes]]:
+        writes = []
+        for record in records:
+            try:
+                if (write := self._migration.write_for(record)) is not None:
+                    writes.append(write)
+            except ModelMismatch as error:
+                self._fail(record.key, error.field, str(error))
+            except Exception as error:
+                error.add_note(f"in the migration of {format_key(record.key)}")
+                raise
+        return writes
+
+    async def _store(self, writes: Sequence[Set[bytes]]) -> list[bytes]:
+        """Returns the keys of the records that have changed since they were read."""
+        changed = []
+        for batch in batches_of(writes):
+            for write, result in zip(batch, await self._client.batch(batch, timeout=self._timeout), strict=True):
+                key = to_bytes("key", write.key)
+                if isinstance(result, ConditionNotMet):
+                    changed.append(key)
+                elif not isinstance(result, RingholdError):
+                    self.rewritten += 1
+                elif result.reason in REFUSALS:
+                    self._fail(key, "", str(result))
+                else:
+                    raise result
+        return changed
+
+    def _fail(self, key: bytes, field: str, message: str) -> None:
+        self.problems.append(RecordProblem(key.removeprefix(self._prefix), field, message))

@@ -1,0 +1,123 @@
+"""What a migration makes of each record, and what it has done so far. See docs/guide/changing-models.md."""
+
+import json
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, Self, TypeAlias
+
+import msgspec
+
+from ...arguments import wrong_type
+from ...errors import format_key
+from ...limits import KIB
+from ..operations import Set
+from ..results import Record
+from .model_checks import RecordProblem
+from .model_records import parsed
+from .model_writes import ModelWriter, never_meant
+from .models import ModelMismatch, encoded_by_hook, load_model, mismatch, unfit
+
+MigrationFunction: TypeAlias = Callable[[dict[str, Any]], object]
+"""Gets the JSON object of a record. Returns another one, an object of the model, or None to take the one it got."""
+
+BATCH_BYTES_MAX = 256 * KIB
+"""Far below the limit of a node. A larger record is written alone."""
+
+PROBLEMS_MAX = 1_000
+
+
+@dataclass(frozen=True, slots=True)
+class MigrationProgress:
+    """The numbers of records that a call of `migrate` has `examined`, has `rewritten`, and has `failed` to rewrite.
+
+    `problems` has the first 1,000 of the failed ones. `resume_token` continues after the examined records, also in
+    another process. It is None at the end.
+    """
+
+    examined: int = 0
+    rewritten: int = 0
+    failed: int = 0
+    problems: tuple[RecordProblem, ...] = ()
+    resume_token: str | None = None
+
+    def after(self, examined: int, rewritten: int, problems: Sequence[RecordProblem], token: str | None) -> Self:
+        """Returns the progress after a further page. The client calls it."""
+        listed = (*self.problems, *problems)[:PROBLEMS_MAX]
+        return type(self)(
+            self.examined + examined, self.rewritten + rewritten, self.failed + len(problems), listed, token
+        )
+
+
+class StoredFloat(float):
+    """A float that is written with the digits that it was read from, unless the function computes with it."""
+
+    digits: str
+
+    def __new__(cls, digits: str | float) -> Self:
+        number = super().__new__(cls, digits)
+        number.digits = str(digits)
+        return number
+
+
+def encoded_with_digits(value: object) -> Any:
+    return msgspec.Raw(value.digits) if isinstance(value, StoredFloat) else encoded_by_hook(value)
+
+
+class Migration:
+    """Applies a `function` to records, and then writes them as the model does."""
+
+    def __init__(self, *, writer: ModelWriter, function: MigrationFunction | None) -> None:
+        if function is not None and not callable(function):
+            raise wrong_type("function", "a function of the JSON object of a record", function)
+        self._writer = writer
+        self._model = writer.model
+        self._function = function
+
+    def write_for(self, record: Record) -> Set[bytes] | None:
+        """None if the record needs no change. Raises ModelMismatch, and what the function raises."""
+        value = self._migrated(record)
+        if parsed(value) == parsed(record.value):
+            return None
+        return Set(record.key, value, record.indexes, keep_ttl=True, if_version=record.version)
+
+    def _migrated(self, record: Record) -> bytes:
+        text = record.value
+        if self._function is not None:
+            document = self._document(record)
+            result = self._function(document)
+            if isinstance(result, self._model):
+                return self._writer.encode(result)
+            if not isinstance(result, dict | None):
+                raise wrong_type("the result of the function", f"a dict, a {self._model.__name__} or None", result)
+            text = self._text(document if result is None else result, record.key)
+        return self._writer.encode_over(text, load_model(self._model, text, record.key))
+
+    def _document(self, record: Record) -> dict[str, Any]:
+        try:
+            document = json.loads(record.value, parse_float=StoredFloat)
+        except (ValueError, RecursionError) as error:
+            raise mismatch(self._model, error, key=record.key) from error
+        if not isinstance(document, dict):
+            raise ModelMismatch(f"the record {format_key(record.key)} is no JSON object", key=record.key)
+        return document
+
+    def _text(self, document: dict[str, Any], key: bytes) -> bytes:
+        if problem := never_meant(document):
+            raise unfit(self._model, "", problem, key)
+        try:
+            return msgspec.json.encode(document, enc_hook=encoded_with_digits)
+        except (TypeError, ValueError) as error:
+            raise mismatch(self._model, error, key=key) from error
+
+
+def batches_of(writes: Sequence[Set[bytes]]) -> Iterator[list[Set[bytes]]]:
+    batch: list[Set[bytes]] = []
+    size = 0
+    for write in writes:
+        if batch and size + len(write.value) > BATCH_BYTES_MAX:
+            yield batch
+            batch, size = [], 0
+        batch.append(write)
+        size += len(write.value)
+    if batch:
+        yield batch

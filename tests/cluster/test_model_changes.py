@@ -1,0 +1,196 @@
+"""Records that another model has written: checks, migrations, and what the indexes find. On a real node."""
+
+import json
+import math
+from dataclasses import dataclass, make_dataclass
+from datetime import timedelta
+from typing import Annotated, Any, Literal
+
+import pytest
+from pydantic import AliasChoices, BaseModel, Field, HttpUrl, PlainSerializer, create_model
+
+from ringhold import AsyncClient, Client, Index, ModelMismatch, Set
+
+PREFIX = "changed/"
+
+
+@dataclass
+class Song:
+    __indexes__ = (Index("changed", "title", unique=True),)
+
+    title: str
+    plays: int = 0
+
+
+class Card(BaseModel):
+    kind: Literal["card"] = "card"
+
+
+class Cash(BaseModel):
+    kind: Literal["cash"] = "cash"
+
+
+@pytest.fixture(scope="module")
+def shared_client(shared_one):
+    with Client(shared_one.grpc, timeout=60) as connected:
+        yield connected
+
+
+@pytest.fixture
+def client(shared_client):
+    yield shared_client
+    shared_client.delete_range(prefix=PREFIX)
+    shared_client.drop_index("changed")
+
+
+def holding(annotation: Any, default: Any = ...) -> Any:
+    return create_model("Holder", it=(annotation, default))
+
+
+def indexed(client, model, *paths):
+    model.__indexes__ = (Index("changed", *paths),)
+    return client.collection(model, prefix=PREFIX)
+
+
+def store(client, **documents):
+    client.batch([Set(PREFIX + key, json.dumps(each)) for key, each in documents.items()])
+
+
+def stored(client):
+    return {each.key.decode(): each.value for each in client.namespace(PREFIX).with_codec("json").scan()}
+
+
+def found(records, value):
+    return [each.key for each in records.find("changed", value)]
+
+
+@pytest.mark.parametrize(
+    ("model", "paths", "old", "shown"),
+    [
+        (holding(bool, False), ["it"], {}, False),
+        (holding(int, Field(validation_alias=AliasChoices("it", "was"))), ["it"], {"was": 1}, 1),
+        (holding(list[int]), ["it"], {"it": [2, "1"]}, 1),
+        (create_model("Two", a=str, it=(Card, Card())), ["a", "it.kind"], {"a": "x"}, ("x", "card")),
+    ],
+    ids=["default", "earlier name", "text", "second field"],
+)
+def test_the_remedy_makes_an_index_find_what_get_shows(client, model, paths, old, shown):
+    """The build warns of the record, and so does each later start, until the migration."""
+    records = indexed(client, model, *paths)
+    store(client, old=old, unfit=[])
+    for _ in range(2):
+        with pytest.warns(UserWarning, match=r"miss 1 of 2 records.*'changed/old'.*Call migrate\(\)"):
+            records.ensure_indexes()
+    records.ensure_indexes(check_records=False)
+    assert [(each.key, each.index) for each in records.check()] == [(b"old", "changed"), (b"unfit", None)]
+    assert (found(records, shown), len(records.check(limit=1))) == ([], 1)
+    client.delete(PREFIX + "unfit")
+    assert records.migrate().rewritten == 1
+    records.ensure_indexes()
+    assert (found(records, shown), records.check(), records.migrate().rewritten) == ([b"old"], [], 0)
+
+
+def test_a_build_examines_all_records(client):
+    """A start without a build reads only the first ones."""
+    records = indexed(client, holding(int, 0), "it")
+    store(client, **{f"a{number}": {"it": 1} for number in range(200)}, z={})
+    with pytest.warns(UserWarning, match="miss 1 of 201"):
+        records.ensure_indexes()
+    records.ensure_indexes()
+
+
+def test_no_migration_is_advised_where_it_would_not_help(client):
+    """The serializer writes the same text again."""
+    records = indexed(client, holding(Annotated[int, PlainSerializer(str)]), "it")
+    records.put("1", records.model(it=1))
+    with pytest.warns(UserWarning, match="does not write the value as it shows it"):
+        records.ensure_indexes()
+
+
+@pytest.mark.parametrize(
+    ("model", "path", "given", "wanted"),
+    [
+        (holding(dict[str, Any]), "it.colour", {"colour": "red"}, "red"),
+        (holding(Card | Cash), "it.kind", Card(), "card"),
+        (holding(HttpUrl), "it", "https://example.com", HttpUrl("https://example.com")),
+        (holding(timedelta), "it", timedelta(hours=1), timedelta(hours=1)),
+        (
+            create_model("Hex", it=bytes, __config__={"ser_json_bytes": "hex", "val_json_bytes": "hex"}),
+            "it",
+            b"a",
+            b"a",
+        ),
+        (make_dataclass("File", [("it", bytes)]), "it", b"abc", b"abc"),
+    ],
+)
+def test_a_record_is_found_by_its_own_value(client, model, path, given, wanted):
+    """Also if JSON has no such type."""
+    records = indexed(client, model, path)
+    records.put("1", model(it=given))
+    records.ensure_indexes()
+    assert found(records, wanted) == [b"1"]
+
+
+def test_a_record_that_does_not_fit_need_not_fail_a_page(client):
+    """The token continues behind it."""
+    songs, errors = client.collection(Song, prefix=PREFIX), []
+    store(client, a={"title": "a"}, b={"title": "b", "plays": "many"}, c={"title": "c"})
+    songs.ensure_indexes()
+    with pytest.raises(ModelMismatch):
+        songs.page("changed")
+    first = songs.page("changed", limit=2, on_mismatch=errors.append)
+    second = songs.page("changed", page_token=first.next_page_token)
+    assert [[each.key for each in page.records] for page in (first, second)] == [[b"a"], [b"c"]]
+    assert [each.key for each in songs.find("changed", on_mismatch=errors.append)] == [b"a", b"c"]
+    assert [(each.key, each.field) for each in errors] == [(b"changed/b", "plays")] * 2
+
+
+def test_a_migration_loses_nothing(client):
+    """It keeps digits, entries and TTLs, and the changes that others make between its read and its write."""
+    songs, seen = client.collection(Song, prefix=PREFIX), []
+    songs.ensure_indexes()
+    client.set(PREFIX + "a", '{"name": "a", "pi": 3.14159265358979323846}', {"changed.tag": "t"}, ttl=3_600)
+    store(client, b={"name": "b", "plays": 1}, c={"name": "c"})
+
+    def rename(document):
+        document["title"] = document.pop("name")
+        seen.append(document["title"])
+        if seen == ["a"]:
+            client.patch(PREFIX + "b", add={"plays": 1})
+            client.delete(PREFIX + "c")
+
+    assert (songs.migrate(rename).rewritten, seen) == (2, ["a", "b", "c", "b"])
+    record = client.get(PREFIX + "a")
+    assert record.value == b'{"title":"a","plays":0,"pi":3.14159265358979323846}'
+    assert (record.indexes, record.ttl_s is None) == ({"changed.tag": [b"t"]}, False)
+    assert (stored(client)["b"], "c" in stored(client)) == ({"title": "b", "plays": 2}, False)
+
+
+def test_a_migration_lists_the_records_that_it_leaves(client):
+    """They stay as they are, and the others are migrated. A dry run changes none."""
+    songs = client.collection(Song, prefix=PREFIX)
+    songs.ensure_indexes()
+    results = {1: {"title": "taken"}, 2: {"title": 5}, 3: {"title": "x", "n": math.inf}, 4: Song("new")}
+    store(client, a={"title": "taken", "plays": 0}, b={"n": 1}, c={"n": 2}, d={"n": 3}, e={"n": 4}, f=[])
+    before = stored(client)
+    rehearsed = songs.migrate(lambda document: results.get(document.get("n")), dry_run=True)
+    assert (rehearsed.rewritten, rehearsed.failed, stored(client)) == (2, 3, before)
+    with pytest.warns(UserWarning, match="4 of the records were not migrated"):
+        done = songs.migrate(lambda document: results.get(document.get("n")))
+    assert sorted(each.key for each in done.problems) == [b"b", b"c", b"d", b"f"]
+    assert stored(client) == before | {"e": {"title": "new", "plays": 0}}
+
+
+async def test_a_migration_is_resumed(client, shared_one):
+    """An exception of the function names the record, and the last token continues with its page."""
+    store(client, **{key: {"title": key} for key in "abcde"})
+    reports = []
+    async with AsyncClient(shared_one.grpc, timeout=60) as other:
+        songs = other.collection(Song, prefix=PREFIX)
+        await songs.ensure_indexes()
+        with pytest.raises(KeyError, match="in the migration of 'changed/d'"):
+            await songs.migrate(lambda it: dict.fromkeys("abc")[it["title"]], page_size=2, on_progress=reports.append)
+        assert [(each.examined, each.rewritten) for each in reports] == [(2, 2)]
+        done = await songs.migrate(resume_token=reports[-1].resume_token)
+    assert (done.examined, done.rewritten, done.resume_token) == (3, 3, None)
+    assert stored(client) == {key: {"title": key, "plays": 0} for key in "abcde"}
