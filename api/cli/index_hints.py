@@ -1,8 +1,9 @@
 """Notes about names that are probably mistyped. The cluster accepts them: records may come later, or lack a field."""
 
 import json
+import warnings
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from difflib import get_close_matches
 from typing import TYPE_CHECKING
 
@@ -47,6 +48,16 @@ def paths_in(value: object, above: str = "") -> Iterator[str]:
         for name, inner in value.items():
             yield above + name
             yield from paths_in(inner, f"{above}{name}.")
+
+
+@contextmanager
+def warnings_as_notes() -> Iterator[None]:
+    """Prints the warnings of the client without a place in the source code."""
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always", UserWarning)
+        yield
+    for each in caught:
+        print_note(f"note: {each.message}")
 
 
 def note_similar_index(client: "Client", name: str) -> None:

@@ -33,7 +33,7 @@ from ringhold.node.process.servers import backends_of
 from ringhold.node.server.grpc.services import GrpcMethod
 from ringhold.node.server.methods import METHODS, handlers_of
 
-from .worlds import World
+from .worlds import DEFINITIONS, EXPLICIT_INDEXES, World
 
 SLOW_SYNC_S = (0.004, 0.03)
 CLIENT_DELAY_S = (0.0001, 0.001)
@@ -109,7 +109,10 @@ class Cluster:
 
     def client(self) -> AsyncClient:
         endpoints = [machine.grpc_address for machine in self._machines.values()]
-        return AsyncClient(endpoints, config=ClientConfig(direct=False, **self._world.client))
+        client = AsyncClient(endpoints, config=ClientConfig(direct=False, **self._world.client))
+        for name in (*EXPLICIT_INDEXES, *DEFINITIONS):  # conditions name them on purpose while they have no entries
+            client.suspicions.take("condition", name)
+        return client
 
     def _open_channel(self, address: str, *_: Any, **__: Any) -> "Channel":
         name = address.partition(":")[0]

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, TypeVar
 from ...json_forms import TypeName
 from ..declarations import Commands, argument, option
 from ..errors import UsageError, print_note
-from ..index_hints import note_similar_index
+from ..index_hints import note_similar_index, warnings_as_notes
 from ..index_values import conditions_of, leading_values, query_value
 from ..options import ClientOptions
 from ..output import OutputFormat, count_text, json_line, number_view, show_table, write_stdout
@@ -179,7 +179,7 @@ def count_records(
     if index is None and (value or group or any(conditions)):
         raise UsageError("VALUE, --type, --where and the like need --index; --prefix selects keys")
     query = keys.arguments() if index is None else conditions.arguments(value, *keys)
-    with options.connect() as client:
+    with options.connect() as client, warnings_as_notes():
         if group and index is not None:
             counts = client.count_by_value(index, **query)
             count, view = len(counts), value_counts_view(counts)
@@ -223,7 +223,7 @@ def find_records(
     query = conditions.arguments(value, *selected)
     if explain and (fields or paging.stale or paging.allow_partial or paging.page_token):
         raise UsageError("--explain can't be combined with --field, --stale, --allow-partial or --page-token")
-    with options.connect() as client:
+    with options.connect() as client, warnings_as_notes():
         if explain:
             explained = client.explain_query(name, **query, limit=paging.limit or 100, descending=paging.descending)
             options.show(query_explanation_view(explained))
@@ -264,7 +264,7 @@ def delete_matches(
     has_selection = "value" in query or bool(selected.prefix or selected.start) or selected.end is not None
     if has_selection == deletion.whole_index:  # an empty prefix is often a variable of a shell that was not set
         raise UsageError("give either a VALUE, --any, a prefix or a range that is not empty, or --all")
-    with options.connect() as client:
+    with options.connect() as client, warnings_as_notes():
         if deletion.dry_run:
             count = client.delete_matches(name, **query, dry_run=True)
             options.show(number_view(count, f"would delete {count_text(count, 'record')}", {"count": count}))

@@ -4,8 +4,10 @@ import asyncio
 import random
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
+from functools import cached_property
 from types import TracebackType
-from typing import Any, Literal, Protocol, Self, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, Literal, Protocol, Self, TypeVar, Unpack, cast, overload
 
 from ...arguments import (
     Duration,
@@ -30,6 +32,7 @@ from ...errors import (
 )
 from ...index_values import CompoundValue, IndexValue, UntypedText, decode_index_value
 from ...proto.ringhold.v1.auth_pb2 import WhoAmIRequest
+from ...proto.ringhold.v1.indexes_pb2 import ListDefinitionsRequest
 from ...proto.ringhold.v1.kv_pb2 import (
     DeleteMatchesRequest,
     ListIndexesRequest,
@@ -86,6 +89,9 @@ from ..results import (
 from .connections import AsyncConnections
 from .turns import AsyncTurn, AsyncTurns
 from .watch import AsyncWatch, PresentPage
+
+if TYPE_CHECKING:
+    from .._core.hints import Suspicions
 
 Result = TypeVar("Result")
 Default = TypeVar("Default")
@@ -550,7 +556,37 @@ class AsyncBaseClient:
             allow_partial=allow_partial,
         )
         pages.begin(page_token)
-        return AsyncMatches(pages, lambda: self._page(pages, page_timeout_s))
+        matches: AsyncMatches[Any] = AsyncMatches(pages, lambda: self._page(pages, page_timeout_s))
+        if where:
+            matches.after_empty_page(lambda: self._explain_no_matches(where))
+        return matches
+
+    @cached_property
+    def suspicions(self) -> "Suspicions":
+        """Not for programs: what the client has looked into for a warning. Its module is loaded on first use."""
+        from .._core.hints import Suspicions
+
+        return Suspicions()
+
+    async def _explain_no_matches(self, where: Where | None) -> None:
+        """Warns of a condition on a name that is no index. To the cluster, that is an index without entries."""
+        from .._core.hints import PROBE_TIMEOUT_S, warn_program
+
+        for name in where or ():
+            if self.suspicions.take("condition", name) and await self._is_no_index(name, PROBE_TIMEOUT_S):
+                warn_program(
+                    f"the query finds nothing, because {name!r} in its conditions is no declared index and has no "
+                    "entries. A condition names an index, not a field: declare an index on the field"
+                )
+
+    async def _is_no_index(self, name: str, timeout_s: float) -> bool:
+        """False if that is not known: the query has succeeded, and must not fail for a warning."""
+        with suppress(RingholdError):
+            matches = self.find(name, limit=1, with_records=False, timeout=timeout_s)
+            if not await matches.next_page() and matches.next_page_token is None:
+                declared = await self._run(self._core.bulk_read(ListDefinitionsRequest(), timeout_s))
+                return all(each.definition.name != name for each in declared.indexes)
+        return False
 
     @overload
     def scan(self, *, keys_only: Literal[False] = False, **scan: Unpack[ScanOptions]) -> "AsyncResults[Record]": ...
@@ -633,7 +669,10 @@ class AsyncBaseClient:
             name, selector("value", value, prefix, start, end), prefix, start, end, where, hash_tag
         )
         request.count_only = True
-        return sum([page.count async for page in self._all_pages(request, timeout)])
+        count: int = sum([page.count async for page in self._all_pages(request, timeout)])
+        if where and not count:
+            await self._explain_no_matches(where)
+        return count
 
     async def count_by_value(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]
@@ -649,6 +688,8 @@ class AsyncBaseClient:
             for each in page.value_counts:
                 found = each.HasField("value"), each.value
                 sums[found] = sums.get(found, 0) + each.count
+        if not sums:
+            await self._explain_no_matches(options.get("where"))
         return [
             ValueCount(decode_index_value(encoded) if is_set else None, count)
             for (is_set, encoded), count in sorted(sums.items())
@@ -697,7 +738,9 @@ class AsyncBaseClient:
             whole_index=check_bool("whole_index", whole_index),
             dry_run=check_bool("dry_run", dry_run),
         )
-        return await self._delete_pages(request, self._core.call_timeout_s(options.get("timeout")))
+        if not (count := await self._delete_pages(request, self._core.call_timeout_s(options.get("timeout")))):
+            await self._explain_no_matches(options.get("where"))
+        return count
 
     async def indexes(self, *, timeout: Duration | None = None) -> dict[str, IndexSize]:
         """Returns the indexes that have entries, by name. All entries are counted, like the records of `count`."""
@@ -917,7 +960,7 @@ class AsyncResults(AsyncIterator[Item]):
         return self
 
     def after_empty_page(self, check: Callable[[], Awaitable[None]]) -> None:
-        """From now on calls `check` after each page without results. Collections use it."""
+        """From now on calls `check` after each page without results. The client uses it."""
         fetch = self._next_page
 
         async def checked_page() -> list[Any] | None:

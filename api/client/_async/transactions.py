@@ -50,6 +50,8 @@ class AsyncKeySpace(Protocol[Decoded]):
 
     def encoded(self, value: Decoded, stored: bytes | None) -> bytes: ...
 
+    async def before_write(self) -> None: ...
+
     def patched(self, record: Record, changes: Any, add: Any) -> bytes: ...
 
 
@@ -137,6 +139,7 @@ class AsyncTransactionScope(Generic[Decoded]):
         encoded = self._space.encoded(value, self._reads.known_value(whole_key))
         entries = {} if indexes is None else indexes
         self._reads.write(whole_key, Set(whole_key, encoded, entries, ttl=ttl, keep_ttl=keep_ttl))
+        self._reads.before_commit[self._space.before_write] = None
 
     def put(self, key: Text, value: Decoded, *, ttl: Duration | None = None, keep_ttl: bool = False) -> None:
         """Is `set`, by the name that it has in a collection."""
@@ -155,6 +158,7 @@ class AsyncTransactionScope(Generic[Decoded]):
         record = await self._whole_record(key)
         value = self._space.patched(record, changes, add)
         self._reads.write(record.key, Set(record.key, value, record.indexes, keep_ttl=True))
+        self._reads.before_commit[self._space.before_write] = None
 
     async def increment(self, key: Text, by: int = 1, *, ttl: Duration | None = None) -> int:
         """Reads the number under `key`, and adds `by` at the commit like `AsyncClient.increment`. Returns the sum."""
@@ -241,6 +245,8 @@ async def commit(client: AsyncBaseClient, reads: ReadSet, timeout: Duration | No
     """Returns None if the comparisons held. Otherwise it returns the present records, or none."""
     if not reads.writes:
         return await validate(client, reads, timeout)
+    for check in reads.before_commit:
+        await check()
     # Without a branch `otherwise`, a commit that has lost waits for no lock.
     done = await client.transact().when(*reads.comparisons()).then(*reads.writes.values()).commit(timeout=timeout)
     return None if done.succeeded else {}

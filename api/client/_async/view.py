@@ -108,6 +108,9 @@ class AsyncView(Generic[Decoded]):
         """Returns what a transaction writes for `value`. Only a collection keeps something of the `stored` value."""
         return self.codec.encode(value)
 
+    async def before_write(self) -> None:
+        """Does nothing: only a collection has something to check before a transaction writes."""
+
     def patched(self, record: Record, changes: Fields | None, add: Sums | None) -> bytes:
         """Returns the value that `patch` makes of a record that the client has read. Transactions use it."""
         from .._core.record_changes import patched_value

@@ -37,6 +37,7 @@ from ..results import Record
 from .base_client import Result, Results
 from .indexes import IndexMethods
 from .migrations import PageMigration
+from .probes import warn_of_missing_unique
 
 if TYPE_CHECKING:
     from .transactions import TransactionScope
@@ -71,6 +72,7 @@ class Collection(Generic[Model]):
         self._writer = ModelWriter(model, on_loss)
         self.codec: Codec[Model] = Codec(self._writer.encode, partial(load_model, model))
         self._indexes = indexes_of_model(model, prefix, check_str("index_prefix", index_prefix))
+        self._unique_indexes = [each for each in self._indexes.values() if each.definition.unique]
         self._checker = RecordChecker(model=model, prefix=prefix, indexes=self._indexes)
         self._known_to_exist: set[ModelIndex] = set()
 
@@ -210,7 +212,14 @@ class Collection(Generic[Model]):
 
         Raises ModelMismatch if `get` would return another object. It replaces the whole record.
         """
-        return self.client.set(self.key(key), self._writer.encode(value), **options)
+        whole_key, encoded = self.key(key), self._writer.encode(value)
+        self.before_write()
+        return self.client.set(whole_key, encoded, **options)
+
+    def before_write(self) -> None:
+        """Warns, once for each client, if a unique index of the model is missing. Transactions use it."""
+        if unsure := [it.definition for it in self._unique_indexes if it not in self._known_to_exist]:
+            warn_of_missing_unique(self.client, self.model, unsure)
 
     def patch(
         self,
@@ -229,6 +238,7 @@ class Collection(Generic[Model]):
         """
         whole_key = self.key(key)
         patch = ModelPatch(writer=self._writer, changes=changes, amounts=add)
+        self.before_write()
         if (parts := patch.for_cluster()) is not None:
             merge, sums = parts
             try:
@@ -294,6 +304,8 @@ class Collection(Generic[Model]):
         if not isinstance(where := query.pop("where", None) or {}, Mapping):
             raise wrong_type("where", "a mapping from the names of indexes", where)
         conditions = {self._index(other): wanted for other, wanted in where.items()}
+        for other in conditions:  # `_check_existence` raises an error where the client would warn
+            self.client.suspicions.take("condition", other.definition.name)
         matches = self.client.find(
             index.definition.name,
             value if isinstance(value, NoDefault) else index.selection(value),

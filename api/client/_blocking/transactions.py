@@ -51,6 +51,8 @@ class KeySpace(Protocol[Decoded]):
 
     def encoded(self, value: Decoded, stored: bytes | None) -> bytes: ...
 
+    def before_write(self) -> None: ...
+
     def patched(self, record: Record, changes: Any, add: Any) -> bytes: ...
 
 
@@ -138,6 +140,7 @@ class TransactionScope(Generic[Decoded]):
         encoded = self._space.encoded(value, self._reads.known_value(whole_key))
         entries = {} if indexes is None else indexes
         self._reads.write(whole_key, Set(whole_key, encoded, entries, ttl=ttl, keep_ttl=keep_ttl))
+        self._reads.before_commit[self._space.before_write] = None
 
     def put(self, key: Text, value: Decoded, *, ttl: Duration | None = None, keep_ttl: bool = False) -> None:
         """Is `set`, by the name that it has in a collection."""
@@ -156,6 +159,7 @@ class TransactionScope(Generic[Decoded]):
         record = self._whole_record(key)
         value = self._space.patched(record, changes, add)
         self._reads.write(record.key, Set(record.key, value, record.indexes, keep_ttl=True))
+        self._reads.before_commit[self._space.before_write] = None
 
     def increment(self, key: Text, by: int = 1, *, ttl: Duration | None = None) -> int:
         """Reads the number under `key`, and adds `by` at the commit like `Client.increment`. Returns the sum."""
@@ -242,6 +246,8 @@ def commit(client: BaseClient, reads: ReadSet, timeout: Duration | None) -> Reco
     """Returns None if the comparisons held. Otherwise it returns the present records, or none."""
     if not reads.writes:
         return validate(client, reads, timeout)
+    for check in reads.before_commit:
+        check()
     # Without a branch `otherwise`, a commit that has lost waits for no lock.
     done = client.transact().when(*reads.comparisons()).then(*reads.writes.values()).commit(timeout=timeout)
     return None if done.succeeded else {}

@@ -2,8 +2,62 @@
 
 import inspect
 import warnings
+from collections import defaultdict
+from collections.abc import Hashable, Iterator, Mapping
+from typing import Any, Literal, TypeAlias
 
 PACKAGE = __name__.partition(".")[0]
+
+Suspicion: TypeAlias = Literal["condition", "dotted name", "unique index"]
+
+SUBJECTS_MAX = 256
+"""Of one kind of suspicion. A program may have any number of names, and must not pay a request for each."""
+
+DEPTH_MAX = 8
+"""Of the names that are examined in a patch, which may even contain itself."""
+
+PROBE_TIMEOUT_S = 2.0
+"""Of a request that only serves a warning."""
+
+
+class Suspicions:
+    """What a client has looked into. That takes a request, so it is done once for each subject."""
+
+    def __init__(self) -> None:
+        self._subjects: defaultdict[Suspicion, set[Hashable]] = defaultdict(set)
+
+    def take(self, kind: Suspicion, subject: Hashable) -> bool:
+        """Whether the caller is the first to ask about the subject."""
+        subjects = self._subjects[kind]
+        if subject in subjects or len(subjects) >= SUBJECTS_MAX:
+            return False
+        subjects.add(subject)
+        return True
+
+
+def dotted_names(merge: Mapping[Any, object], parents: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
+    """The paths of the names with a dot in a merge patch.
+
+    >>> list(dotted_names({"a.b": 1, "c": {"d.e": 2, "f": 3}}))
+    [('a.b',), ('c', 'd.e')]
+    """
+    for name, member in merge.items():
+        if isinstance(name, str) and "." in name:
+            yield (*parents, name)
+        elif isinstance(member, dict) and len(parents) < DEPTH_MAX:
+            yield from dotted_names(member, (*parents, str(name)))
+
+
+def hides_nested_field(document: object, path: tuple[str, ...]) -> bool:
+    """Whether a record has no member with the dotted name, but an object with the first part of it.
+
+    >>> hides_nested_field({"a": {}}, ("a.b",)), hides_nested_field({"a": {}, "a.b": 1}, ("a.b",))
+    (True, False)
+    """
+    *parents, name = path
+    for parent in parents:
+        document = document.get(parent) if isinstance(document, dict) else None
+    return isinstance(document, dict) and name not in document and isinstance(document.get(name.split(".")[0]), dict)
 
 
 def warn_program(message: str) -> None:

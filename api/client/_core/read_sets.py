@@ -4,9 +4,9 @@ As in etcd's STM, the writes are committed on condition that all that was read i
 docs/guide/transactions.md.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 from ...arguments import check_seconds
 from ...commands import MUTATIONS_PER_COMMAND_MAX
@@ -30,6 +30,8 @@ class ReadSet:
     def __init__(self, snapshot: Records) -> None:
         self.read: dict[bytes, Record | None] = {}
         self.writes: dict[bytes, Set[bytes] | Delete] = {}
+        self.before_commit: dict[Callable[[], Any], None] = {}
+        """The `before_write` of each view and collection through which the run has stored a value."""
         self._has_ended = False
         self._snapshot = snapshot
 

@@ -1,0 +1,34 @@
+# Written by `make client` from _async/probes.py: change that module instead.
+"""Warns of a write through a model whose unique index is missing. No write fails because the list of indexes does."""
+
+from collections.abc import Iterable
+
+from ...errors import RingholdError
+from ...index_definitions import IndexDefinition
+from .._core.declared_indexes import DeclaredIndex, DeclaredIndexState
+from .._core.hints import PROBE_TIMEOUT_S, warn_program
+from .indexes import IndexMethods
+
+
+def warn_of_missing_unique(client: IndexMethods, model: type, wanted: Iterable[IndexDefinition]) -> None:
+    """Before a write through a model that has these unique indexes."""
+    if not (new := [each for each in wanted if client.suspicions.take("unique index", each)]):
+        return
+    try:
+        existing = {each.name: each for each in client.index_definitions(timeout=PROBE_TIMEOUT_S)}
+    except RingholdError:  # the write may need fewer partitions and rights than the list
+        return
+    for definition in new:
+        if problem := why_not_unique(definition, existing.get(definition.name)):
+            warn_program(
+                f"{model.__name__} declares the unique index {definition.name!r}, which {problem}, "
+                "so duplicates are stored: call ensure_indexes() before the first write"
+            )
+
+
+def why_not_unique(wanted: IndexDefinition, found: DeclaredIndex | None) -> str | None:
+    if found is None or found.state is DeclaredIndexState.DROPPING:
+        return "does not exist"
+    if (found.prefix, found.fields, found.unique) != (wanted.prefix, tuple(map(str, wanted.fields)), True):
+        return "has another definition"
+    return "has failed" if found.state is DeclaredIndexState.FAILED else None

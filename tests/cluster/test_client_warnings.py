@@ -1,0 +1,100 @@
+"""Calls that succeed, but probably not as the program means them, get one warning. On a real node."""
+
+from dataclasses import dataclass
+
+import pytest
+from support.nodes import run_ringhold
+
+from ringhold import AsyncClient, Client, Conflict, Index
+
+PREFIX = "warned/"
+
+
+@dataclass
+class User:
+    __indexes__ = (Index("warned.email", "email", unique=True), Index("warned.age", "age"))
+
+    email: str
+    age: int = 0
+
+
+@pytest.fixture
+def client(shared_one):
+    with Client(shared_one.grpc, timeout=60) as connected:
+        connected.set(PREFIX + "1", '{"email": "a", "age": 0, "home": {"place": {}, "a.b": 1, "a": {}}}', {"warned": 1})
+        yield connected
+        connected.delete_range(prefix=PREFIX)
+        for index in User.__indexes__:
+            connected.drop_index(index.name)
+
+
+@pytest.fixture(autouse=True)
+def patient_probes(monkeypatch):
+    """On a busy machine a probe could run out of time, and then there is no warning."""
+    for module in ("_core.hints", "_async.probes", "_blocking.probes"):
+        monkeypatch.setattr(f"ringhold.api.client.{module}.PROBE_TIMEOUT_S", 60)
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda users: users.put("2", User("b")),
+        lambda users: users.patch("1", {"email": "b"}),
+        lambda users: users.transaction(lambda txn: txn.put("2", User("b"))),
+        lambda users: users.client.transaction(lambda txn: txn.of(users).patch("1", {"email": "b"})),
+    ],
+)
+def test_a_write_without_the_unique_index(client, write):
+    """The warning points to the program, and a new collection of the same client does not repeat it."""
+    with pytest.warns(UserWarning, match="'warned.email', which does not exist.*ensure_indexes") as caught:
+        write(client.collection(User, prefix=PREFIX))
+    assert [each.filename for each in caught] == [__file__]
+    write(client.collection(User, prefix=PREFIX))
+
+
+async def test_a_unique_index_that_another_process_has_made(client, shared_one):
+    """It counts only with the definition of the model."""
+    client.collection(User, prefix=PREFIX).ensure_indexes()
+    async with AsyncClient(shared_one.grpc, timeout=60) as other:
+        await other.collection(User, prefix=PREFIX).put("2", User("b"))
+        with pytest.warns(UserWarning, match="has another definition"):
+            await other.collection(User, prefix=PREFIX + "other/").put("1", User("c"))
+
+
+@pytest.mark.parametrize("method", ["find", "count_matches", "count_by_value", "delete_matches"])
+def test_a_condition_on_a_name_that_is_no_index(client, method):
+    """An index with other entries gets no warning, and neither does a declared one without entries."""
+
+    def ask(**where):
+        result = getattr(client, method)("warned", where=where, **{"whole_index": True} if "delete" in method else {})
+        return list(result) if method == "find" else result
+
+    with pytest.warns(UserWarning, match="'email' in its conditions is no declared index"):
+        assert not ask(email="a")
+    client.create_index("warned.age", prefix=PREFIX, fields=["missing"])
+    assert not any([ask(email="a"), ask(warned=2), ask(**{"warned.age": 1})])
+
+
+def test_a_collection_raises_an_error_for_such_a_condition(client):
+    """It knows that the name should be declared."""
+    client.create_index("warned.age", prefix=PREFIX, fields=["age"])
+    with pytest.raises(Conflict, match="call ensure_indexes"):
+        client.collection(User, prefix=PREFIX).page("warned.age", where={"warned.email": "a"})
+
+
+@pytest.mark.usefixtures("client")
+def test_the_command_line_prints_a_note(shared_one):
+    """It has no line of source code."""
+    done = run_ringhold("find", "warned", "--where", "email=a", "--endpoints", shared_one.grpc)
+    assert (done.returncode, "UserWarning" in done.stderr) == (0, False)
+    assert "note: the query finds nothing, because 'email'" in done.stderr
+
+
+def test_a_dotted_name_that_hides_a_nested_field(client):
+    """Other names with dots are ordinary ones."""
+    for merge, name in (({"home.city": 1}, "home.city"), ({"home": {"place.x": 1}}, "place.x")):
+        with pytest.warns(UserWarning, match=f"takes '{name}' for one name"):
+            client.patch(PREFIX + "1", merge)
+    client.patch(PREFIX + "1", {"example.com": 1, "email.old": 1, "home": {"a.b": 2}})
+    client.patch(PREFIX + "2", {"other.name": 1}, upsert=True)
+    assert client.get(PREFIX + "2").value == b'{"other.name":1}'
