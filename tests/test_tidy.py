@@ -142,8 +142,8 @@ CALLBACKS = (
     "_core/model_checks.py",
     "integrations/celery/backend.py",
 )
-"""These call a function of the program. Its exception becomes the cause of the error of a call or a chord, or the problem
-of a record, or is raised again unless it comes from a conflict."""
+"""These call a function of the program. Its exception becomes the cause of the error of a call or a chord, or the
+problem of a record, or is raised again unless it comes from a conflict."""
 
 TASK_OWNERS = (
     *SUPERVISORS,

@@ -9,6 +9,7 @@ from typing import Any, Literal, TypeAlias, get_args, get_origin
 
 import msgspec
 
+from ...arguments import check_str
 from ...errors import InvalidRequest, Reason
 from .hints import warn_program
 from .model_objects import SEQUENCES, Difference, Path, changed, differences, dotted, fields_of, is_same, members
@@ -36,7 +37,7 @@ class ModelWriter:
     """Makes the values of records from the objects of a `model`. Its methods raise ModelMismatch."""
 
     def __init__(self, model: type, on_loss: OnLoss) -> None:
-        if on_loss not in get_args(OnLoss):
+        if check_str("on_loss", on_loss) not in get_args(OnLoss):
             raise InvalidRequest(Reason.ARGUMENT_INVALID, f"on_loss is 'warn', 'allow' or 'refuse', not {on_loss!r}")
         self.model = model
         self._on_loss = on_loss
