@@ -18,6 +18,7 @@ from ....api.proto.ringhold.internal.v1.peer_pb2 import Attempts, Reply, Request
 from ....api.proto.ringhold.storage.v1.records_pb2 import FATE_ABORT, Decision, Fate, PartName
 from ....ring.topology import SYSTEM_GROUP, Topology
 from ...replication.pending import Applied, KeysLocked
+from ...runtime.shared_slots import SharedSlots
 from ...runtime.supervisor import Supervisor
 from ...statemachine.encoding import OperationResult, Outcome, Verdict, decode_row
 from ...statemachine.operations import Command
@@ -61,7 +62,7 @@ class Coordinator:
         self._timeout_factor = timeout_factor
         self._running: dict[bytes, AttemptParts] = {}
         self._keys_in_use: Counter[bytes] = Counter()
-        self._large_commands = asyncio.Semaphore(LARGE_COMMANDS_MAX)
+        self._large_commands = SharedSlots(LARGE_COMMANDS_MAX)
         self._finished: dict[int, deque[bytes]] = {}
         """By home: the attempts whose decisions the next command there may delete."""
 
@@ -121,7 +122,7 @@ class Coordinator:
         try:
             # An attempt that begins too late would take its locks in vain, and leave its outcome in doubt.
             async with asyncio.timeout((deadline - clock.now()) / 2):
-                await self._large_commands.acquire()
+                await self._large_commands.acquire(plan.command.owner)
         except TimeoutError:
             message = "too many batches wait to claim the values of unique indexes; nothing was applied"
             raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "50"}) from None
@@ -131,7 +132,7 @@ class Coordinator:
             decision = self._decision_in(read_outcome(applied))
             await self._finish_for_caller(plan.home, decision, min(deadline, self._finish_by()))
         finally:
-            self._large_commands.release()
+            self._large_commands.release(plan.command.owner)
         return applied
 
     async def _decide(self, plan: CommitPlan, deadline: float) -> tuple[Applied, Command]:

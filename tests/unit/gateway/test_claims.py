@@ -230,7 +230,8 @@ async def test_batches_with_many_claims_take_turns() -> None:
         request = kv_pb2.BatchRequest(operations=[{"set": record(key, str(at))} for at, key in enumerate(keys)])
         async with AsyncExitStack() as turns:
             for _ in range(LARGE_COMMANDS_MAX):
-                await turns.enter_async_context(gateway.coordinator._large_commands)
+                await gateway.coordinator._large_commands.acquire(b"other")
+                turns.callback(gateway.coordinator._large_commands.release, b"other")
             await put(cluster, cluster.key_in(1), "single")
             refused = await gateway.batch(request, cluster.deadline)
         assert {each.error.reason for each in refused.results} == {"OVERLOADED"}
