@@ -87,11 +87,11 @@ from ..results import (
     WithPrevious,
 )
 from .connections import AsyncConnections
-from .turns import AsyncTurn, AsyncTurns
 from .watch import AsyncWatch, PresentPage
 
 if TYPE_CHECKING:
     from .._core.hints import Suspicions
+    from .turns import AsyncTurn, AsyncTurns
 
 Result = TypeVar("Result")
 Default = TypeVar("Default")
@@ -141,8 +141,10 @@ class AsyncBaseClient:
         return self._core.call_timeout_s(None)
 
     @property
-    def transaction_turns(self) -> AsyncTurns:
+    def transaction_turns(self) -> "AsyncTurns":
         """Not for programs: the turns of transactions, which the views of a client share."""
+        from .turns import AsyncTurns
+
         # Not stored: a reference cycle would keep the connections of a dropped client until a garbage collection.
         return AsyncTurns(queue=self._turn_queue, core=self._core, run=self._run)
 

@@ -88,11 +88,11 @@ from ..results import (
     WithPrevious,
 )
 from .connections import BlockingConnections
-from .turns import Turn, Turns
 from .watch import PresentPage, Watch
 
 if TYPE_CHECKING:
     from .._core.hints import Suspicions
+    from .turns import Turn, Turns
 
 Result = TypeVar("Result")
 Default = TypeVar("Default")
@@ -142,8 +142,10 @@ class BaseClient:
         return self._core.call_timeout_s(None)
 
     @property
-    def transaction_turns(self) -> Turns:
+    def transaction_turns(self) -> "Turns":
         """Not for programs: the turns of transactions, which the views of a client share."""
+        from .turns import Turns
+
         # Not stored: a reference cycle would keep the connections of a dropped client until a garbage collection.
         return Turns(queue=self._turn_queue, core=self._core, run=self._run)
 

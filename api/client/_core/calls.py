@@ -24,7 +24,6 @@ from ...proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, ScanRequest, Tr
 from ..operations import MutationRequest
 from ..results import Record
 from .config import ClientConfig
-from .queued_keys import QueuedKeys
 from .retry_budget import RetryBudget
 from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_time_in, without_doubt
 from .routing import PartitionState, Routing
@@ -58,6 +57,9 @@ TIMEOUTS = frozenset({Reason.NO_ANSWER, Reason.NO_QUORUM, Reason.IN_DOUBT, Reaso
 
 FIRST_CONTACT_PAUSE_S = 0.01
 """How often a call checks whether another call has found out which cluster the client belongs to."""
+
+QUEUED_KEYS_MAX = 1_024
+"""With more, all are forgotten. That costs a transaction at most one run in vain."""
 
 ENDPOINT_CHECK_S_MAX = 0.5
 """How long a given endpoint has to name its cluster. Higher: one that hangs delays a new client for longer. Lower: a
@@ -137,6 +139,29 @@ class ShareOffer:
 
     is_made: bool = False
     paused_until: float = -inf
+
+
+class QueuedKeys:
+    """The keys that had a queue of tickets when they were last read, so that a transaction on them takes its turn.
+
+    A `Record` does not carry this, because it is no property of the record. See tickets.py.
+    """
+
+    def __init__(self) -> None:
+        self.last_tickets: dict[bytes, int] = {}
+
+    def observe(self, key: bytes, last_ticket: int) -> None:
+        """Records the `last_ticket` of a GetResponse."""
+        if not last_ticket:
+            self.last_tickets.pop(key, None)
+            return
+        if len(self.last_tickets) >= QUEUED_KEYS_MAX:
+            self.last_tickets.clear()
+        self.last_tickets[key] = last_ticket
+
+    def last_ticket(self, key: bytes) -> int:
+        """0 if the key had no queue."""
+        return self.last_tickets.get(key, 0)
 
 
 @dataclass(frozen=True, slots=True)

@@ -50,10 +50,10 @@ from .pages import Pages
 from .retry_state import ChangeRetryState, ReadRetryState
 from .routing import Routing
 from .split_batch import SplitBatch
-from .tickets import Ticket
 from .watch_stream import WatchMultiplexer, WatchStreamCall
 
 if TYPE_CHECKING:
+    from .tickets import Ticket
     from .traced_calls import CallTracer
 
 
@@ -147,8 +147,10 @@ class ClientCore:
             self._context, keys[0], timeout_s, request, parse, self._request_id(request_id), check_anchor(anchor)
         )
 
-    def ticket(self) -> Ticket:
+    def ticket(self) -> "Ticket":
         """A ticket for one call of `transaction`. It is in no queue yet."""
+        from .tickets import Ticket
+
         return Ticket(self._context)
 
     def get_together(
