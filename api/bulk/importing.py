@@ -188,7 +188,7 @@ class ImportRun:
             task = {
                 "the cluster": topology.cluster_id,
                 "the size or the time of the file": f"{status.st_size} {status.st_mtime_ns}",
-                "the release or one of the options": repr(layout),
+                "the release or one of the options": layout.checkpoint_text,
             }
             path = Path(os.path.realpath(file) + CHECKPOINT_SUFFIX)
             self._checkpoint = CheckpointFile(path=path, task=task, kind=ImportPosition)

@@ -7,6 +7,7 @@ from typing import NamedTuple, Self, TypeAlias
 from zoneinfo import ZoneInfo
 
 from ..json_forms import TypeName
+from .cell_types import ColumnType
 from .errors import InvalidOptions
 from .formats import Format, Quotes, format_of
 
@@ -46,9 +47,12 @@ class FileLayout:
 
     With `keys`, the value of each record is its row as JSON, and its key is `prefix` and these fields, joined with `/`.
     Each of the `indexes` is `FIELD` or `FIELD:TYPE`. A field may be a dotted path. `trim` removes spaces around cells,
-    `decimal_comma` reads numbers to index as 1.234,5, and `time_zone` is for datetimes to index that have none.
+    `decimal_comma` reads numbers as 1.234,5, and `time_zone` is for datetimes that have none.
 
-    An import is resumed only with the same `repr`.
+    Cells of CSV are text, unless `types` has `COLUMN:TYPE` or `COLUMN:TYPE:FORMAT` for their column, or `infer_types`
+    finds numbers or booleans in it. Cells that equal one of the `nulls` are null.
+
+    An import is resumed only with the same `checkpoint_text`.
     """
 
     form: Format | None = None
@@ -61,13 +65,18 @@ class FileLayout:
     sheet: str | None = None
     decimal_comma: bool = False
     time_zone: str | None = None
+    types: Sequence[str] = ()
+    infer_types: bool = False
+    nulls: Sequence[str] = ()
 
     def checked(self, file: str) -> Self:
         """The layout with the format of `file`. Raises InvalidOptions if an option is invalid or has no effect."""
         form = format_of(file, self.form)
         if isinstance(self.keys, str) or isinstance(self.indexes, str) or type(self.prefix) is not bytes:
             raise InvalidOptions("`keys` and `indexes` are lists of fields, and `prefix` is bytes")
+        types, nulls = self._checked_types(form)
         for_tables = {
+            **self._type_options,
             "--index": self.indexes,
             "--prefix": self.prefix,
             "--trim": self.trim,
@@ -92,13 +101,36 @@ class FileLayout:
             advice = "write a name like UTC or Europe/Paris; a system without such names needs the package tzdata"
             raise InvalidOptions(f"unknown time zone {self.time_zone}: {advice}") from error
         keys, indexes = list(dict.fromkeys(self.keys)), list(dict.fromkeys(self.indexes))
-        return replace(self, form=form, keys=keys, indexes=indexes, quotes=self.quotes and Quotes(self.quotes))
+        quotes = self.quotes and Quotes(self.quotes)
+        return replace(self, form=form, keys=keys, indexes=indexes, quotes=quotes, types=types, nulls=nulls)
+
+    def _checked_types(self, form: Format) -> tuple[tuple[str, ...], tuple[str, ...]]:
+        """The distinct types and null markers."""
+        if isinstance(self.types, str) or isinstance(self.nulls, str):
+            raise InvalidOptions("`types` and `nulls` are lists of texts")
+        for name in (name for name, is_given in self._type_options.items() if is_given and form is not Format.CSV):
+            raise InvalidOptions(f"{name} is for CSV files: the other formats have types of their own")
+        types, nulls = tuple(dict.fromkeys(self.types)), tuple(dict.fromkeys(self.nulls))
+        columns = [ColumnType.parse(argument).column for argument in types]
+        for column in (column for column in columns if columns.count(column) > 1):
+            raise InvalidOptions(f"--type gives {column!r} more than one type")
+        return types, nulls
+
+    @property
+    def _type_options(self) -> dict[str, object]:
+        return {"--type": self.types, "--infer-types": self.infer_types, "--null": self.nulls}
+
+    @property
+    def checkpoint_text(self) -> str:
+        """Identifies a checked layout. Without types it is the text that the checkpoints of 0.2.0 have."""
+        return repr(self).replace(", types=(), infer_types=False, nulls=())", ")")
 
     @property
     def required_columns(self) -> list[Spellings]:
         """The columns that a header must have. In Parquet a path may lead into a column."""
         paths = [(name, name) for name in self.keys or EXPORT_FIELDS]
         paths += [(IndexedField.parse(argument).path, argument) for argument in self.indexes]
+        paths += [(column, column) for column, _, _ in map(ColumnType.parse, self.types)]
         if self.form is not Format.PARQUET:
             return list(paths)
         return [(path, whole, *(path[:at] for at, sign in enumerate(path) if sign == ".")) for path, whole in paths]

@@ -33,7 +33,7 @@ def records_of(
         )
         record_of = table.record_of if layout.keys else exported
         with rows_of(source, layout, warnings) as rows:
-            for row in rows:
+            for row in table.columns.surveyed(rows):
                 yield row if isinstance(row, BadRow) else record_of(row)
         table.warn_at_end()
     except FieldMissing as error:

@@ -16,6 +16,7 @@ from ..json_forms import TypeName, parse_index_value
 from .formats import Format
 from .layout import FileLayout, IndexedField
 from .rows import BadRow, ImportWarnings, NewRecord, Row, RowError, quoted_names, scalar_bytes, similar_name_text
+from .typed_columns import TypedColumns
 
 KEY_SEPARATOR = b"/"
 WHOLE_FLOAT_MAX = 2**53
@@ -53,6 +54,7 @@ class TableRecords:
     """Makes the record for each row of one file. Missing and null fields give no index entry."""
 
     def __init__(self, layout: FileLayout, warnings: ImportWarnings) -> None:
+        self.columns = TypedColumns(layout, warnings)
         self._layout = layout
         self._warnings = warnings
         self._indexes = [IndexState(IndexedField.parse(argument)) for argument in layout.indexes]
@@ -72,6 +74,9 @@ class TableRecords:
                 key = text.encode()
             else:
                 key = self._key_part(row, keys[0])
+            if self.columns.changes_rows:  # after the key, which is the text of the file whatever the types are
+                row = self.columns.typed(row)
+                fields = row.fields
             indexes: dict[str, list[bytes]] = {}
             for index in self._indexes:
                 name = index.field.argument

@@ -51,9 +51,20 @@ class TableOptions(NamedTuple):
         ),
     ] = None
     sheet: Annotated[str | None, table_option("--sheet NAME", "The sheet of a workbook.")] = None
-    decimal_comma: Annotated[bool, table_option("--decimal-comma", "Numbers to index are written as 1.234,5.")] = False
-    time_zone: Annotated[
-        str | None, table_option("--time-zone NAME", "The zone of datetimes to index that have none.")
+    decimal_comma: Annotated[bool, table_option("--decimal-comma", "Numbers are written as 1.234,5.")] = False
+    time_zone: Annotated[str | None, table_option("--time-zone NAME", "The zone of datetimes that have none.")] = None
+    types: Annotated[
+        list[str] | None,
+        table_option(
+            "--type COLUMN:TYPE",
+            "Store a CSV column as text, number, bool, date or datetime. A format may follow: `day:date:%d/%m/%Y`.",
+        ),
+    ] = None
+    infer_types: Annotated[
+        bool, table_option("--infer-types", "Find the CSV columns with numbers or booleans. `007` stays text.")
+    ] = False
+    nulls: Annotated[
+        list[str] | None, table_option("--null TEXT", "Store CSV cells with this text as null. Repeatable.")
     ] = None
 
 
@@ -90,7 +101,7 @@ def import_file(
 
     if os.path.isdir(file):
         raise CommandFailed(f"{file} is a folder: import each file in it")
-    given = table._asdict() | {"keys": table.keys or [], "indexes": table.indexes or []}
+    given = table._asdict() | {name: getattr(table, name) or [] for name in ("keys", "indexes", "types", "nulls")}
     layout = bulk.FileLayout(form, encoding=encoding, **given | {"prefix": as_bytes(table.prefix or "")})
     stop = bulk.ImportStop(lambda: print_note("storing the lines read so far; press Ctrl-C again to stop immediately"))
     duplicates = 0

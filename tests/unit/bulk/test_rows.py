@@ -187,7 +187,7 @@ def test_a_header_without_the_required_fields(header: str, words: str) -> None:
         ("id\nid\n", [{"id": "id"}], ""),
         ("Staff;\n;\nid;name\n1;Ada\n", [ADA], "the header is line 3"),
         ("# exported today\nid,name\n1,Ada\n", [ADA], "the header is line 2"),
-        ("id,n\nTotal,5\n", [{"id": "Total", "n": "5"}], "line 2 looks like a row of totals"),
+        ("id,n\nTotal,5 kg\n", [{"id": "Total", "n": "5 kg"}], "line 2 looks like a row of totals"),
     ],
 )
 def test_any_header(text: str, rows: list[object], warning: str) -> None:

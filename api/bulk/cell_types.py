@@ -1,0 +1,128 @@
+"""The types of `--type`: what a cell of a CSV file becomes in JSON. A cell that could mean two things is an error."""
+
+import re
+from datetime import datetime, time
+from typing import NamedTuple, Self
+from zoneinfo import ZoneInfo
+
+from ..errors import InvalidRequest
+from ..index_values import encode_index_value
+from ..json_forms import TypeName, parse_index_value
+from .errors import InvalidOptions
+
+ARGUMENT = re.compile(r"(.+?):(text|number|bool|date|datetime)(?::(.*%.*))?", re.DOTALL)
+DIRECTIVE = re.compile(r"%(.?)")
+DIRECTIVES = frozenset("YmbBdHIpMSfz%")
+"""Without %y, whose century is a guess, and %Z, which `strptime` reads and ignores."""
+
+ADJACENT_NUMBERS = re.compile(r"(?:%[YmdHIMS]){2,}")
+FINER_THAN_MICROSECONDS = re.compile(r"[.,][0-9]{6}0*+[1-9]")
+
+JSON_NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][-+]?[0-9]++)?")
+COMMA_NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+|[1-9][0-9]{0,2}(?:[.\s'][0-9]{3})++)(?:,[0-9]++)?(?:[eE][-+]?[0-9]++)?")
+BOOLS = {"true": True, "false": False, "1": True, "0": False}
+
+
+class UnfitCell(ValueError):
+    """Its text continues a sentence that begins with the cell."""
+
+
+class ColumnType(NamedTuple):
+    """An argument of `--type`. `pattern` is the format of a date or datetime, and None for ISO 8601."""
+
+    column: str
+    kind: str
+    pattern: str | None = None
+
+    @classmethod
+    def parse(cls, argument: str) -> Self:
+        """Raises InvalidOptions.
+
+        >>> ColumnType.parse("dc:at:datetime:%d/%m/%Y %H:%M")
+        ColumnType(column='dc:at', kind='datetime', pattern='%d/%m/%Y %H:%M')
+        """
+        if not (match := ARGUMENT.fullmatch(argument)):
+            kinds = "text, number, bool, date, datetime, or one with a format such as date:%d/%m/%Y"
+            raise InvalidOptions(f"--type {argument}: write COLUMN:TYPE, where TYPE is {kinds}")
+        column, kind, pattern = match.groups()
+        if pattern and (problem := pattern_problem(kind, pattern)):
+            raise InvalidOptions(f"--type {argument}: {problem}")
+        return cls(column, kind, pattern)
+
+
+def pattern_problem(kind: str, pattern: str) -> str:
+    """Empty if the format gives a whole date, so that `strptime` invents no part of it."""
+    letters = [letter for letter in DIRECTIVE.findall(pattern) if letter != "%"]
+    used = set(letters)
+    if kind not in (TypeName.DATE, TypeName.DATETIME):
+        return "only a date or a datetime has a format"
+    if not used <= DIRECTIVES or len(used) < len(letters):
+        return "a format can have each of %Y %m %b %B %d %H %I %p %M %S %f %z once"
+    if not used >= {"Y", "d"} or len(used & set("mbB")) != 1:
+        return "the format needs %Y, %d, and one of %m, %b and %B"
+    if ("I" in used) != ("p" in used) or used >= {"H", "I"}:
+        return "the hour is either %H, or %I with %p"
+    return ""
+
+
+def number_text(text: str, decimal_comma: bool) -> str:
+    """The number in JSON, with all the digits of the cell.
+
+    >>> number_text("1.234,50", decimal_comma=True)
+    '1234.50'
+    """
+    if decimal_comma:
+        if not COMMA_NUMBER.fullmatch(text):
+            raise UnfitCell("is not a number such as -1.234,5")
+        text = re.sub(r"[.\s']", "", text).replace(",", ".")
+    elif not JSON_NUMBER.fullmatch(text):
+        advice = "; if its comma is a decimal one, add --decimal-comma" if COMMA_NUMBER.fullmatch(text) else ""
+        raise UnfitCell(f"is not a number such as -1234.5{advice}")
+    try:
+        encode_index_value(parse_index_value(TypeName.NUMBER, text), "it")
+    except InvalidRequest as error:
+        raise UnfitCell(f"is a number that no index can hold: {error.message}") from error
+    return text
+
+
+def bool_of(text: str) -> bool:
+    if text.lower() not in BOOLS:
+        raise UnfitCell("is not true, false, 1 or 0")
+    return BOOLS[text.lower()]
+
+
+def date_text(text: str, pattern: str | None) -> str:
+    moment = moment_of(text, pattern)
+    if moment.time() != time() or moment.tzinfo:
+        raise UnfitCell("has a time or a zone, which a date would lose; use the type datetime")
+    return moment.date().isoformat()
+
+
+def datetime_text(text: str, pattern: str | None, zone: ZoneInfo | None) -> str:
+    """ISO 8601 with an offset, because a declared index needs one."""
+    moment = moment_of(text, pattern)
+    if moment.tzinfo is None:
+        if zone is None:
+            raise UnfitCell("has no zone; add --time-zone")
+        moment = moment.replace(tzinfo=zone)
+        if moment.utcoffset() != moment.replace(fold=1).utcoffset():
+            raise UnfitCell(f"occurs twice or never in {zone.key}, because the clocks change then")
+    if (offset := moment.utcoffset()) and offset.total_seconds() % 60:
+        raise UnfitCell("has an offset that is not in whole minutes")
+    return moment.isoformat()
+
+
+def moment_of(text: str, pattern: str | None) -> datetime:
+    problem = f"does not fit {pattern}" if pattern else "is not ISO 8601; add a format, as in COLUMN:date:%d/%m/%Y"
+    if any(sign.isdigit() and not sign.isascii() for sign in text):
+        raise UnfitCell(problem)
+    try:
+        moment = datetime.strptime(text, pattern) if pattern else datetime.fromisoformat(text)  # noqa: DTZ007
+    except ValueError as error:
+        raise UnfitCell(problem) from error
+    if not pattern and FINER_THAN_MICROSECONDS.search(text):
+        raise UnfitCell("is finer than microseconds")
+    # With %Y%m%d, 2026111 may be in January or in November.
+    if pattern and any(moment.strftime(run) not in text for run in ADJACENT_NUMBERS.findall(pattern)):
+        raise UnfitCell(f"{problem}, which needs leading zeros")
+    return moment

@@ -1,0 +1,97 @@
+"""Column types of CSV files: a cell is stored as what it means, or its row is invalid."""
+
+import io
+
+import pytest
+
+from ringhold.api.bulk import FileLayout
+from ringhold.api.bulk.errors import InvalidOptions
+from ringhold.api.bulk.reading import records_of
+from ringhold.api.bulk.rows import ImportWarnings
+from ringhold.api.bulk.typed_columns import SAMPLE_ROWS_MAX
+
+
+def read(text, encoding="utf-8", **options):
+    warnings = []
+    layout = FileLayout(keys=["id"], **options).checked("table.csv")
+    return list(records_of(io.BytesIO(text.encode(encoding)), layout, ImportWarnings(warnings.append))), warnings
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize(
+    ("kind", "cell", "stored"),
+    [
+        ("number", "0.10000000000000000001", "0.10000000000000000001"),
+        ("number", " 9.90 ", "9.90"),
+        ("number", "1e5", "1e5"),
+        ("number", "", "null"),
+        ("text", "NULL", "null"),
+        ("bool", "TRUE", "true"),
+        ("date:%d/%m/%Y", "01/02/2026", '"2026-02-01"'),
+        ("datetime", "2026-02-01 09:30", '"2026-02-01T09:30:00+01:00"'),
+    ],
+)
+def test_a_cell_is_stored_with_its_type(kind, cell, stored, encoding):
+    options = {"types": [f"x:{kind}"], "nulls": ["NULL"], "time_zone": "Europe/Paris"}
+    [record], _ = read(f"id;x\r\na;{cell}\r\n", encoding, **options)
+    assert record.value.decode() == f'{{"id":"a","x":{stored}}}'
+
+
+@pytest.mark.parametrize(
+    ("kind", "cell"),
+    [
+        *(("number", cell) for cell in ("1,5", "1,000", "NaN", "1_000", "\u0661", "007", "1e99999999999999999999")),
+        ("bool", "maybe"),
+        ("date", "01/02/2026"),
+        ("date", "2026-02-01 09:30"),
+        ("date:%Y%m%d", "2026111"),
+        ("datetime", "2026-10-25 02:30"),
+        ("datetime", "2026-03-29 02:30"),
+        ("datetime", "2026-02-01T09:30:00.1234567Z"),
+    ],
+)
+def test_an_unfit_cell_is_reported_with_line_and_column(kind, cell):
+    [row], _ = read(f"id;x\na;{cell}\n", types=[f"x:{kind}"], time_zone="Europe/Paris")
+    assert row.line == 2
+    assert row.problem.startswith(f"column 'x': {cell!r} ")
+
+
+@pytest.mark.parametrize("types", [["x"], ["x:date:%d/%m/%y"], ["x:number:%d"], ["x:text", "x:bool"]])
+def test_invalid_types_are_rejected(types):
+    with pytest.raises(InvalidOptions):
+        read("id,x\n", types=types)
+
+
+def test_inference_keeps_codes_and_long_ids_as_text():
+    [record], _ = read("id,a,b,c,d,e\n1,007,1234567890123456,1.000,0.99,False\n", infer_types=True)
+    assert record.value == b'{"id":1,"a":"007","b":"1234567890123456","c":"1.000","d":0.99,"e":false}'
+
+
+def test_a_code_after_the_sample_is_invalid():
+    rows, _ = read("id,x\n" + "a,1\n" * SAMPLE_ROWS_MAX + "b,007\nc,2\n", infer_types=True)
+    assert len(rows) == SAMPLE_ROWS_MAX + 2
+    assert "--type x:text" in rows[-2].problem
+    assert rows[-1].value == b'{"id":"c","x":2}'
+
+
+def test_typed_columns_can_be_keys_and_indexes():
+    options = {"indexes": ["id:date", "x:number"], "types": ["id:date:%d.%m.%Y", "x:number"], "decimal_comma": True}
+    [record], _ = read("id;x\n01.02.2026;1.234,50\n", **options)
+    [plain], _ = read("id;x\n2026-02-01;1234.5\n", indexes=options["indexes"])
+    assert (record.key, record.value) == (b"01.02.2026", b'{"id":"2026-02-01","x":1234.50}')
+    assert record.indexes == plain.indexes
+
+
+def test_numeric_columns_without_a_type_get_a_warning():
+    _, [warning] = read("id,x,y,zip\n1,2,3,007\n", types=["y:text"])
+    assert warning.startswith("the numbers in 'x' are stored as text")
+
+
+def test_only_types_change_the_text_of_a_checkpoint():
+    plain = FileLayout(keys=["id"], types=[], nulls=[]).checked("table.csv").checkpoint_text
+    assert plain == (
+        "FileLayout(form=<Format.CSV: 'csv'>, keys=['id'], indexes=[], encoding=None, prefix=b'', trim=False, "
+        "quotes=None, sheet=None, decimal_comma=False, time_zone=None)"
+    )
+    for options in ({"types": ["x:bool"]}, {"infer_types": True}, {"nulls": [""]}):
+        assert FileLayout(keys=["id"], **options).checked("table.csv").checkpoint_text != plain
