@@ -2,9 +2,11 @@
 
 import io
 import random
+import sqlite3
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import replace
 from datetime import date
 from decimal import Decimal
@@ -174,3 +176,30 @@ def test_the_libraries_load_no_terminal_code() -> None:
     script = "import sys; from ringhold import Client; from ringhold.api.bulk import *; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], capture_output=True, check=True, text=True).stdout.split()
     assert {"typer", "rich", "ringhold.api.cli", "ringhold.node", "ringhold.gossip"}.isdisjoint(loaded)
+
+
+def test_declared_indexes_on_typed_columns_answer_as_sqlite_does(client: Client, endpoint: str, tmp_path: Path) -> None:
+    """The invoices are saved as a spreadsheet on Windows does."""
+    draw = random.Random(1)
+    invoices = [(key, draw.randrange(3000), date(2026, draw.randint(1, 12), draw.randint(1, 28))) for key in range(200)]
+    lines = [f"{key};{cents // 100},{cents % 100:02};{day:%d/%m/%Y}\r\n" for key, cents, day in invoices]
+    file = tmp_path / "invoices.csv"
+    file.write_bytes("".join(["id;total;day\r\n", *lines, "200;NULL;\r\n"]).encode("utf-8-sig"))
+    options = "--key id --prefix invoice/ --infer-types --decimal-comma --type day:date:%d/%m/%Y --null NULL"
+    assert main(["import", str(file), *options.split(), "--endpoints", endpoint]) == 0
+    questions = {
+        "total:number": (Decimal("9.90"), "cents >= 990 ORDER BY cents"),
+        "day:date": (date(2026, 7, 2), "day >= '2026-07-02' ORDER BY day"),
+    }
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.execute("CREATE TABLE invoice (key, cents, day)")
+        rows = [(f"invoice/{key}".encode(), cents, day.isoformat()) for key, cents, day in invoices]
+        database.executemany("INSERT INTO invoice VALUES (?, ?, ?)", rows)
+        for field, (start, condition) in questions.items():
+            name = f"invoices_{field.partition(':')[0]}"
+            create = f"index create {name} --prefix invoice/ --field {field} --wait --endpoints {endpoint}"
+            assert main(create.split()) == 0
+            expected = [key for (key,) in database.execute(f"SELECT key FROM invoice WHERE {condition}, key")]
+            assert expected
+            assert [match.key for match in client.find(name, start=start)] == expected
+            client.drop_index(name)
