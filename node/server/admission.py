@@ -64,6 +64,7 @@ class CallerQueue:
     next_turn: int
     cost: int = 0
     size: int = 0
+    tiny_count: int = 0
 
 
 @dataclass(slots=True, eq=False)
@@ -132,6 +133,15 @@ class Lane:
         finally:
             self.waited_s += self._clock.now() - now
 
+    def check_unreceived(self, caller: str, timeout_s: float) -> None:
+        """Raises Overloaded if a request that has not been received would have to wait for too long.
+
+        Its size is unknown. So a caller for which a tiny write waits is not refused, while another such write may wait.
+        """
+        queue = self._callers.get(caller)
+        if queue is not None and not (queue.tiny_count and self._has_room_for_tiny()):
+            self._check_delay(1, queue, timeout_s)
+
     def finish(self, size: int, started_at: float) -> None:
         cost = 1 + size // BYTES_PER_COST
         self.running_cost -= cost
@@ -141,12 +151,18 @@ class Lane:
             self._start_next()
 
     def _check_wait(self, size: int, queue: CallerQueue, timeout_s: float) -> None:
-        """Raises Overloaded if a request may not wait. While its caller's others do, each caller gets as many turns."""
+        """Raises Overloaded if a request may not wait."""
         if self._bytes.used + queue.size >= (self._large_bytes_max if size > SMALL_BYTES_MAX else self._bytes.limit):
             raise self._refusal("bytes", f"{self._bytes.used} bytes of requests are in flight", RETRY_AFTER_S_MIN)
-        if size <= TINY_BYTES_MAX and self.name == "writes" and len(self.waiting) < TINY_WRITES_WAITING:
-            return
-        others, cost = len(self._callers) - bool(queue.cost), 1 + size // BYTES_PER_COST
+        if size > TINY_BYTES_MAX or not self._has_room_for_tiny():
+            self._check_delay(1 + size // BYTES_PER_COST, queue, timeout_s)
+
+    def _has_room_for_tiny(self) -> bool:
+        return self.name == "writes" and len(self.waiting) < TINY_WRITES_WAITING
+
+    def _check_delay(self, cost: int, queue: CallerQueue, timeout_s: float) -> None:
+        """Raises Overloaded. While its caller's others wait, each caller gets as many turns."""
+        others = len(self._callers) - bool(queue.cost)
         wait_s = self.concurrency.drain_s(min(self._waiting_cost, queue.cost + others * (queue.cost + cost)))
         if wait_s > min(WAIT_S_MAX, WAIT_S_PER_ROOT * sqrt(max(0.0, timeout_s))):
             raise self._refusal("wait", f"{self.name} wait for {wait_s:.1f} s", wait_s)
@@ -159,6 +175,7 @@ class Lane:
         queue.next_turn = turn + cost
         queue.cost += cost
         queue.size += request.size
+        queue.tiny_count += request.size <= TINY_BYTES_MAX
         self._waiting_cost += cost
         self._bytes.used += request.size
         if not self._is_measuring:
@@ -171,6 +188,7 @@ class Lane:
         del self.waiting[request]
         queue.cost -= cost
         queue.size -= request.size
+        queue.tiny_count -= request.size <= TINY_BYTES_MAX
         self._waiting_cost -= cost
         self._bytes.used -= request.size
         if not queue.cost:

@@ -87,6 +87,18 @@ class Dispatcher:
             raise overloaded(self._share.hard_max)
         self._access.identify(method, caller)
 
+    def check_unreceived(self, method: Method, caller: Caller, timeout_s: float | None) -> None:
+        """Raises RingholdError, for the front to count, if the lane has no room for the request of an admitted caller.
+
+        A front calls this if receiving the request would cost much of what its refusal does (P13).
+        """
+        assert method.lane is not None, "only a method with a lane waits"
+        try:
+            self.admission.lanes[method.lane].check_unreceived(caller.name, self._time_allowed_s(timeout_s))
+        except RingholdError:
+            self.counters.methods[method.name].latency.observe(0.0)  # alerts divide the refusals by this count
+            raise
+
     @overload
     async def call(self, method: Method, request: bytes, caller: Caller, timeout_s: float | None) -> bytes: ...
     @overload

@@ -124,7 +124,9 @@ class QueueCall(grpc.aio.ServicerContext[Any, Any]):
         elif (entrance := self._method.entrance) is None:
             self.start_receiving()
         elif isinstance(admitted := entrance.callers.admit(self), Exception):
-            self.refuse(admitted)
+            self._refusal = admitted
+            is_waiting = EagerTask(asyncio.get_running_loop(), self._handle(b"")).step()
+            assert not is_waiting, "a refusal only starts the operation that sends its status"
         else:
             self._caller = admitted
             entrance.arrivals.begin(self)

@@ -6,11 +6,12 @@ status of the library.
 
 from collections import defaultdict
 from collections.abc import AsyncIterator
+from functools import lru_cache
 from typing import Any, NoReturn
 
 import grpc
 
-from ....api.errors import RingholdError
+from ....api.errors import Reason, RingholdError, error_for
 from ....api.status import to_grpc_status
 from ...tls.node_tls import subject_of_caller
 from ..access.caller import Caller
@@ -18,6 +19,9 @@ from ..dispatcher import Dispatcher
 from ..methods import Method
 from ..unread_answers import CALL_BYTES, SMALL_ANSWER_BYTES_MAX
 from .reception import CallerCheck, ClientMethod
+
+OVERLOADED_STATUSES_MAX = 64
+"""An overloaded node sends the same few statuses again and again, so it keeps this many encoded."""
 
 
 def client_services(dispatcher: Dispatcher) -> list[grpc.GenericRpcHandler]:
@@ -43,12 +47,15 @@ class GrpcMethod:
     def __init__(self, dispatcher: Dispatcher, method: Method) -> None:
         self._dispatcher = dispatcher
         self._method = method
+        self._lane = None if method.lane is None else dispatcher.admission.lanes[method.lane]
 
     def admit(self, context: Any) -> Caller | Exception:
         headers = context.invocation_metadata() or ()
         caller = Caller(headers, context.peer, lambda: subject_of_caller(context.auth_context()), context.done)
         try:
             self._dispatcher.admit(self._method, caller)
+            if self._lane is not None and self._lane.waiting:
+                self._dispatcher.check_unreceived(self._method, caller, context.time_remaining())
         except Exception as error:
             return error
         return caller
@@ -97,4 +104,11 @@ async def abort(context: "grpc.aio.ServicerContext[Any, Any]", error: RingholdEr
     # A future that has raised the error would keep the request and the call in a reference cycle, and gRPC refuses
     # all calls of a connection on which too many old ones still exist.
     error.__traceback__ = None
+    if error.reason == Reason.OVERLOADED:
+        await context.abort_with_status(overloaded_status(error.message, *error.details.items()))
     await context.abort_with_status(to_grpc_status(error))
+
+
+@lru_cache(maxsize=OVERLOADED_STATUSES_MAX)
+def overloaded_status(message: str, *details: tuple[str, str]) -> grpc.Status:
+    return to_grpc_status(error_for(Reason.OVERLOADED, message, dict(details)))

@@ -143,3 +143,15 @@ async def test_a_request_whose_caller_has_gone_leaves_nothing(has_turn: bool) ->
         node.lane.finish(MIB, now())
     await end_tasks([waiting])
     assert (node.lane.running_cost, node.admission.bytes.used, node.lane.waiting) == (0, 0, {})
+
+
+@virtual_time
+async def test_only_the_caller_with_a_long_queue_is_refused_unreceived() -> None:
+    node = BusyNode(capacity=100)
+    load = asyncio.ensure_future(open_loop(partial(node.serve, 2_500), 300, 4))
+    await pass_time(3)
+    node.lane.check_unreceived("another", timeout_s=1)
+    with pytest.raises(Overloaded):
+        node.lane.check_unreceived("a", timeout_s=1)
+    await load
+    node.lane.check_unreceived("a", timeout_s=1)

@@ -1,6 +1,7 @@
 """All fronts pass the lanes of the admission, and operators get through when all else is refused (P13)."""
 
 import asyncio
+import gc
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -9,11 +10,12 @@ import pytest
 from support.call_server import FRONTS, CallServer, Front, dispatcher_of, serving
 from support.polling import poll_until
 from support.rest import rest_node
+from support.virtual_time import end_tasks
 
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.server.admission import Lane
+from ringhold.node.server.admission import TINY_BYTES_MAX, Lane
 from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.methods import CLUSTER, KV, METHODS
 
@@ -72,6 +74,40 @@ async def test_status_is_served_while_writes_are_refused(front: Front, monkeypat
         await asyncio.gather(*waiting)
         assert sorted(served) == sorted([b"status", *(b"%d" % number for number in range(1, 16))])
         await until(lambda: calls.counters.in_flight == calls.admission.bytes.used == 0)
+
+
+@pytest.mark.parametrize("front", ["completion-queue", "aio"])
+async def test_grpc_refuses_before_it_receives(front: Front, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Such a call is counted, and freed without the garbage collector. A tiny write may wait behind another."""
+    served: list[bytes] = []
+    large, method = bytes(2 * TINY_BYTES_MAX), f"{KV}/Set"
+    async with node_behind(front, Limits(streams_per_connection_max=8), served) as (calls, channel):
+        lane = calls.admission.lanes["writes"]
+        stop_lane(lane, monkeypatch)
+        tiny = start_call(channel, method, b"tiny")
+        await until(lambda: len(lane.waiting) == 1)
+        waiting = [start_call(channel, method, large)]
+        await until(lambda: len(lane.waiting) == 2)
+        monkeypatch.setattr(lane.concurrency, "drain_s", lambda _: 5.0)
+        second_tiny = start_call(channel, method, b"tiny")
+        await until(lambda: len(lane.waiting) == 3)
+        await end_tasks([tiny, second_tiny])
+        await until(lambda: len(lane.waiting) == 1)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(calls, "call", None)  # a request that is received would fail in another way
+            gc.disable()
+            try:
+                for _ in range(100):
+                    with pytest.raises(Overloaded) as refusal:
+                        await start_call(channel, method, large)
+            finally:
+                gc.enable()
+        assert refusal.value.details == {"retry_after_ms": "150"}
+        assert calls.counters.finished[method, "OVERLOADED"] == lane.refused["wait"] == 100
+        lane.concurrency.limit = 1.0
+        await asyncio.gather(*waiting)
+        assert served == [large]
 
 
 async def test_rest_waits_and_is_refused_like_grpc(monkeypatch: pytest.MonkeyPatch) -> None:
