@@ -226,7 +226,7 @@ class RunningNode:
             claims=self.claim_audit,
             bytes_per_s=settings.scrub_bytes_per_s,
         )
-        self.backups = BackupService(context=context, replication=replication, router=router)
+        self.backups = BackupService(context=context, replication=replication, submitter=self.gateway.submitter)
         access = self.administration.access_commands
         self.topology_contact = TopologyContact(committed_epoch=access.committed_epoch, clock=context.clock)
         self.peer_service = PeerService(self._peer_handlers(), self.supervisor)

@@ -12,7 +12,7 @@ from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..gateway.mutations import checked_ttl, refusal_of
 from ..gateway.outcomes import applied_outcome
-from ..gateway.routing.router import Router
+from ..gateway.submitter import Submitter
 from ..replication.pending import Applied
 from ..runtime.event_loop import next_slice
 from ..statemachine.encoding import CONDITION_NOT_MET, DUPLICATE, NOT_INDEXABLE, StoredRecord
@@ -35,8 +35,8 @@ def check_restored_batch(request: RestoreRecordsRequest, limits: Limits) -> None
 class Restoring:
     """Serves RestoreRecords."""
 
-    def __init__(self, *, router: Router, limits: Limits, rng: Random) -> None:
-        self._router = router
+    def __init__(self, *, submitter: Submitter, limits: Limits, rng: Random) -> None:
+        self._submitter = submitter
         self._limits = limits
         self._rng = rng
 
@@ -64,7 +64,7 @@ class Restoring:
         ]
         commands = [(group, self._command(part, owner)) for group, part in parts]
         response = RestoreRecordsResponse()
-        for (_, part), applied in zip(parts, await self._router.propose_many(commands, deadline), strict=True):
+        for (_, part), applied in zip(parts, await self._submitter.submit_many(commands, deadline), strict=True):
             if isinstance(applied, RingholdError):
                 raise applied
             count_results(part, applied, user, response)

@@ -11,7 +11,7 @@ from ...ring.topology import SYSTEM_GROUP, Topology, group_of_partition, partiti
 from ..context import NodeContext
 from ..gateway.peer_service import PeerHandler, in_task
 from ..gateway.routing.failures import UNANSWERED
-from ..gateway.routing.router import Router
+from ..gateway.submitter import Submitter
 from ..replication.replication import Replication
 from ..statemachine.backup_commands import (
     INSTANT_BYTES,
@@ -36,9 +36,9 @@ LEASE_MS_DEFAULT = 300_000
 class BackupService:
     """Builds the parts of this package, and has the handlers. They raise RingholdError."""
 
-    def __init__(self, *, context: NodeContext, replication: Replication, router: Router) -> None:
+    def __init__(self, *, context: NodeContext, replication: Replication, submitter: Submitter) -> None:
         self._context = context
-        self._router = router
+        self._router = router = submitter.router
         leader = BackupLeader(context, replication)
         pages = InstantPages(context=context, replica_set=replication.replica_set, latency=replication.command_latency)
         self._pages = pages
@@ -47,7 +47,7 @@ class BackupService:
             {"hold": leader.hold, "release": leader.release, "backup": leader.answer, "instant_page": pages.serve},
         )
         self._coordinator = InstantCoordinator(context=context, peers=self._peers, hold_s_max=leader.hold_s_max)
-        self._restoring = Restoring(router=router, limits=context.settings.limits, rng=context.rng)
+        self._restoring = Restoring(submitter=submitter, limits=context.settings.limits, rng=context.rng)
 
     def peer_handlers(self) -> dict[str, PeerHandler]:
         """For the table of `PeerService`."""

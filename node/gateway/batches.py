@@ -32,7 +32,7 @@ from .mutations import (
 from .outcomes import applied_outcome
 from .records import get_response, header_of, is_stale, stale_header_of
 from .routing.ordered_commands import run_in_order
-from .routing.router import Router
+from .submitter import Submitter
 
 OPERATIONS_PER_SLICE = 128
 
@@ -85,13 +85,14 @@ class BatchInProgress:
     def __init__(
         self,
         *,
-        router: Router,
+        submitter: Submitter,
         topology: Callable[[], Topology],
         limits: Limits,
         user: Permissions | None,
         deadline: float,
     ) -> None:
-        self._router = router
+        self._submitter = submitter
+        self._router = submitter.router
         self._topology = topology
         self._limits = limits
         self._user = user
@@ -261,7 +262,8 @@ class BatchInProgress:
     async def _run_in_order(self, commands: Sequence[BatchCommand]) -> None:
         """Run the commands of one partition, some of which change the same keys."""
         topology, group = self._topology(), group_of_partition(commands[0].partition)
-        outcomes = await run_in_order(self._router, group, [each.command() for each in commands], self._deadline)
+        proposed = [each.command() for each in commands]
+        outcomes = await run_in_order(self._router, self._submitter.submit, group, proposed, self._deadline)
         for command, outcome in zip(commands, outcomes, strict=True):
             self._fill(command, outcome, topology)
 
@@ -269,8 +271,9 @@ class BatchInProgress:
         """Run commands that are independent of each other."""
         topology = self._topology()
         proposed = [(group_of_partition(each.partition), each.command()) for each in commands]
+        outcomes = await self._submitter.submit_many(proposed, self._deadline)
         left_in_slice = 0
-        for command, outcome in zip(commands, await self._router.propose_many(proposed, self._deadline), strict=True):
+        for command, outcome in zip(commands, outcomes, strict=True):
             if left_in_slice <= 0 and self._is_large:
                 await next_slice()
                 left_in_slice = OPERATIONS_PER_SLICE

@@ -24,7 +24,6 @@ from ...ring.topology import Topology, group_of_partition
 from ..peers.exchange import Exchange
 from ..replication.groups import Groups
 from ..replication.liveness import Liveness
-from ..replication.pending import Applied
 from ..replication.proposals import Proposals
 from ..replication.replicas import ReplicaSet
 from ..runtime.clock import Clock
@@ -51,6 +50,7 @@ from .queries.shares import offers_shares
 from .records import fill_record, get_response, header_of, is_stale, stale_header_of, unreadable
 from .routing.retries import RetryConfig, RetryPolicy
 from .routing.router import Router
+from .submitter import Submitter
 from .transactions.coordinator import Coordinator
 from .transactions.plans import plan_transaction
 from .transactions.requests import cross_partition, operations_of, transact_response
@@ -116,13 +116,13 @@ class Gateway:
             liveness=host.liveness,
             exchange=host.exchange,
             retry_policy=RetryPolicy(config=host.retries, clock=clock, rng=rng),
-            run_with_claims=self._run_with_claims,
             rng=rng,
         )
         supervisor, factor = host.supervisor, host.timeout_factor
         self.coordinator = Coordinator(
             router=router, topology=host.topology, supervisor=supervisor, rng=rng, timeout_factor=factor
         )
+        self.submitter = Submitter(router=router, coordinator=self.coordinator)
         self.settler = Settler(
             router=router,
             coordinator=self.coordinator,
@@ -142,10 +142,6 @@ class Gateway:
         self._counts = Counts(self._coverage)
         feed = ChangeFeed(router=router, local_history=history, supervisor=host.supervisor, rng=rng)
         self.watches = Watches(feed=feed, planner=self._planner, topology=host.topology, limits=limits, rng=rng)
-
-    async def _run_with_claims(self, group: int, command: Command, verdict: Applied, deadline: float) -> Applied:
-        """The router and the coordinator need each other."""
-        return await self.coordinator.run_with_claims(group, command, verdict, deadline)
 
     async def get(self, request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
         """Read a record, linearizably or stale. Raises KeyNotFound, Unavailable, InvalidRequest."""
@@ -192,7 +188,7 @@ class Gateway:
             check_enabled(operation, topology.feature_level)
             command = Command(request_id, request.anchor, operation, 1, owner=owner, has_patches=has_patches)
             partition = partition_of(request.key, topology.partitions)
-            applied = await self.router.propose(group_of_partition(partition), command, deadline)
+            applied = await self.submitter.submit(group_of_partition(partition), command, deadline)
             result = applied_outcome(applied, changes=1).results[0]
             if result.refusal:
                 raise refusal_of(result, applied.log_time_ms, user)
@@ -306,7 +302,7 @@ class Gateway:
         check_batch(request, self._limits)
         self.further_operations += max(0, len(request.operations) - 1)
         batch = BatchInProgress(
-            router=self.router, topology=self._topology, limits=self._limits, user=user, deadline=deadline
+            submitter=self.submitter, topology=self._topology, limits=self._limits, user=user, deadline=deadline
         )
         request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
         response = await batch.run(request, request_id, self._batch_room)
@@ -334,7 +330,7 @@ class Gateway:
         command = Command(request_id, request.anchor, transaction, len(keys), owner=owner, has_patches=has_patches)
         other_key = next((key for key in keys if partition_of(key, topology.partitions) != partition), None)
         if other_key is None:
-            applied = await self.router.propose(group_of_partition(partition), command, deadline)
+            applied = await self.submitter.submit(group_of_partition(partition), command, deadline)
             return applied_outcome(applied, changes=None), header_of(partition, topology, applied.log_time_ms)
         if topology.feature_level < TRANSACTIONS_LEVEL:
             raise cross_partition(keys[0], other_key, topology.partitions)

@@ -10,7 +10,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep
 from ...ring.topology import partition_of_group
 from ..context import NodeContext
 from ..gateway.routing.failures import PEER_ERRORS
-from ..gateway.routing.router import Router
+from ..gateway.submitter import Submitter
 from ..replication.pending import keys_locked
 from ..replication.replication import Replication
 from ..statemachine.catalog import BUILDING, definition_of, encode_index_command, load_catalog, next_unfinished
@@ -48,12 +48,13 @@ CLAIMING_S_MAX = 3.0
 class IndexBuilder:
     """Has a task only while there is work. `records` counts those that its steps have passed."""
 
-    def __init__(self, *, context: NodeContext, replication: Replication, router: Router) -> None:
+    def __init__(self, *, context: NodeContext, replication: Replication, submitter: Submitter) -> None:
         self.records = 0
         self._context = context
         self._replication = replication
         self._groups = replication.groups
-        self._router = router
+        self._router = submitter.router
+        self._submitter = submitter
         self._unfinished: dict[int, None] = {}
         """The groups that may have work, in the order in which it is done."""
 
@@ -110,7 +111,7 @@ class IndexBuilder:
             await remove_expired(expired, group, self._context, self._router)
         if index.entry.is_unique:
             timeout_s = CLAIMING_S_MAX * self._context.settings.timeout_factor
-            await claim_entries(step, group, self._router, self._context.rng, timeout_s)
+            await claim_entries(step, group, self._submitter, self._context.rng, timeout_s)
         if not self._has_work(group):
             return False
         command, now_ms = encode_index_command(IndexCommand(step=step)), self._groups.log_time_ms(group)

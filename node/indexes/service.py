@@ -11,6 +11,7 @@ from ...ring.access import Permissions, Right, permissions_of
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..gateway.routing.router import Router
+from ..gateway.submitter import Submitter
 from ..gateway.transactions.coordinator import Coordinator
 from ..replication.replication import Replication
 from ..statemachine.catalog import BUILDING, DROPPING, NAME_TAKEN, definition_of, has_failed
@@ -36,7 +37,8 @@ class IndexService:
         self, *, context: NodeContext, replication: Replication, router: Router, transactions: Coordinator
     ) -> None:
         self._context = context
-        self.builder = builder = IndexBuilder(context=context, replication=replication, router=router)
+        submitter = Submitter(router=router, coordinator=transactions)
+        self.builder = builder = IndexBuilder(context=context, replication=replication, submitter=submitter)
         self.catalogs = Catalogs(context=context, router=router, replica_set=replication.replica_set, builder=builder)
         self.coordinator = CatalogCoordinator(context=context, groups=replication.groups, catalogs=self.catalogs)
         self.claim_collector = ClaimCollector(

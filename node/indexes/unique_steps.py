@@ -9,14 +9,16 @@ from collections.abc import Sequence
 from ...api.errors import Overloaded, Reason
 from ...api.proto.ringhold.storage.v1.records_pb2 import IndexStep, StepRecord
 from ..gateway.outcomes import applied_outcome
-from ..gateway.routing.router import Router
+from ..gateway.submitter import Submitter
 from ..statemachine.encoding import CONDITION_NOT_MET, DUPLICATE
 from ..statemachine.operations import Command, encode_index_record
 
 DUPLICATE_PROBLEM = "another record has the same value"
 
 
-async def claim_entries(step: IndexStep, group: int, router: Router, rng: random.Random, timeout_s: float) -> None:
+async def claim_entries(
+    step: IndexStep, group: int, submitter: Submitter, rng: random.Random, timeout_s: float
+) -> None:
     """Add the entries of a step to their records, and leave in it only what adds none. Duplicates become its problems.
 
     Raises RingholdError. Then the step must not be proposed; another one will skip the records that are done.
@@ -27,7 +29,7 @@ async def claim_entries(step: IndexStep, group: int, router: Router, rng: random
         operations = [encode_index_record(each.key, each.version, step.stamp, each.entries) for each in pending]
         request_id = b"build/" + rng.randbytes(16)
         command = Command(request_id, operations=b"".join(operations), operation_count=len(pending), owner=b"")
-        applied = await router.propose(group, command, router.clock.now() + timeout_s)
+        applied = await submitter.submit(group, command, submitter.router.clock.now() + timeout_s)
         unsettled = []
         for record, result in zip(pending, applied_outcome(applied, len(pending)).results, strict=True):
             if result.refusal == DUPLICATE:

@@ -15,7 +15,7 @@ batch. So the commands behind it are not run either.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeAlias
 
 from ....api.commands import MUTATIONS_PER_COMMAND_MAX
@@ -37,11 +37,14 @@ FINAL_VERDICTS = (Verdict.APPLIED, Verdict.ABORTED, Verdict.REUSED)
 Outcome: TypeAlias = Applied | BaseException
 """What an attempt of a command returned or raised."""
 
+Submit: TypeAlias = Callable[[int, Command, float], Awaitable[Applied]]
+"""Runs one command of a group until a deadline, with its retries and its claims."""
+
 
 async def run_in_order(
-    router: Router, group: int, commands: Sequence[Command], deadline: float
+    router: Router, submit: Submit, group: int, commands: Sequence[Command], deadline: float
 ) -> list[Applied | RingholdError]:
-    """Run commands in their order. Returns for each what `Router.propose` would return or raise.
+    """Run commands in their order. Returns for each what `submit` would return or raise.
 
     A command that fails prevents the next ones, unless it is invalid.
     """
@@ -62,7 +65,7 @@ async def run_in_order(
         if len(outcomes) > start:
             continue
         try:
-            outcomes.append(await router.propose(group, commands[start], deadline))
+            outcomes.append(await submit(group, commands[start], deadline))
         except RingholdError as error:
             outcomes.append(as_in_doubt(commands[start], error) if start in unsettled else error)
             if holds_back(error):

@@ -13,7 +13,7 @@ from typing import Any, TypeAlias, TypeVar
 
 import msgspec
 
-from ....api.errors import DataLoss, InDoubt, Reason, RingholdError, Unavailable
+from ....api.errors import DataLoss, Reason, RingholdError, Unavailable
 from ....api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, RelayRequest, Reply, Request
 from ...peers.exchange import Exchange, RequestLost, RequestNotSent
 from ...replication.commit_stages import CommitStages
@@ -64,17 +64,6 @@ class RemoteAttempt(msgspec.Struct, frozen=True):
 Attempt: TypeAlias = LocalAttempt | RemoteAttempt | Exception
 """A running attempt, or the error that prevented it from starting."""
 
-RunWithClaims: TypeAlias = Callable[[int, Command, Applied, float], Awaitable[Applied]]
-"""Continues a command that has had the verdict NEEDS_CLAIMS, until a deadline. Raises as `Router.propose`."""
-
-
-class ClaimsNeeded(RingholdError):
-    """Ends an attempt whose `verdict` is NEEDS_CLAIMS. It never leaves the router."""
-
-    def __init__(self, verdict: Applied) -> None:
-        super().__init__(Reason.UNKNOWN, "the command needs claims")
-        self.verdict = verdict
-
 
 @dataclass(slots=True)
 class Proposal:
@@ -91,6 +80,27 @@ class Proposal:
     attempt: Attempt = field(init=False)
 
 
+class FailedAttempt(msgspec.Struct, frozen=True):
+    """The first attempt of a command, which began at `began_at` and has ended without an outcome."""
+
+    proposal: Proposal
+    failure: Exception
+    began_at: float
+
+
+class ClaimsNeeded(RingholdError):
+    """A command would give a record a new entry in a unique index, so it must go on with a coordinator.
+
+    `verdict` lists the entries. `earlier_doubt` is the error to report if an earlier attempt may still be applied.
+    """
+
+    def __init__(self, proposal: Proposal, verdict: Applied) -> None:
+        super().__init__(Reason.UNKNOWN, "the command needs claims")
+        self.proposal = proposal
+        self.verdict = verdict
+        self.earlier_doubt: RingholdError | None = None
+
+
 class Router:
     """Routes reads and commands by group. Raises the errors of api/errors.py."""
 
@@ -102,12 +112,10 @@ class Router:
         liveness: Liveness,
         exchange: Exchange,
         retry_policy: RetryPolicy,
-        run_with_claims: RunWithClaims,
         rng: random.Random,
     ) -> None:
         self.node_id = groups.node_id
         self.clock = retry_policy.clock
-        self._run_with_claims = run_with_claims
         self.leader_cache = LeaderCache()
         self.journeys = Journeys()
         self.retry_policy = retry_policy
@@ -253,7 +261,8 @@ class Router:
         A command without an anchor gets one here. All attempts that may have been applied use the same anchor.
 
         Raises Unavailable or Overloaded if nothing was applied, InDoubt if the outcome is unknown, and InvalidRequest.
-        A command that resolves a request never raises InDoubt, because it can be retried.
+        A command that resolves a request never raises InDoubt, because it can be retried. One that writes records may
+        raise ClaimsNeeded, and therefore goes through the `Submitter`.
         """
         proposal, began_at = self._proposal(group, command, deadline), self.clock.now()
         self._start_attempts(proposal.target, (proposal,), self.retry_policy.timeout_s(deadline))
@@ -270,9 +279,17 @@ class Router:
     ) -> list[Applied | RingholdError]:
         """Run commands concurrently. Returns for each what `propose` would return or raise, in the same order.
 
-        Commands for the same node are sent in one message and answered in one. Commands that need a retry are retried
-        concurrently after all first attempts have ended.
+        Commands that need a retry are retried concurrently after all first attempts have ended.
         """
+        firsts = await self.attempt_many(commands, deadline)
+        failed = [each for each in firsts if isinstance(each, FailedAttempt)]
+        retried = iter(await asyncio.gather(*map(self.retry, failed)))
+        return [next(retried) if isinstance(each, FailedAttempt) else each for each in firsts]
+
+    async def attempt_many(
+        self, commands: Iterable[tuple[int, Command]], deadline: float
+    ) -> list[Applied | FailedAttempt]:
+        """Make the first attempt of each command. Those for the same node are sent in one message."""
         proposals = [self._proposal(group, command, deadline) for group, command in commands]
         began_at = self.clock.now()
         by_leader: dict[str, list[Proposal]] = {}
@@ -291,13 +308,19 @@ class Router:
             for attempt in running:
                 attempt.future.cancel()
             raise
-        first_outcomes = [await self._outcome_or_error(proposal) for proposal in proposals]
-        both = zip(proposals, first_outcomes, strict=True)
-        retries = [self._retry_or_error(proposal, first) for proposal, first in both if isinstance(first, Exception)]
-        retried = iter(await asyncio.gather(*retries))
         if proposals and (took_s := self.clock.now() - began_at) >= self.journeys.noted_from_s:
             self._note_journey(proposals, took_s)
-        return [next(retried) if isinstance(first, Exception) else first for first in first_outcomes]
+        return [await self._first_outcome(proposal, began_at) for proposal in proposals]
+
+    async def retry(self, failed: FailedAttempt) -> Applied | RingholdError:
+        """Go on with a command of `attempt_many`. Returns what `propose` would return or raise."""
+        try:
+            return await self._retry(failed.proposal, failed.failure)
+        except RingholdError as error:
+            return error
+        finally:
+            if (took_s := self.clock.now() - failed.began_at) >= self.journeys.noted_from_s:
+                self._note_journey((failed.proposal,), took_s)
 
     def _note_journey(self, proposals: Sequence[Proposal], took_s: float) -> None:
         """Divide the time by the slowest of the last attempts. What its leader has not spent was spent on the way."""
@@ -339,13 +362,10 @@ class Router:
                     if attempts.is_outcome_unknown or not proposal.has_gateway_anchor:
                         raise attempts.anchor_error(failure) from failure
                     proposal.command.anchor_ms = log_time_ms
-                case ClaimsNeeded(verdict=verdict):
-                    try:
-                        return await self._run_with_claims(proposal.group, proposal.command, verdict, proposal.deadline)
-                    except InDoubt:
-                        raise
-                    except RingholdError as error:
-                        raise attempts.unless_in_doubt(error) from error.__cause__
+                case ClaimsNeeded():
+                    if attempts.is_outcome_unknown:
+                        failure.earlier_doubt = attempts.unless_in_doubt(failure)
+                    raise failure
                 case RingholdError() if not (is_passing(failure, proposal.command) or attempts.is_outcome_unknown):
                     raise failure  # the next attempt would be rejected too, and no earlier one was applied
                 case _:  # a retry may succeed, or provide the outcome of an earlier attempt
@@ -356,12 +376,6 @@ class Router:
                 return await self._outcome(proposal)
             except PEER_ERRORS as error:
                 failure = error
-
-    async def _retry_or_error(self, proposal: Proposal, failure: Exception) -> Applied | RingholdError:
-        try:
-            return await self._retry(proposal, failure)
-        except RingholdError as error:
-            return error
 
     def is_hopeless(self, group: int) -> bool:
         """Whether no further attempt can succeed from here, because this node is isolated and not the leader.
@@ -432,14 +446,14 @@ class Router:
             check_anchor(applied, proposal.command)
             check_room(applied)
             if applied.outcome[0] == Verdict.NEEDS_CLAIMS and proposal.command.step is None:
-                raise ClaimsNeeded(applied)
+                raise ClaimsNeeded(proposal, applied)
         return applied
 
-    async def _outcome_or_error(self, proposal: Proposal) -> Applied | Exception:
+    async def _first_outcome(self, proposal: Proposal, began_at: float) -> Applied | FailedAttempt:
         try:
             return await self._outcome(proposal)
         except PEER_ERRORS as failure:
-            return failure
+            return FailedAttempt(proposal, failure, began_at)
 
     async def request(self, node_id: str, group: int, request: Request, timeout_s: float) -> Reply:
         """Send a request to another node and return its reply. Raises the error that the reply stands for."""

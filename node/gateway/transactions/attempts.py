@@ -79,6 +79,9 @@ async def claim_for_chosen_branch(
     if not branch.refusal:
         gained, lost = unique_changes(plan.shares, reports, is_otherwise=decide.comparisons_fail)
         decide.grants.extend(await claiming.claim_for_branch(gained, lost, branch))
+        granted = {(grant.entry, key) for grant in decide.grants for key in grant.keys}
+        is_claimed = all((each.entry, each.key) in granted for each in gained)
+        assert branch.refusal or is_claimed, "a unique entry without a claim"
 
 
 def record_preparations(plan: CommitPlan, partitions: int) -> list[Preparation]:

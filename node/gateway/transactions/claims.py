@@ -84,7 +84,12 @@ class Claiming:
         return grants
 
     async def _lock(self, wanted: KeysByEntry) -> None:
-        """Prepare the claims as they will be if no other record has their values."""
+        """Prepare the claims as they will be if no other record has their values.
+
+        In the order of locks, claims come after all records, and among themselves by group and entry (`in_parts`).
+        """
+        assert not self._locked, "an attempt locks all its claims in one pass, or they would have no order"
+        assert len(wanted) <= GRANTS_MAX
         placed = [(group_of_claim(entry, self._partitions), entry) for entry in wanted]
         chunks = list(in_parts(placed, CLAIMS_PER_PART_MAX))
         prepared = await self._parts.prepare_all([preparation_of(group, entries, wanted) for group, entries in chunks])

@@ -98,6 +98,7 @@ class Coordinator:
 
     async def run_with_claims(self, group: int, command: Command, verdict: Applied, deadline: float) -> Applied:
         """Run a command of one partition whose `verdict` was NEEDS_CLAIMS. Raises as `Router.propose`."""
+        assert command.step is None, "a step of an attempt can't begin another attempt"
         plan = plan_command(group, command)
         plan.learn_claims(report_in(verdict, Verdict.NEEDS_CLAIMS))
         return await self._run_in_home(plan, deadline)
@@ -180,6 +181,8 @@ class Coordinator:
         try:
             command = await prepare_attempt(plan, parts, self._topology())
             assert command.step is not None
+            listed = {part.id for part in (*command.step.decide.then.parts, *command.step.decide.otherwise.parts)}
+            assert listed <= {name.id for name in parts.names}, "a decision would commit a part that is not prepared"
             command.step.finished.extend(self._finished.pop(home, ()))
             applied = await router.propose(home, command, deadline)
         except (asyncio.CancelledError, InDoubt):
@@ -243,6 +246,7 @@ class Coordinator:
 
     async def _finish(self, home: int, decision: Decision, deadline: float) -> list[Applied | RingholdError]:
         """Bring a decision to its parts, and return their outcomes."""
+        assert not decision.parts or decision.fate in COMMITTING, "a decision never aborts the parts that it lists"
         finished = await run_all(self._router, finish_commands(decision.parts, decision.fate), deadline)
         if finished and all(isinstance(each, Applied) for each in finished):
             self._forget(home, decision.attempt)

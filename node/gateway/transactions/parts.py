@@ -73,6 +73,8 @@ class AttemptParts:
 
         They must be in the order of their locks. An ordered attempt takes them one by one, and waits for each.
         """
+        groups = [each.group for each in preparations]
+        assert groups == sorted(groups), "two attempts could wait for each other"
         if not self._plan.is_ordered:
             is_only_lock = len(preparations) == 1 and not self._prepares
             return await self.prepare(preparations, may_wait=is_only_lock and self._plan.may_wait)
@@ -80,6 +82,7 @@ class AttemptParts:
 
     async def prepare(self, preparations: Sequence[Preparation], *, may_wait: bool) -> list[Prepared]:
         """Prepare parts at the same time. Raises TryAgain, and RingholdError if another attempt would not help."""
+        assert not may_wait or len(preparations) == 1, "parts that wait at the same time have no order of locks"
         commands = [(each.group, self._command(each, may_wait)) for each in preparations]
         # Noted before they are sent, because the caller may be gone before they are answered.
         self._prepares.update((command.request_id, (group, command)) for group, command in commands)

@@ -120,6 +120,7 @@ def plan_transaction(
         encoded = encode_transaction(keys[0] if group == home else key_of(own[0]), when, then, otherwise)
         has_patches = any(operation[0] in PATCH_KINDS for operation in own)
         shares[group] = PartitionShare(encoded, len(own), has_patches, (bytes(positions[1]), bytes(positions[2])))
+    assert home in shares, "the first key belongs to an operation"
     share, parsed = shares[home], parse_operations(request.operations)
     only_reads = is_read_only(parsed)
     return CommitPlan(

@@ -1,0 +1,59 @@
+"""Runs commands that write records: through the router, and through the coordinator if they need claims.
+
+Only a partition knows that a command would give a record a new entry in a unique index. The router reports that, and
+the coordinator uses the router for its steps, so this layer stands above both. See docs/internals/transactions.md.
+"""
+
+import asyncio
+from collections.abc import Iterable
+
+from ...api.errors import InDoubt, RingholdError
+from ..replication.pending import Applied
+from ..statemachine.operations import Command
+from .routing.router import ClaimsNeeded, FailedAttempt, Router
+from .transactions.coordinator import Coordinator
+
+
+class Submitter:
+    """Its methods return and raise as those of the router, except that they never give ClaimsNeeded."""
+
+    def __init__(self, *, router: Router, coordinator: Coordinator) -> None:
+        self.router = router
+        self._coordinator = coordinator
+
+    async def submit(self, group: int, command: Command, deadline: float) -> Applied:
+        """See `Router.propose`."""
+        try:
+            return await self.router.propose(group, command, deadline)
+        except ClaimsNeeded as needed:
+            return await self._run_with_claims(needed)
+
+    async def submit_many(
+        self, commands: Iterable[tuple[int, Command]], deadline: float
+    ) -> list[Applied | RingholdError]:
+        """See `Router.propose_many`. A command takes its claims while others are still retried."""
+        firsts = await self.router.attempt_many(commands, deadline)
+        failed = [each for each in firsts if isinstance(each, FailedAttempt)]
+        completed = iter(await asyncio.gather(*map(self._complete, failed)))
+        return [next(completed) if isinstance(each, FailedAttempt) else each for each in firsts]
+
+    async def _complete(self, failed: FailedAttempt) -> Applied | RingholdError:
+        outcome = await self.router.retry(failed)
+        if not isinstance(outcome, ClaimsNeeded):
+            return outcome
+        try:
+            return await self._run_with_claims(outcome)
+        except RingholdError as error:
+            return error
+
+    async def _run_with_claims(self, needed: ClaimsNeeded) -> Applied:
+        proposal = needed.proposal
+        try:
+            return await self._coordinator.run_with_claims(
+                proposal.group, proposal.command, needed.verdict, proposal.deadline
+            )
+        except InDoubt:
+            raise
+        except RingholdError as error:
+            # The coordinator knows only of its own attempts when it says that nothing was applied (P3).
+            raise needed.earlier_doubt or error from error.__cause__
