@@ -36,7 +36,15 @@ from ..statemachine.catalog import (
 )
 from ..statemachine.cost import ROW_WORK, SLICE_WORK_MAX, Cost, decoding_work
 from ..statemachine.dedupe import SHARES_MINUTE, decode_share, decode_stored_outcome
-from ..statemachine.encoding import DERIVED, ROW_HEAD_BYTES, IndexEntry, decode_indexes, decode_row, split_expiry
+from ..statemachine.encoding import (
+    DERIVED,
+    ROW_HEAD_BYTES,
+    IndexEntry,
+    decode_indexes,
+    decode_row,
+    has_derived,
+    split_expiry,
+)
 from ..statemachine.history import decode_change
 from ..statemachine.instants import decode_preserved
 from ..statemachine.parts import decode_decision, decode_part
@@ -418,7 +426,12 @@ def check_index_rows(view: EngineView, rows: Sequence[Row]) -> ScrubStep:
             continue
         if key not in stored_rows:
             stored_rows[key] = view.get(keyspace.row_key(group, key))
-        work += decoding_work((stored_rows[key] or b"")[HEADER_BYTES + ROW_HEAD_BYTES :])
+        stored = stored_rows[key] or b""
+        content = stored[HEADER_BYTES + ROW_HEAD_BYTES :]
+        if has_derived(content, (name, value)) and not checksum_problem(stored):
+            work += len(stored)
+            continue
+        work += decoding_work(content)
         if reason := entry_problem(stored_rows[key], name, value):
             description = f"an entry of index {name} for {abbreviate(key)}: {reason}"
             findings.append(ScrubFinding(DamagedPart.ROWS, description, stored_key))

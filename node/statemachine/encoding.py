@@ -126,6 +126,19 @@ def encode_derived(entries: Iterable[IndexEntry]) -> bytes:
     return b"".join(parts)
 
 
+def has_derived(content: bytes, entry: IndexEntry) -> bool:
+    """Whether a content has a derived entry, without parsing its thousands of others.
+
+    The entry is searched with its size, which has a zero byte that no escaped name or value can imitate.
+
+    >>> content = with_derived(NO_INDEXES, encode_derived([("tag", b"ab")])) + encode_derived([("tag", b"c")])
+    >>> [has_derived(content, each) for each in [("tag", b"ab"), ("ag", b"ab"), ("tag", b"a"), ("tag", b"c")]]
+    [True, False, False, False]
+    """
+    end = SIZE_BYTES + int.from_bytes(content[:SIZE_BYTES], "big")
+    return content.find(encode_derived([entry]), SIZE_BYTES, end) >= 0
+
+
 def with_derived(content: bytes, entries: bytes) -> bytes:
     """Add the result of `encode_derived` to a valid content."""
     size: int = _read_size(content)[0]

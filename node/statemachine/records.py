@@ -517,6 +517,8 @@ class RecordStateMachine:
 
     def _replace_entries(self, key: bytes, old_content: bytes, new_content: bytes, staged: StagedBatch) -> None:
         """Delete the index entries that only the old content has, and add those that only the new one has."""
+        if old_content.startswith(new_content[: SIZE_BYTES + int.from_bytes(new_content[:SIZE_BYTES], "big")]):
+            return  # as after most patches, which are applied without a pause
         try:
             old = [] if old_content is NO_INDEXES else split_indexes(old_content)
         except ValueError as error:  # from a snapshot: the checksum is right, the content is not

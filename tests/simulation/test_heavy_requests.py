@@ -6,14 +6,17 @@ import json
 import pytest
 from simulation.machines import DISK_RESERVE_BYTES, PARTITIONS
 from support.simulated_cluster import cluster, put, remove, value_of
-from support.virtual_time import pass_time, virtual_time
+from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api import index_derivation
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
+from ringhold.node.replication.leader_transfer import DRAINING
 from ringhold.node.scrub import checks
 from ringhold.node.statemachine.cost import SLICE_WORK_MAX
+from ringhold.node.statemachine.encoding import StoredRecord
+from ringhold.node.statemachine.projection import chosen_by, project_row
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
@@ -190,3 +193,33 @@ async def test_a_scrub_pauses_between_the_indexes_of_a_record(derived):
     assert (findings, counted.keys, sum(derived.sums)) == ([], 5, 5 * 32)
     assert 5 * 32 * 10 < records < 5 * 32 * 10 + 20
     assert max(derived.sums) <= ARRAYS_PER_SLICE + 1
+
+
+@virtual_time
+async def test_a_leader_that_gives_up_its_partition_drops_the_waiting_commands(derived):
+    """The gateway repeats them at the next leader."""
+    async with cluster(3) as made:
+        await declare(node := made.node(0))
+        group = group_of_partition(partition_of(b"{a}", PARTITIONS))
+        leader = next(made.node(number) for number in range(3) if group in made.led_by(number))
+        heavy = asyncio.ensure_future(batch(node, sets(keys_of(96), ARRAY)))
+        preparations, replica = (
+            leader.replication.proposals.preparations,
+            leader.replication.replica_set.replicas[group],
+        )
+        run_slice, preparations._run_slice = preparations._run_slice, lambda: None
+        await eventually(lambda: preparations.by_group)
+        leader.replication.transfers.set_leadership_blocker(DRAINING, True)
+        await eventually(lambda: not replica.is_leader)
+        run_slice()
+        assert (preparations.by_group, await heavy) == ({}, [])
+        assert await value_of(node, b"{a}95") == ARRAY
+    assert sum(derived.sums) <= 96 + ARRAYS_PER_SLICE + 1
+
+
+def test_a_projection_can_pause_at_each_level_of_a_record():
+    """Each level parses nearly the whole value again."""
+    value = b'{"a":' * 30 + b'{"b":1,"c":"%b"}' % (b"x" * 100_000) + b"}" * 30
+    work = list(project_row(StoredRecord(value, 1, 1).encode(), chosen_by(["a." * 30 + "b"])))
+    assert sum(work) > 30 * 100_000
+    assert max(work) < 2 * 100_000
