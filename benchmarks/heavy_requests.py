@@ -1,0 +1,243 @@
+"""The heaviest legal records, and each operation on as many of them as one request may name. See stalls.py."""
+
+import json
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from urllib.error import HTTPError
+from urllib.request import Request
+
+from ringhold import Between, Client, Compare, CompareField, Delete, Get, Overloaded, Patch, RingholdError, Set, Touch
+from ringhold.api.client.operations import Operation
+from ringhold.api.commands import MUTATIONS_PER_COMMAND_MAX
+from ringhold.api.index_definitions import DEFINITIONS_MAX
+from ringhold.api.index_derivation import ELEMENTS_MAX, ENTRIES_MAX
+from ringhold.api.limits import Limits
+from ringhold.node.statemachine.branches import NAMED_BYTES_MAX
+
+from .servers import WITHOUT_PROXIES
+
+LIMITS = Limits()
+PREFIX = "heavy/"
+TIMEOUT_S = 60.0
+PAUSE_S = 0.2
+
+
+def compact(document: object) -> str:
+    return json.dumps(document, separators=(",", ":"))
+
+
+@dataclass(frozen=True, kw_only=True)
+class Shape:
+    """Records that are heavy in one way. `records` is how many of them one caller stores.
+
+    `value` and `explicit` take the number of a write, and give other index entries for each. `declared` has the fields
+    of each declared index. `per_request` limits a batch or a transaction, if its size does not.
+    """
+
+    records: int
+    value: Callable[[int], str] = lambda _: "{}"
+    explicit: Callable[[int], Mapping[str, list[str]]] = lambda _: {}
+    declared: Sequence[Sequence[str]] = ()
+    is_unique: bool = False
+    key_bytes: int = 0
+    per_request: int = LIMITS.batch_operations_max
+
+
+def tags(write: int, count: int, size: int = 0) -> list[str]:
+    return [f"{write:x}.{number:x}".ljust(size, "t") for number in range(count)]
+
+
+MEMBERS = ",".join(f'"{number:x}":0' for number in range(108_000))
+ZEROS = ",".join("0" * 450_000)
+
+
+def many_members(write: int) -> str:
+    return f'{{"t":{write},{MEMBERS}}}'
+
+
+def nested(write: int) -> str:
+    """Each of the four levels is parsed again for each field."""
+    leaves = {
+        f"f{number}": [write + each / 8 if number % 4 == 0 else write for each in range(100)] for number in range(128)
+    }
+    return compact({"a": {"b": {"c": {**leaves, "rest": []}}}}).replace("[]", f"[{ZEROS}]")
+
+
+SHAPES: Mapping[str, Shape] = {
+    "values of 1 MiB": Shape(records=16, value=many_members, declared=[["t"]]),
+    "32 explicit entries": Shape(records=1_000, explicit=lambda write: {"i0": tags(write, 32)}),
+    "explicit entries, keys of 4 KiB": Shape(
+        records=96, explicit=lambda write: {"i0": tags(write, 32, 800)}, key_bytes=LIMITS.key_bytes_max
+    ),
+    "arrays of 1,000 elements": Shape(
+        records=1_000,
+        value=lambda write: compact({"t": [(write + number) % 10 for number in range(ELEMENTS_MAX)]}),
+        declared=[["t"]],
+    ),
+    "4,096 derived entries": Shape(
+        records=16,
+        value=lambda write: compact({"t": tags(write, ENTRIES_MAX)}),
+        declared=[["t"]] * DEFINITIONS_MAX,
+        per_request=6,
+    ),
+    "4,096 entries, keys of 4 KiB": Shape(
+        records=3,
+        value=lambda write: compact({"t": tags(write, ENTRIES_MAX)}),
+        declared=[["t"]] * DEFINITIONS_MAX,
+        key_bytes=LIMITS.key_bytes_max,
+    ),
+    "240 entries, keys of 4 KiB": Shape(
+        records=32,
+        value=lambda write: compact({"t": tags(write, 120)}),
+        declared=[["t"]] * 2,
+        key_bytes=LIMITS.key_bytes_max,
+    ),
+    "128 fields in a nested MiB": Shape(
+        records=3,
+        value=nested,
+        declared=[[f"a.b.c.f{4 * index + each}" for each in range(4)] for index in range(DEFINITIONS_MAX)],
+    ),
+    "128 unique values": Shape(
+        records=16,
+        value=lambda write: compact({"t": tags(write, ENTRIES_MAX)}),
+        declared=[["t"]],
+        is_unique=True,
+        per_request=8,
+    ),
+}
+
+
+@dataclass
+class Caller:
+    """One caller with its own records, all in one partition. `results` counts its operations by their reason."""
+
+    client: Client
+    http: str
+    shape: Shape
+    number: int
+    results: Counter[str] = field(default_factory=Counter)
+    writes: int = 0
+
+    @property
+    def tag(self) -> str:
+        return f"c{self.number}"
+
+    @property
+    def prefix(self) -> str:
+        return f"{PREFIX}{{{self.tag}}}"
+
+    @property
+    def keys(self) -> list[str]:
+        return [f"{self.prefix}{each:04}".ljust(self.shape.key_bytes, "k") for each in range(self.shape.records)]
+
+    def operations(self) -> Mapping[str, Callable[[], object]]:
+        """In this order, each finds the records that it needs."""
+        return {
+            "batch of Sets": self.store,
+            "batch that replaces, watched": self.replace_watched,
+            "batch by REST": self.store_by_rest,
+            "batch of Gets": lambda: self.batch(map(Get, self.keys)),
+            "batch of Touches": lambda: self.batch(Touch(key, 3_600) for key in self.keys),
+            "batch of Patches": lambda: self.batch(Patch(key, {"p": 1}) for key in self.keys),
+            "queries and counts": self.query,
+            "scan": lambda: self.count(lambda: list(self.client.scan(prefix=self.prefix, page_size=1_000))),
+            "transaction that compares": lambda: self.transact(lambda key: CompareField(key, "t", "!=", None)),
+            "transaction of Touches": lambda: self.transact(lambda key: Touch(key, 3_600)),
+            "transaction of Patches": lambda: self.transact(lambda key: Patch(key, {"p": 2})),
+            "transaction of Sets": lambda: self.transact(self.new_set),
+            "the same over partitions": lambda: self.transact(self.new_set, home=f"home/{self.number}"),
+            "transaction of Deletes": lambda: self.transact(Delete),
+        }
+
+    def deletions(self) -> Mapping[str, Callable[[], object]]:
+        """Each needs all records."""
+        client = self.client
+        return {
+            "batch of Deletes": lambda: self.batch(map(Delete, self.keys)),
+            "delete by query": lambda: self.count(
+                lambda: client.delete_matches("i0", whole_index=True, hash_tag=self.tag)
+            ),
+            "expiry": self.expire,
+            "range delete": lambda: self.count(lambda: client.delete_range(prefix=self.prefix)),
+        }
+
+    def new_set(self, key: str) -> Set[str]:
+        self.writes += 1
+        write = self.writes * 16 + self.number
+        return Set(key, self.shape.value(write), self.shape.explicit(write))
+
+    @property
+    def sets_per_request(self) -> int:
+        explicit = sum(len(each) + 12 for values in self.shape.explicit(0xFFFF).values() for each in values)
+        size = len(self.keys[0]) + len(self.shape.value(0xFFFF)) + explicit + 64
+        return max(1, min(self.shape.per_request, LIMITS.batch_bytes_max // size))
+
+    def store(self) -> None:
+        keys, count = self.keys, self.sets_per_request
+        for start in range(0, len(keys), count):
+            self.batch(map(self.new_set, keys[start : start + count]))
+
+    def replace_watched(self) -> None:
+        with self.client.watch(prefix=self.prefix, with_previous=True) as watch:
+            self.store()
+            self.count(lambda: list(iter(lambda: watch.poll(PAUSE_S), None)))
+
+    def store_by_rest(self) -> None:
+        sets = [self.new_set(key) for key in self.keys[: self.sets_per_request]]
+        items = [{"op": "set", "key": each.key, "value": each.value, "indexes": each.indexes} for each in sets]
+        request = Request(f"http://{self.http}/v1/batch", compact({"operations": items}).encode())
+        try:
+            with WITHOUT_PROXIES.open(request, timeout=TIMEOUT_S) as answer:
+                results = json.load(answer)["results"]
+        except HTTPError as error:
+            with error:
+                results = [{"error": json.load(error)}]
+        self.results.update(each["error"]["reason"] if "error" in each else "OK" for each in results)
+
+    def batch(self, operations: Iterable[Operation]) -> None:
+        """Repeats what was rejected for load."""
+        left, end = list(operations), time.monotonic() + TIMEOUT_S
+        while left and time.monotonic() < end:
+            results = self.client.batch(left)
+            self.results.update(each.reason if isinstance(each, RingholdError) else "OK" for each in results)
+            left = [each for each, result in zip(left, results, strict=True) if isinstance(result, Overloaded)]
+
+    def transact(self, make: Callable[[str], Operation | CompareField], home: str = "") -> None:
+        """The largest transaction that is accepted: after a refusal, one with three quarters of the records."""
+        count = min(self.shape.records, MUTATIONS_PER_COMMAND_MAX - 1, NAMED_BYTES_MAX // len(self.shape.value(0)))
+        if make == self.new_set:
+            count = min(count, self.sets_per_request)
+        while count:
+            parts = [make(key) for key in self.keys[:count]]
+            transaction = self.client.transact().when(*([Compare(home, exists=False)] if home else []))
+            transaction.when(*(each for each in parts if isinstance(each, CompareField)))
+            transaction.then(*(each for each in parts if not isinstance(each, CompareField)))
+            if self.count(transaction.commit, f"OK with {count}"):
+                return
+            count = count * 3 // 4
+
+    def query(self) -> None:
+        client, tag, where = self.client, self.tag, {"i0": Between()}
+        self.count(lambda: list(client.find("i0", hash_tag=tag, limit=1_000, page_size=1_000)))
+        self.count(lambda: list(client.find("i0", hash_tag=tag, limit=100, fields=["t", "a.b.c.f0"])))
+        self.count(lambda: list(client.find("i0", hash_tag=tag, limit=100, where=where, with_records=False)))
+        self.count(lambda: client.count_matches("i0", hash_tag=tag))
+        self.count(lambda: client.count_by_value("i0", hash_tag=tag))
+
+    def expire(self) -> None:
+        self.batch(Touch(key, 1) for key in self.keys)
+        end = time.monotonic() + TIMEOUT_S
+        while self.client.count(prefix=self.prefix) and time.monotonic() < end:
+            time.sleep(PAUSE_S)
+
+    def count(self, call: Callable[[], object], success: str = "OK") -> bool:
+        """Returns whether the call has succeeded."""
+        try:
+            call()
+        except RingholdError as error:
+            self.results[error.reason] += 1
+            return False
+        self.results[success] += 1
+        return True
