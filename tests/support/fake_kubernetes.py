@@ -164,7 +164,7 @@ async def serve(
     app.router.add_route("*", "/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}", fake.answer)
     app.router.add_route("*", "/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}/scale", fake.answer)
     app.router.add_get(f"/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices", fake.answer)
-    runner = web.AppRunner(app, access_log=None, shutdown_timeout=0.1)
+    runner = web.AppRunner(app, access_log=None, shutdown_timeout=0.1, handler_cancellation=True)
     await runner.setup()
     site = web.TCPSite(runner, "127.0.0.1", 0, ssl_context=tls(certificates) if certificates else None)
     await site.start()
