@@ -22,7 +22,7 @@ from .admin.catching_up import CatchingUp
 from .admin.node_description import ConnectionSecurity, describe_node
 from .backups.service import BackupService
 from .context import NodeContext, NodeSettings
-from .datadir.disk_space import Device, DiskSpaceChanged, DiskSpaceMonitor
+from .datadir.disk_space import Device, DiskRoomMeasured, DiskSpaceChanged, DiskSpaceMonitor
 from .datadir.folder import format_of_level
 from .gateway.gateway import Gateway, GatewayHost
 from .gateway.peer_service import PeerHandler, PeerService, at_once, in_task
@@ -68,7 +68,7 @@ without a leader wait within their deadlines."""
 LEADERSHIP_TRANSFER_S_MAX = 1.5
 """How long a stopping node tries to transfer its leaderships."""
 
-NodeEvent: TypeAlias = ReportChange | GroupsEvent | TopologyReplaced | DiskSpaceChanged | LinkChanged
+NodeEvent: TypeAlias = ReportChange | GroupsEvent | TopologyReplaced | DiskSpaceChanged | DiskRoomMeasured | LinkChanged
 """What a package publishes because it concerns other packages. `RunningNode` handles all of them."""
 
 
@@ -429,6 +429,8 @@ class RunningNode:
                     reserve_bytes=reserve.bytes,
                 )
                 self.replication.set_disk_full(is_short)
+            case DiskRoomMeasured(room):
+                self.replication.set_disk_room(room)
             case TopologyWritten():
                 self.indexes.coordinator.wake()
                 self.rebalancing.wake()

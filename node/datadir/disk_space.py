@@ -15,6 +15,7 @@ from typing import NamedTuple, Protocol
 from ...api.durability import FILE_MODE
 from ...api.limits import MIB
 from ...api.system import allocate
+from ..raft.support import DiskRoom
 from ..runtime.clock import Clock
 from ..statemachine.cost import DISK_FACTOR
 from ..storage.folder_lock import folder_error
@@ -31,6 +32,10 @@ RECOVERED_PERCENT = 110
 CHECK_INTERVAL_S = 1.0
 CHECK_INTERVAL_S_MIN = 0.02
 """The device is checked sooner if what the node has written since the last check may have reached the reserve."""
+
+LAST_BYTES_MAX = 8 * MIB
+"""The last quarter of the reserve, up to this size, is kept for deleting, and half of that for deleting records that
+exist. The ballast is at least twice as large, so reads through the log work after it has been deleted."""
 
 BALLAST_FILE = "ballast"
 BALLAST_BYTES_MAX = 16 * MIB
@@ -152,6 +157,13 @@ class Reserve:
         """As `admits`, if nothing else had been written since the last check."""
         return stored_bytes * DISK_FACTOR <= self._above_half_bytes
 
+    @property
+    def room(self) -> DiskRoom:
+        """What is left for commands that free no space. As for the reserve, half must be free on the device."""
+        free, last = self.space.free_bytes, min(LAST_BYTES_MAX, self.bytes // 4)
+        usable = min(free + self.reusable_bytes, 2 * free)
+        return DiskRoom(for_reads=max(0, usable - last), for_deletes=max(0, usable - last // 2))
+
     def has_room_for(self, growth_bytes: int) -> bool:
         """Whether this much more data leaves the reserve as it is.
 
@@ -182,6 +194,13 @@ class DiskSpaceChanged:
     is_short: bool
 
 
+@dataclass(frozen=True, slots=True)
+class DiskRoomMeasured:
+    """Follows each check that finds the free space below the reserve."""
+
+    room: DiskRoom
+
+
 class DiskSpaceMonitor:
     """Checks the device once a second, and when the reserve asks for it."""
 
@@ -192,7 +211,7 @@ class DiskSpaceMonitor:
         reusable_bytes: Callable[[], int],
         reserve: Reserve,
         clock: Clock,
-        publish: Callable[[DiskSpaceChanged], None],
+        publish: Callable[[DiskSpaceChanged | DiskRoomMeasured], None],
     ) -> None:
         self.reserve = reserve
         self._device = device
@@ -222,6 +241,8 @@ class DiskSpaceMonitor:
             self.reserve.unchecked_bytes -= charged  # the answer may lack what was written meanwhile
             if self.reserve.update(space, self._reusable_bytes()):
                 self._publish(DiskSpaceChanged(self.reserve.is_short))
+            if self.reserve.is_short:
+                self._publish(DiskRoomMeasured(self.reserve.room))
 
 
 def read_disk_space(folder: Path) -> DiskSpace:

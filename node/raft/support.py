@@ -20,6 +20,7 @@ by its `timeout_factor`. L never relies on that, so leases are safe whatever the
 from dataclasses import dataclass, field
 from enum import Enum
 from math import inf
+from typing import NamedTuple
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
 from .patience import Patience
@@ -83,6 +84,17 @@ class SupportFrom:
     until: float = -inf
 
 
+class DiskRoom(NamedTuple):
+    """The bytes that commands which free no space may still use of a full disk. See replication/disk_admission.py."""
+
+    for_reads: int
+    for_deletes: int
+
+
+UNKNOWN_ROOM = DiskRoom(2**63, 2**63)
+"""Nothing is refused for a disk that has not been measured, or whose node has a release that does not report it."""
+
+
 class Support:
     """The support that a node gives to its peers and gets from them. All times are of this node's clock."""
 
@@ -105,6 +117,9 @@ class Support:
         """Whether the disk of this node has less free space than its reserve."""
         self.full_disks: set[str] = set()
         """The peers whose newest heartbeats say that their disks are full."""
+        self.disk_room = UNKNOWN_ROOM
+        """Of this node, while its disk is full."""
+        self._disk_rooms: dict[str, DiskRoom] = {}
 
     def make_heartbeat(self, peer: str, now: float) -> Heartbeat:
         """The next heartbeat for a peer. The caller adds what does not concern support."""
@@ -114,7 +129,7 @@ class Support:
         if len(sent_at) > SENT_HEARTBEATS_MAX:
             del sent_at[next(iter(sent_at))]
         given = self._support_for_peer(peer)
-        return Heartbeat(
+        heartbeat = Heartbeat(
             generation=self._generation,
             number=number,
             last_received=given.last_received,
@@ -122,6 +137,9 @@ class Support:
             support_epoch=given.epoch,
             disk_full=self.is_disk_full,
         )
+        if self.is_disk_full:
+            heartbeat.disk_room_for_reads, heartbeat.disk_room_for_deletes = self.disk_room
+        return heartbeat
 
     def receive_heartbeat(self, peer: str, heartbeat: Heartbeat, now: float) -> bool:
         """Extends the support for the peer. True if the peer has restarted: earlier support for it has ended then."""
@@ -143,7 +161,14 @@ class Support:
             given.last_received = given.last_received_in_session = heartbeat.number
             update_membership(self._refusing_leadership, peer, is_in=heartbeat.refuses_leadership)
             update_membership(self.full_disks, peer, is_in=heartbeat.disk_full)
+            if heartbeat.disk_full:
+                reported = DiskRoom(heartbeat.disk_room_for_reads, heartbeat.disk_room_for_deletes)
+                self._disk_rooms[peer] = reported if heartbeat.HasField("disk_room_for_reads") else UNKNOWN_ROOM
         return is_restarted
+
+    def room_of(self, peer: str) -> DiskRoom:
+        """What one of `full_disks` has reported last."""
+        return self._disk_rooms.get(peer, UNKNOWN_ROOM)
 
     def set_link_state(self, peer: str, state: LinkState) -> None:
         update_membership(self.broken_links, peer, is_in=state in (LinkState.DOWN, LinkState.WITHOUT_RAFT))

@@ -8,11 +8,9 @@ heartbeats tell the other nodes not to transfer any to it. See docs/internals/co
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
-from ...api.errors import Overloaded, Reason
 from ..raft.replica import Replica
 from ..raft.states import Ready
 from ..raft.support import Support
-from .pending import DiskFullForNow
 
 DISK_FULL = "disk full"
 SYNC_STUCK = "sync stuck"
@@ -93,22 +91,6 @@ class LeaderTransfers:
         """Whether another voter is alive and accepts leadership, even if it still has to catch up."""
         return any(self._accepts_leadership(node, now) for node in replica.configuration.voting_nodes)
 
-    def check_disk_space(self, replica: Replica[Any], now: float) -> None:
-        """Raises Overloaded if a command that needs space would use the disk reserve of this node or of a follower.
-
-        Without this, full disks would get fuller, until their nodes stop.
-        """
-        is_full, full_disks = self._support.is_disk_full, self._support.full_disks
-        others = [node for node in replica.configuration.voting_nodes if node != self._node_id]
-        alive = {node for node in others if self._support.is_alive(node, now)}
-        if not is_full and (full_disks.isdisjoint(alive) or replica.has_quorum_with_disk_space(now)):
-            return
-        is_temporary = len(alive - full_disks) + (not is_full) >= replica.configuration.quorum
-        if is_full:
-            is_temporary = is_temporary and self.has_accepting_voter(replica, now)
-        reason = "the leader's disk is full" if is_full else "too many replicas are on full disks"
-        raise disk_full_error(reason, is_temporary=is_temporary)
-
     def _accepts_leadership(self, node: str, now: float) -> bool:
         support = self._support
         is_connected = support.is_alive(node, now) and node not in support.broken_links
@@ -145,13 +127,3 @@ class LeaderTransfers:
             and replica.can_become_leader(node)
             and replica.match_index(node) >= replica.commit_index
         )
-
-
-def disk_full_error(reason: str, *, is_temporary: bool) -> Overloaded:
-    """The error of a leader that can't store more data.
-
-    `is_temporary` tells the gateway to retry: a node with free space is about to lead the group, or to catch up.
-    """
-    details = {"retry_after_ms": "1000", **({"moving": "true"} if is_temporary else {})}
-    kind = DiskFullForNow if is_temporary else Overloaded
-    return kind(Reason.DISK_FULL, f"{reason}. Reads and deletes still work", details)

@@ -24,7 +24,6 @@ from ..statemachine.operations import (
     Command,
     Operation,
     ParsedCommand,
-    needs_space,
     parse_command,
     parse_operations,
     with_addition,
@@ -34,8 +33,9 @@ from ..statemachine.records import RecordStateMachine
 from ..statemachine.rehearsal import PatchingRehearsal, Rehearsal
 from ..statemachine.unique_entries import written_content
 from ..storage.checksums import Damaged
+from .disk_admission import DiskAdmission, disk_full_error, must_fit_above_reserve
 from .holds import Holds
-from .leader_transfer import LeaderTransfers, disk_full_error
+from .leader_transfer import LeaderTransfers
 from .lock_queues import LockQueues
 from .pending import (
     AnchorOutOfRange,
@@ -96,7 +96,7 @@ class Proposals:
         self._replicas = replica_set.replicas
         self._replica_set = replica_set
         self._admission = admission
-        self._transfers = transfers
+        self._disks = DiskAdmission(engine=replica_set.engine, support=support, transfers=transfers)
         self._write_loop = write_loop
         self._value_bytes_max = limits.value_bytes_max
         self.preparations = Preparations(
@@ -337,16 +337,14 @@ class Proposals:
 
     def _check_disk_space(self, replica: Replica[PendingCommand], command: bytes, stored_bytes: int) -> None:
         """Raises Overloaded (DISK_FULL) unless the disks have room for the command, or it needs none."""
+        if self._support.is_disk_full or self._support.full_disks:
+            try:
+                self._disks.check(replica, command, self._clock.now())
+            except Damaged as error:
+                raise self._after_damage(replica.group, error) from error
         reserve, pending_bytes = self._admission.reserve, self._admission.pending_bytes
-        is_a_disk_full = self._support.is_disk_full or self._support.full_disks
         has_room = self._support.is_disk_full or reserve.admits(pending_bytes + stored_bytes)
-        if has_room and not is_a_disk_full:
-            return
-        if not grows_data(parse_command(command)):
-            return
-        if is_a_disk_full:
-            self._transfers.check_disk_space(replica, self._clock.now())
-        if not has_room:
+        if not has_room and must_fit_above_reserve(command):
             # The estimates for other commands are too high, and the next check of the device replaces them.
             is_temporary = reserve.would_admit_alone(stored_bytes)
             raise disk_full_error("the leader's disk has no room for this request", is_temporary=is_temporary)
@@ -369,11 +367,3 @@ def cost_of(logged: bytes, operations: Sequence[Operation]) -> cost.Cost:
 def holds_locks(command: Command | ParsedCommand) -> bool:
     """Whether it is a later step of a transaction. Rejecting that for load would waste the earlier ones (P13)."""
     return command.step is not None and (command.step.HasField("decide") or not command.operations)
-
-
-def grows_data(command: ParsedCommand) -> bool:
-    """Whether a full disk must reject the command. An index can always be dropped."""
-    if command.index_command is not None:
-        return any(record.entries for record in command.index_command.step.records)
-    claims = () if command.step is None else command.step.prepare.claims
-    return needs_space(command.operations) or any(claim.keys for claim in claims)

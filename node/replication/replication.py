@@ -16,7 +16,7 @@ from ..datadir.disk_space import Reserve
 from ..raft.log import BYTES_IN_MEMORY_MAX
 from ..raft.replica import Replica
 from ..raft.states import RecoveredReplica, ReplicaConfig
-from ..raft.support import Support
+from ..raft.support import DiskRoom, Support
 from ..runtime.clock import Clock
 from ..runtime.histogram import Histogram
 from ..statemachine.cost import SLICE_WORK_MAX
@@ -219,6 +219,10 @@ class Replication:
         """While the disk is full, refuse commands that need space, and refuse leadership."""
         self._support.is_disk_full = is_full
         self.transfers.set_leadership_blocker(DISK_FULL, is_full)
+
+    def set_disk_room(self, room: DiskRoom) -> None:
+        """Say how much is left of the disk. It matters while the disk is full."""
+        self._support.disk_room = room
 
     @property
     def leaderless_replicas(self) -> int:

@@ -239,9 +239,13 @@ class DedupeTable:
 
 def storable(outcome: bytes, command: ParsedCommand) -> bytes:
     """What the table keeps of an outcome."""
-    if len(outcome) <= READ_ONLY_KEPT_BYTES_MAX or command.owner is None or not is_read_only(command.operations):
-        return outcome
-    return without_rows(outcome) if command.step is None or command.step.is_read_only else outcome
+    return without_rows(outcome) if len(outcome) > READ_ONLY_KEPT_BYTES_MAX and may_drop_rows(command) else outcome
+
+
+def may_drop_rows(command: ParsedCommand) -> bool:
+    """Whether a retry may read again, because the request changes nothing in any partition."""
+    is_alone_or_read_only = command.step is None or command.step.is_read_only
+    return command.owner is not None and is_alone_or_read_only and is_read_only(command.operations)
 
 
 def _split_stored(stored: bytes) -> tuple[bytes | None, bytes]:

@@ -160,7 +160,7 @@ class Opcode:
     """What is known of a kind of operation without running it. No field has a default, so that each one is decided.
 
     `level` is the feature level that it needs (levels.py). `has_ttl`: a TTL in ms precedes the operand, 0 for none.
-    `needs_space`: the stored data may grow by more than a small outcome, so a full disk rejects it.
+    `needs_space`: the records may grow, so a full disk rejects it.
     """
 
     acts: Acts
@@ -178,7 +178,7 @@ OPCODES: Mapping[int, Opcode] = {
     TOUCH: Opcode(Acts.ON_RECORD, Operand.NONE, level=1, has_ttl=True, needs_space=True),
     CHECK: Opcode(Acts.NEVER, Operand.NONE, level=1, has_ttl=False, needs_space=False),
     CHECK_VALUE: Opcode(Acts.NEVER, Operand.BYTES, level=1, has_ttl=False, needs_space=False),
-    READ: Opcode(Acts.NEVER, Operand.NONE, level=1, has_ttl=False, needs_space=True),  # the outcome stores the row
+    READ: Opcode(Acts.NEVER, Operand.NONE, level=1, has_ttl=False, needs_space=False),
     TRANSACT: Opcode(Acts.NEVER, Operand.BRANCHES, level=1, has_ttl=False, needs_space=False),
     DELETE_RANGE: Opcode(Acts.ON_GROUP, Operand.BYTES, level=1, has_ttl=False, needs_space=False),
     KEEP_HISTORY: Opcode(Acts.ON_GROUP, Operand.NONE, level=1, has_ttl=False, needs_space=False),
@@ -496,11 +496,8 @@ def record_content(kind: int, rest: bytes) -> bytes:
 
 
 def needs_space(operations: Sequence[Operation]) -> bool:
-    """Whether a full disk must reject the operations. Clients can always compare, delete and resolve."""
-    deleted = {key for kind, key, _ in operations if kind & ~CONDITIONAL == DELETE}
-    # A row that is read and deleted only moves into the outcome.
-    remaining = (kind for kind, key, _ in operations if kind != READ or key not in deleted)
-    return any(kind == REFUSE or OPCODES[kind & ~CONDITIONAL].needs_space for kind in remaining)
+    """Whether a full disk must reject the operations. replication/disk_admission.py decides about the others."""
+    return any(kind == REFUSE or OPCODES[kind & ~CONDITIONAL].needs_space for kind, _, _ in operations)
 
 
 def is_read_only(operations: Sequence[Operation]) -> bool:

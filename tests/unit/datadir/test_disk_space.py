@@ -61,7 +61,7 @@ def test_the_default_reserve_depends_on_the_device() -> None:
 @virtual_time
 async def test_the_monitor_reports_changes_only() -> None:
     """It checks the device once a second."""
-    device, changes = FakeDevice(500, 1_000), list[DiskSpaceChanged]()
+    device, changes = FakeDevice(500, 1_000), list[object]()
     watch = DiskSpaceMonitor(
         device=device, reusable_bytes=lambda: 0, reserve=Reserve(100), clock=LoopClock(), publish=changes.append
     )
@@ -69,7 +69,7 @@ async def test_the_monitor_reports_changes_only() -> None:
     for free, expected in ((500, []), (50, [True]), (105, [True]), (200, [True, False])):
         device.free_bytes = free
         await pass_time(2.5)
-        assert [change.is_short for change in changes] == expected
+        assert [change.is_short for change in changes if isinstance(change, DiskSpaceChanged)] == expected
     running.cancel()
 
 

@@ -211,11 +211,11 @@ def test_the_formats_of_ttls_and_transactions_never_change() -> None:
     [
         ([encode_delete(b"k")], [], False),
         ([encode_operation(READ, b"k"), encode_delete(b"k")], [], False),
-        ([encode_operation(READ, b"other"), encode_delete(b"k")], [], True),
+        ([encode_operation(READ, b"other"), encode_delete(b"k")], [], False),
         ([encode_delete(b"k")], [encode_set(b"k", b"v")], True),
     ],
 )
 def test_transactions_that_only_delete_need_no_disk_space(then, otherwise, grows) -> None:
-    """They may compare, and return the records that they delete."""
+    """They may compare and read. The leader decides by the rows whether a full disk has room for that."""
     transaction = encode_transaction(b"k", [encode_operation(CHECK_VALUE, b"k", b"v")], then, otherwise)
     assert needs_space(parse_command(Command(b"id", 0, transaction).encode()).operations) == grows

@@ -1,0 +1,232 @@
+"""Decides which commands a leader appends while a disk that must store them is full.
+
+A command that stores no record still needs space: it is logged, and its outcome is kept for five minutes. Without a
+bound, requests that only read or delete would use up the reserve and stop the node. See docs/internals/consensus.md.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from math import inf
+from typing import Any, NamedTuple
+
+from ...api.errors import Overloaded, Reason
+from ...api.limits import KIB
+from ..raft.replica import Replica
+from ..raft.support import DiskRoom, Support
+from ..statemachine.branches import NAMED_BYTES_MAX, READ_BYTES_MAX
+from ..statemachine.dedupe import READ_ONLY_KEPT_BYTES_MAX, may_drop_rows
+from ..statemachine.encoding import split_expiry
+from ..statemachine.evaluation import Refused, to_plain_operation
+from ..statemachine.history import KEEPING_HISTORY
+from ..statemachine.operations import (
+    CHECK,
+    DELETE_RANGE,
+    READ,
+    Operation,
+    ParsedCommand,
+    is_read_only,
+    is_transaction,
+    needs_space,
+    parse_command,
+    split_transaction,
+)
+from ..statemachine.patches import OtherBase
+from ..storage.checksums import verify_checksum
+from ..storage.engine import Reader
+from ..storage.keyspace import Bounds, row_key, row_ranges
+from .leader_transfer import LeaderTransfers
+from .pending import DiskFullForNow
+
+VALUE_BYTES_MAX = 64 * KIB
+"""A transaction that stores more than this of compared values and of rows that it reads, beyond what it deletes, needs
+as much space as a Set."""
+
+RECORD_OVERHEAD_BYTES = 256
+"""A command may log this much more than the size of a record to delete it. Otherwise the smallest could not be."""
+
+COMMAND_OVERHEAD_BYTES = 256
+"""What a command stores besides itself: its share of an entry, and its outcome."""
+
+ROOM_SHARE = 8
+SPENDING_S = 1.0
+"""In this time, after which the room has been measured again, a node's leaders use at most this part of it. An engine
+needs up to twice the size of what it stores, and the leaders of several nodes write to the same disk."""
+
+
+class Footprint(NamedTuple):
+    """What a command that stores no record is expected to do, in bytes.
+
+    `values` are those of `stored` that are compared values, or rows in its outcome. `freed` includes the overhead.
+    """
+
+    stored: int
+    values: int
+    freed: int
+
+
+class DiskAdmission:
+    """Shares the space that is left on full disks among the commands of all groups that this node leads."""
+
+    def __init__(self, *, engine: Reader, support: Support, transfers: LeaderTransfers) -> None:
+        self._engine = engine
+        self._support = support
+        self._transfers = transfers
+        self._spent_bytes = 0
+        self._spent_until = -inf
+
+    def check(self, replica: Replica[Any], encoded: bytes, now: float) -> None:
+        """Raises Overloaded (DISK_FULL) unless the command may be appended. Raises Damaged."""
+        support = self._support
+        voters = {node for node in replica.configuration.voting_nodes if node != replica.node_id}
+        alive = {node for node in voters if support.is_alive(node, now)}
+        # With such a majority, the members on full disks get no entries.
+        needed = set() if replica.has_quorum_with_disk_space(now) else alive & support.full_disks
+        if not support.is_disk_full and not needed:
+            return
+        is_moving = len(alive - support.full_disks) + (not support.is_disk_full) >= replica.configuration.quorum
+        if support.is_disk_full:
+            is_moving = is_moving and self._transfers.has_accepting_voter(replica, now)
+        cause = "the leader's disk is full" if support.is_disk_full else "too many replicas are on full disks"
+
+        command = parse_command(encoded)
+        if grows_data(command):
+            raise disk_full_error(f"{cause}. Reads and deletes still work", is_temporary=is_moving)
+        if is_upkeep(command):
+            return
+        footprint = footprint_of(command, len(encoded), replica.group, self._engine)
+        if footprint.values - footprint.freed > VALUE_BYTES_MAX:
+            advice = "the transaction would store the values that it compares or reads: compare versions, or use a Get"
+            raise disk_full_error(f"{cause}, and {advice}", is_temporary=is_moving)
+        if footprint.freed >= footprint.stored and command.step is None:  # a part may be aborted, and free nothing
+            return
+
+        rooms = [support.room_of(node) for node in needed] + ([support.disk_room] if support.is_disk_full else [])
+        allowed_bytes = min(room_for(command, room) for room in rooms) / ROOM_SHARE
+        wanted_bytes = footprint.stored + COMMAND_OVERHEAD_BYTES
+        if wanted_bytes > allowed_bytes:
+            advice = "the space that is left is kept for deleting records. Gets, scans and queries still work"
+            raise disk_full_error(f"{cause}, and {advice}", is_temporary=is_moving)
+        if now >= self._spent_until:
+            self._spent_bytes, self._spent_until = 0, now + SPENDING_S
+        if self._spent_bytes + wanted_bytes > allowed_bytes:
+            raise disk_full_error(f"{cause}, so requests that free no space are slowed down", is_temporary=True)
+        self._spent_bytes += wanted_bytes
+
+
+def room_for(command: ParsedCommand, room: DiskRoom) -> int:
+    """Readers must leave room for the commands of a deletion that find no record, such as the last ones of a range."""
+    only_reads = is_read_only(command.operations) if command.step is None else command.step.is_read_only
+    return room.for_reads if only_reads and not command.is_resolve else room.for_deletes
+
+
+def grows_data(command: ParsedCommand) -> bool:
+    """Whether a full disk must reject the command, whatever is stored. An index can always be dropped."""
+    if command.index_command is not None:
+        return any(record.entries for record in command.index_command.step.records)
+    claims = () if command.step is None else command.step.prepare.claims
+    return needs_space(command.operations) or any(claim.keys for claim in claims)
+
+
+def must_fit_above_reserve(encoded: bytes) -> bool:
+    """Whether a disk that is not full yet must reject the command, if that would use up half of its reserve."""
+    command = parse_command(encoded)
+    only_compares = is_transaction(command.operations) and is_read_only(command.operations)
+    return grows_data(command) or (only_compares and len(encoded) > VALUE_BYTES_MAX)
+
+
+def is_upkeep(command: ParsedCommand) -> bool:
+    """Whether nodes make the command at their own pace, as to release locks or to let records expire."""
+    if command.index_command is not None or command.backup_command is not None:
+        return True
+    if command.step is not None:
+        return command.is_resolve
+    return not command.is_resolve and all(kind in (CHECK, *KEEPING_HISTORY) for kind, _, _ in command.operations)
+
+
+def footprint_of(command: ParsedCommand, logged_bytes: int, group: int, engine: Reader) -> Footprint:
+    """Estimate by the applied rows. It reads no more of them than the decision needs. Raises Damaged."""
+    operations, read = command.operations, partial(stored_row, engine, group)
+    if operations and operations[0][0] == DELETE_RANGE:
+        ((start, end),) = row_ranges([group], Bounds(*operations[0][1:]))
+        first = engine.scan(start, end, limit=1) if start < end else []
+        return Footprint(logged_bytes, 0, sum(len(key) + len(row) + RECORD_OVERHEAD_BYTES for key, row in first))
+    if not is_transaction(operations):
+        return Footprint(logged_bytes, 0, sum_up_to(logged_bytes, freed_sizes(operations, read)))
+
+    when, then, otherwise = split_transaction(operations)
+    kept_bytes = READ_ONLY_KEPT_BYTES_MAX
+    if not may_drop_rows(command):
+        kept_bytes = max(sum_up_to(READ_BYTES_MAX, read_sizes(branch, read)) for branch in (then, otherwise))
+    values = kept_bytes + sum(len(rest) for _, _, rest in when)
+    stored = kept_bytes + logged_bytes * (1 if command.step is None else 2)  # a prepared part is a row, too
+    if is_read_only(operations):
+        return Footprint(stored, values, 0)
+    try:
+        return Footprint(stored, values, sum_up_to(stored, freed_sizes(chosen_branch(operations, read), read)))
+    except OtherBase:  # a field was compared with the result of a pending command
+        return Footprint(stored, values, 0)
+
+
+def chosen_branch(transaction: Sequence[Operation], read: Callable[[bytes], bytes]) -> Sequence[Operation]:
+    """The operations that a transaction would apply; none if it would be refused. Raises OtherBase."""
+    if sum_up_to(NAMED_BYTES_MAX + 1, (len(read(key)) for _, key, _ in transaction[1:])) > NAMED_BYTES_MAX:
+        return ()
+    when, then, otherwise = split_transaction(transaction)
+    branch = then if all(is_accepted(each, read) for each in when) else otherwise
+    return branch if all(is_accepted(each, read) for each in branch) else ()
+
+
+def is_accepted(operation: Operation, read: Callable[[bytes], bytes]) -> bool:
+    kind, key, rest = operation
+    try:
+        to_plain_operation(kind, rest, read(key))
+    except Refused:
+        return False
+    return True
+
+
+def freed_sizes(operations: Sequence[Operation], read: Callable[[bytes], bytes]) -> Iterator[int]:
+    """For each record that is deleted. Reading ends with as many bytes as a transaction may name (P12)."""
+    deleted: set[bytes] = set()
+    read_bytes = 0
+    for kind, key, rest in operations:
+        if key in deleted or not (row := read(key)):
+            continue
+        if (read_bytes := read_bytes + len(row)) > NAMED_BYTES_MAX:
+            return
+        try:
+            plain = to_plain_operation(kind, rest, row)
+        except Refused:
+            continue
+        if plain is not None:
+            deleted.add(key)
+            yield len(key) + len(row) + RECORD_OVERHEAD_BYTES
+
+
+def read_sizes(operations: Sequence[Operation], read: Callable[[bytes], bytes]) -> Iterator[int]:
+    return (len(read(key)) for kind, key, _ in operations if kind == READ)
+
+
+def sum_up_to(enough: int, sizes: Iterator[int]) -> int:
+    """The sum of the first sizes that reach `enough`, or of all."""
+    total = 0
+    while total < enough and (size := next(sizes, None)) is not None:
+        total += size
+    return total
+
+
+def stored_row(engine: Reader, group: int, key: bytes) -> bytes:
+    """The payload of a row without its expiry; no bytes if there is none. Raises Damaged."""
+    stored = engine.get(row_key(group, key))
+    return b"" if stored is None else split_expiry(verify_checksum(stored))[0]
+
+
+def disk_full_error(message: str, *, is_temporary: bool) -> Overloaded:
+    """The error of a leader that can't store a command.
+
+    `is_temporary` tells the gateway to retry: a node with free space is about to lead the group or to catch up, or the
+    command must wait for its turn.
+    """
+    details = {"retry_after_ms": "1000", **({"moving": "true"} if is_temporary else {})}
+    kind = DiskFullForNow if is_temporary else Overloaded
+    return kind(Reason.DISK_FULL, message, details)
