@@ -34,6 +34,9 @@ DETAIL_OVERHEAD_BYTES = 8
 """gRPC clients accept 8 KiB of trailers by default, and lose the code and the reason of a larger status. The message is
 there with up to three characters for each byte, and again in base64, with the details: 6,600 bytes at most."""
 
+BODY_MESSAGE_BYTES_MAX = 2_000
+"""For a message in the body of a response: that of a REST request, or of one operation of a batch."""
+
 
 class FailedCall(Protocol):
     """The common part of the errors of grpc and grpc.aio."""
@@ -60,10 +63,7 @@ def shortened(error: RingholdError) -> RingholdError:
     Short details have precedence. A list keeps its first items. Any other value is left out, because a part of a key
     would be another key.
     """
-    message, details, truncated, room = error.message, {}, [], DETAILS_BYTES_MAX
-    if len(encoded := message.encode(errors="replace")) > MESSAGE_BYTES_MAX:
-        half = MESSAGE_BYTES_MAX // 2  # the end often says what to do
-        message = f"{encoded[:half].decode(errors='ignore')}...{encoded[-half:].decode(errors='ignore')}"
+    message, details, truncated, room = shortened_text(error.message), {}, [], DETAILS_BYTES_MAX
     for name, value in sorted(error.details.items(), key=lambda detail: len(detail[1])):
         room -= len(name) + DETAIL_OVERHEAD_BYTES
         kept = value
@@ -78,6 +78,18 @@ def shortened(error: RingholdError) -> RingholdError:
     return type(error)(error.reason, message, details) if truncated or message != error.message else error
 
 
+def shortened_text(text: str, bytes_max: int = MESSAGE_BYTES_MAX) -> str:
+    """A message that may quote a long input, without its middle. The end often says what to do.
+
+    >>> shortened_text("there is no field aaaaaaaaaa: use b", 20)
+    'there is n...aaa: use b'
+    """
+    if len(encoded := text.encode(errors="replace")) <= bytes_max:
+        return text
+    half = bytes_max // 2
+    return f"{encoded[:half].decode(errors='ignore')}...{encoded[-half:].decode(errors='ignore')}"
+
+
 def from_status(status: Status) -> RingholdError | None:
     """Returns the error in a status. None if the status does not come from Ringhold."""
     for detail in status.details:
@@ -89,7 +101,8 @@ def from_status(status: Status) -> RingholdError | None:
 
 def to_operation_error(error: RingholdError) -> OperationError:
     """Converts the error of one operation of a batch."""
-    return OperationError(code=code_of(error), message=error.message, reason=error.reason, metadata=error.details)
+    message = shortened_text(error.message, BODY_MESSAGE_BYTES_MAX)
+    return OperationError(code=code_of(error), message=message, reason=error.reason, metadata=error.details)
 
 
 def from_operation_error(error: OperationError) -> RingholdError:

@@ -19,6 +19,10 @@ from .runtime.library_logs import LibraryLogFilter
 
 LEVEL_WIDTH = 7  # of "warning"
 
+FIELD_CHARACTERS_MAX = 16_384
+WHOLE_FIELDS = ("operation", "exception")
+"""The audit log limits the first itself, and a traceback is useless without its end."""
+
 
 def configure_logs(level: str, log_format: str, stream: TextIO | None = None) -> None:
     """Write all log events of this process at or above `level` to `stream` (default stderr), as `text` or `json`."""
@@ -57,8 +61,16 @@ def make_formatter(log_format: str) -> logging.Formatter:
     render = render_json if log_format == "json" else render_text
     return structlog.stdlib.ProcessorFormatter(
         foreign_pre_chain=[*EVERY_EVENT, add_library_fields],
-        processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, render],
+        processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, cut_long_fields, render],
     )
+
+
+def cut_long_fields(_logger: Any, _method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
+    """The text of an error may quote the input of a client, which must not decide how much the node writes (P8)."""
+    for name, value in event.items():
+        if isinstance(value, str) and len(value) > FIELD_CHARACTERS_MAX and name not in WHOLE_FIELDS:
+            event[name] = f"{value[:FIELD_CHARACTERS_MAX]}... ({len(value)} characters)"
+    return event
 
 
 def render_text(_logger: Any, _method: str, event: MutableMapping[str, Any]) -> str:

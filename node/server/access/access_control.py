@@ -4,12 +4,11 @@ from collections.abc import Awaitable, Callable
 from typing import Any, TypeAlias
 
 from google.protobuf.message import Message
-from google.protobuf.text_format import MessageToString
 
 from ....api.addresses import is_loopback
 from ....api.errors import AccessDenied, Reason, RingholdError, Unavailable, error_for
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Author
-from ....api.proto.ringhold.v1 import auth_pb2, kv_pb2
+from ....api.proto.ringhold.v1 import kv_pb2
 from ....api.status import to_operation_error
 from ....ring.access import AccessRules
 from ....ring.topology import FEATURE_LEVEL
@@ -18,6 +17,7 @@ from ...runtime.clock import Clock
 from ...runtime.events import EventLog
 from ...runtime.log_limit import LogRateLimit
 from ...statemachine.levels import OWNER_LEVEL
+from .audited_text import audited_text
 from .authentication import Authentication, token_id
 from .caller import Caller
 from .rate_limits import RateLimits
@@ -184,17 +184,6 @@ class AccessControl:
         figures = {"method": method.name, "user": user, "peer": peer, "reason": error.message, **counts}
         kind = f"{method.name} {user} {host_of(peer)} {error.reason}"
         self._refusals.log(self._audit, "request_refused", kind, self._clock.now(), **figures)
-
-
-def audited_text(request: Message) -> str:
-    """All fields of an administrative request, without the hashes of tokens."""
-    if isinstance(request, auth_pb2.ChangeAccessRequest):
-        shown = auth_pb2.ChangeAccessRequest.FromString(request.SerializeToString())
-        for operation in shown.operations:
-            if operation.HasField("put_token"):
-                operation.put_token.ClearField("sha256")
-        request = shown
-    return MessageToString(request, as_one_line=True)
 
 
 def is_from_this_machine(peer: str) -> bool:

@@ -4,13 +4,14 @@ Each node counts for itself, so a request needs no other node to be admitted. A 
 larger request is admitted too and leaves a debt, because it could never be made otherwise.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from math import ceil
 from typing import NamedTuple
 
 from google.protobuf.message import Message
 
 from ....api.errors import RateLimited, Reason
+from ....api.limits import KIB
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....api.transactions import keys_of_transaction
 from ....ring.access import AccessRules, Permissions
@@ -18,6 +19,9 @@ from ...runtime.clock import Clock
 from .rights import AccessPolicy
 
 REQUESTS, WRITTEN_BYTES = "requests", "written_bytes"
+
+FREE_READ_BYTES_MAX = KIB
+"""The comparisons and reads of a transaction are logged too. Up to this size they don't count as written bytes."""
 
 
 class Bucket(NamedTuple):
@@ -74,12 +78,17 @@ def cost_of(method: AccessPolicy, request: Message) -> tuple[int, int]:
     once for each of its keys, because also one that is only compared may cost commands in its partition.
     """
     if isinstance(request, kv_pb2.BatchRequest):
-        operations, keys = list(request.operations), 0
-    elif isinstance(request, kv_pb2.TransactRequest):
-        operations, keys = [*request.then, *request.otherwise], len(set(keys_of_transaction(request)))
-    else:
+        return max(1, len(request.operations)), mutation_bytes(request.operations)
+    if not isinstance(request, kv_pb2.TransactRequest):
         return 1, request.ByteSize() if method.mutates else 0
-    return max(1, keys, len(operations)), sum(each.ByteSize() for each in operations if not each.HasField("get"))
+    operations, keys = [*request.then, *request.otherwise], len(set(keys_of_transaction(request)))
+    logged = sum(each.ByteSize() for each in request.when) + sum(each.ByteSize() for each in operations)
+    written = mutation_bytes(operations)
+    return max(1, keys, len(operations)), logged if logged - written > FREE_READ_BYTES_MAX else written
+
+
+def mutation_bytes(operations: Iterable[kv_pb2.Operation]) -> int:
+    return sum(each.ByteSize() for each in operations if not each.HasField("get"))
 
 
 def rate_limited(user: str, limit: str, rate: int, wait_s: float) -> RateLimited:

@@ -9,6 +9,7 @@ import msgspec
 from aiohttp import web
 
 from ....api.errors import Code, InvalidRequest, Reason, RingholdError, code_of, number_in
+from ....api.status import BODY_MESSAGE_BYTES_MAX, shortened_text
 from .models import ProblemJson
 from .parameters import ANCHOR
 
@@ -54,11 +55,12 @@ def malformed(message: str) -> InvalidRequest:
 def problem_json(error: RingholdError) -> ProblemJson:
     """The type is `about:blank` and the title that of the status, because `reason` identifies the error."""
     status = STATUS_BY_REASON.get(error.reason) or STATUS_BY_CODE[code_of(error)]
+    detail = error.message.encode(errors="backslashreplace").decode()  # it may quote bytes that are not UTF-8
     return ProblemJson(
         type="about:blank",
         title=HTTPStatus(status).phrase,
         status=status,
-        detail=error.message.encode(errors="backslashreplace").decode(),  # it may quote bytes that are not UTF-8
+        detail=shortened_text(detail, BODY_MESSAGE_BYTES_MAX),
         reason=error.reason,
         metadata=error.details,
     )

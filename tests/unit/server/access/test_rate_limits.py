@@ -105,10 +105,11 @@ def test_a_debt_follows_the_rules() -> None:
         (kv_pb2.BatchRequest(operations=[{"get": GET}, {"set": SET}]), (2, 3003)),
         (kv_pb2.TransactRequest(then=[{"get": GET}, {"set": SET}], otherwise=[{"set": SET}]), (3, 6006)),
         (kv_pb2.TransactRequest(when=[{"key": key} for key in (b"a", b"b", b"b")]), (2, 0)),
+        (kv_pb2.TransactRequest(when=[{"key": b"a", "value": bytes(2000)}]), (1, 2006)),
     ],
 )
 def test_the_cost_of_a_request(request_, cost: tuple[int, int]) -> None:
-    """Each operation is a request, and only mutations have written bytes."""
+    """Each operation is a request, and only mutations and large comparisons have written bytes."""
     assert cost_of(method_of(request_), request_) == cost
 
 
