@@ -97,7 +97,7 @@ def bind_grpc(server: grpc.aio.Server, address: str, tls: NodeTls | None) -> Non
 
 
 def access_control(node: RunningNode, config: NodeConfig) -> AccessControl:
-    return AccessControl(
+    access = AccessControl(
         rules=lambda: node.access_rules,
         are_rules_current=node.topology_contact.are_rules_current,
         cluster=node.settings.cluster,
@@ -106,6 +106,8 @@ def access_control(node: RunningNode, config: NodeConfig) -> AccessControl:
         clock=BootClock(),
         feature_level=lambda: topology.feature_level if (topology := node.topology_store.current) else 1,
     )
+    node.gateway.router.report_changes_to(access.rate_limits.charge)
+    return access
 
 
 def backends_of(node: RunningNode, checks: ClusterChecks) -> Backends:

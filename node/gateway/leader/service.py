@@ -215,6 +215,8 @@ def propose_reply(pending: "Sequence[asyncio.Future[Applied]]") -> Reply:
         except PEER_ERRORS as error:
             answer.failures[position].CopyFrom(to_failure(error))
             applied = NOT_APPLIED
+        if applied.changed_bytes:
+            answer.changed_bytes[position] = applied.changed_bytes
         outcomes.append(applied.outcome)
         terms.append(applied.term)
         log_times_ms.append(applied.log_time_ms)

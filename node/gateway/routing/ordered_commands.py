@@ -61,6 +61,7 @@ async def run_in_order(
             for outcome in attempted:
                 if not isinstance(outcome, Applied) or outcome.outcome[0] not in FINAL_VERDICTS:
                     break  # the router retries it, and decides what its verdict means
+                router.report_changes(commands[len(outcomes)], outcome)
                 outcomes.append(outcome)
         if len(outcomes) > start:
             continue

@@ -30,6 +30,7 @@ from ...replication.pending import (
     ReadAnswer,
 )
 from ...replication.proposals import Proposals
+from ...statemachine.cost import UNCHARGED_BYTES_MAX
 from ...statemachine.dedupe import DEDUPE_WINDOW_MS
 from ...statemachine.encoding import Verdict
 from ...statemachine.operations import Command
@@ -125,6 +126,17 @@ class Router:
         self._exchange = exchange
         self._rng = rng
         self._commit_timer = CommitTimer()
+        self._charge: Callable[[str, int], None] | None = None
+
+    def report_changes_to(self, charge: Callable[[str, int], None]) -> None:
+        """Have the name of a user passed to `charge`, with the bytes that a command has changed beyond its size."""
+        self._charge = charge
+
+    def report_changes(self, command: Command, applied: Applied) -> None:
+        """Only the leader knows the entries that a command derives, and the records that it rewrites or deletes."""
+        further_bytes = applied.changed_bytes - len(command.operations)
+        if self._charge is not None and command.owner and further_bytes > UNCHARGED_BYTES_MAX:
+            self._charge(command.owner.decode(), further_bytes)
 
     async def read(self, group: int, keys: Sequence[bytes], deadline: float, bytes_max: int = 0) -> ReadAnswer:
         """Read rows of one group, linearizably. Raises DataLoss, and Unavailable if no leader answers in time.
@@ -442,6 +454,8 @@ class Router:
             self.leader_cache.record_reply(
                 proposal.group, proposal.target, applied.term, applied.log_time_ms, self.clock.now()
             )
+        if applied.changed_bytes:
+            self.report_changes(proposal.command, applied)
         if applied.outcome[0] != Verdict.APPLIED:
             check_anchor(applied, proposal.command)
             check_room(applied)
@@ -543,7 +557,8 @@ def applied_in(reply: Reply, position: int, group: int) -> Applied:
     outcome = answer.outcomes[position]
     if not outcome:
         raise from_failure(answer.failures[position], group)
-    return Applied(outcome, answer.terms[position], answer.log_times_ms[position])
+    changed_bytes = answer.changed_bytes[position] if answer.changed_bytes else 0
+    return Applied(outcome, answer.terms[position], answer.log_times_ms[position], changed_bytes=changed_bytes)
 
 
 def check_anchor(applied: Applied, command: Command) -> None:

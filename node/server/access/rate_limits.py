@@ -63,6 +63,16 @@ class RateLimits:
             raise rate_limited(permissions.user, limit, rate, wait_s)
         self._buckets.update(charged)
 
+    def charge(self, user: str, written_bytes: int) -> None:
+        """Count what an admitted request has turned out to write and delete besides. Later ones wait for the debt."""
+        if (bucket := self._buckets.get((user, WRITTEN_BYTES))) is None:
+            return
+        permissions = self._rules().permissions().get(user)
+        if permissions is not None and permissions.written_bytes_per_s_max:
+            self._buckets[user, WRITTEN_BYTES] = bucket._replace(balance=bucket.balance - written_bytes)
+        else:  # the limit was lifted
+            del self._buckets[user, WRITTEN_BYTES]
+
     def _forget_deleted_users(self) -> None:
         if (rules := self._rules()) is self._known_rules:
             return
