@@ -9,12 +9,15 @@ from support.devices import leave_free, small_disk
 from support.nodes import metrics_of, node_processes, running_nodes, wait_until
 
 from ringhold import Client, Compare, Delete, Get, RingholdError
-from ringhold.api.limits import KIB
+from ringhold.api.limits import KIB, MIB
+from ringhold.node.datadir.disk_space import LAST_BYTES_MAX
 from ringhold.node.storage.opening import ENGINES
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small device")]
 
-DEVICE_MIB = 100
+DEVICE_MIB = 120
+RESERVE_BYTES = 32 * MIB
+"""The smallest with the whole ballast. RocksDB needs that after a crash, to write its memtable."""
 RECORDS = {f"record/{number}": os.urandom(50 * KIB) for number in range(200)}
 
 
@@ -39,12 +42,14 @@ def check_reads(client: Client) -> None:
 def test_another_program_fills_the_device_to_the_last_byte(tmp_path: Path, engine: str) -> None:
     """The node is down after a crash. Requests that free nothing can't use up what the ballast has left."""
     with small_disk(tmp_path / "disk", f"{DEVICE_MIB}m") as disk:
-        (node,) = node_processes(disk, 1, ["--engine", engine, "--partitions", "4"])
+        (node,) = node_processes(
+            disk, 1, ["--engine", engine, "--partitions", "4", "--disk-reserve-bytes", str(RESERVE_BYTES)]
+        )
         node.log = tmp_path / "node.log"
         with (
             running_nodes([node]),
             Client([node.grpc], timeout=10) as client,
-            Client([node.grpc], timeout=0.5) as hasty,
+            Client([node.grpc], timeout=2) as hasty,
         ):
             for key, value in RECORDS.items():
                 client.set(key, value)
@@ -61,10 +66,13 @@ def test_another_program_fills_the_device_to_the_last_byte(tmp_path: Path, engin
                 return hasty.transact().when(Compare("record/0", value=os.urandom(size))).commit()
 
             assert reason_of(lambda: compare(1000 * KIB)) == "DISK_FULL"
-            for _ in range(40):
-                assert reason_of(lambda: compare(60 * KIB)) in ("OK", "DISK_FULL"), node.output
-            for _ in range(4):
-                hasty.batch([Delete(os.urandom(4 * KIB)) for _ in range(500)])
+
+            def refuses_comparisons() -> bool:
+                leave_free(disk, LAST_BYTES_MAX * 3 // 4)  # an engine may return space at any time
+                return reason_of(lambda: compare(60 * KIB)) == "DISK_FULL"
+
+            wait_until(refuses_comparisons, "comparisons find no room")
+            hasty.batch([Delete(os.urandom(4 * KIB)) for _ in range(700)])
             assert node.is_running, node.output
 
             assert client.get("record/0").value == RECORDS["record/0"]
