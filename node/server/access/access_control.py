@@ -21,7 +21,7 @@ from .audited_text import audited_text
 from .authentication import Authentication, token_id
 from .caller import Caller
 from .rate_limits import RateLimits
-from .reserved_names import ReservedNames
+from .reserved_names import ReservedNames, stand_in
 from .rights import AccessPolicy, denial_of
 
 Handler: TypeAlias = Callable[..., Awaitable[Any]]
@@ -156,16 +156,17 @@ class AccessControl:
         assert checks is not None
         operations = list(enumerate(request.operations))
         denied = {at: error for at, each in operations if (error := denial_of(each, permissions, checks))}
-        if permissions.reserved_names:
-            denied = await names.refusals(permissions, request, deadline) | denied
-        if not denied:
+        reserved = await names.refusals(permissions, request, deadline) if permissions.reserved_names else {}
+        if not (refused := reserved | denied):
             return await handler(request, deadline, permissions)
-        self._log_refusal(method, permissions.user, caller, denied[min(denied)], operations=len(denied))
+        self._log_refusal(method, permissions.user, caller, refused[min(refused)], operations=len(refused))
         results: list[kv_pb2.OperationResult] = []
-        if allowed := [each for at, each in operations if at not in denied]:
+        if allowed := [stand_in(each.set) if at in reserved else each for at, each in operations if at not in denied]:
             rest = kv_pb2.BatchRequest(operations=allowed, request_id=request.request_id)
             results += (await handler(rest, deadline, permissions)).results
-        for at, error in sorted(denied.items()):  # in this order, each insertion gets its final position
+        for at, error in sorted(refused.items()):  # in this order, each insertion gets its final position
+            if at not in denied:
+                del results[at]  # that of the stand-in
             results.insert(at, kv_pb2.OperationResult(error=to_operation_error(error)))
         return kv_pb2.BatchResponse(results=results)
 

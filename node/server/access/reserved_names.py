@@ -51,7 +51,10 @@ class ReservedNames:
         """By user and name: whether it is in use, and until when that counts. The oldest is first."""
 
     async def refusals(self, user: Permissions, request: object, deadline: float) -> dict[int, RingholdError]:
-        """The errors of those operations that would take a name, or for whose name the query has failed, by number."""
+        """The errors of those operations that would take a name, by number. Raises RingholdError if a query fails.
+
+        A failed query fails the whole request: its retry must have the same commands as an attempt that was applied.
+        """
         wanted: dict[str, list[int]] = {}
         for number, name, key in explicit_entries(request):
             if user.would_take_name(name.encode(), key):
@@ -65,10 +68,6 @@ class ReservedNames:
                     is_used = await self._is_used(user, name, deadline)
                 except (InvalidRequest, Conflict):  # the name is invalid or declared, which the write is told itself
                     unused += 1
-                    continue
-                except RingholdError as error:
-                    unused += 1
-                    refusals |= dict.fromkeys(numbers, error)
                     continue
                 self._remember(user, name, is_used)
                 unused += not is_used
@@ -93,6 +92,18 @@ class ReservedNames:
         self._known[user.user, name] = is_used, self._clock.now() + KEPT_S
         if len(self._known) > KEPT_MAX:
             del self._known[next(iter(self._known))]
+
+
+def stand_in(refused: kv_pb2.SetRequest) -> kv_pb2.Operation:
+    """An operation that a batch rejects, but counts where it divides its mutations into commands.
+
+    Another attempt of the batch may be allowed the name. If the following writes then moved to other commands, they
+    would be applied twice (P3).
+    """
+    rejected = kv_pb2.SetRequest(
+        key=refused.key, request_id=refused.request_id, anchor=refused.anchor, return_previous=True
+    )
+    return kv_pb2.Operation(set=rejected)
 
 
 def name_is_reserved(user: Permissions, name: str) -> RingholdError:

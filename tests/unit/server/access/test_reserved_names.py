@@ -9,8 +9,10 @@ from support.client_core import set_request
 from support.small_cluster import small_cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api.errors import AccessDenied, InvalidRequest
+from ringhold.api.commands import MUTATIONS_PER_COMMAND_MAX
+from ringhold.api.errors import AccessDenied, InvalidRequest, KeyNotFound, Overloaded, Reason
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.gateway.leader.local_query import LocalQueries
 from ringhold.node.server.access import reserved_names
 from ringhold.node.server.legacy import LegacyService
 from ringhold.node.server.methods import KV, LEGACY, METHODS
@@ -123,3 +125,42 @@ async def test_many_names_cost_few_queries_and_little_memory(monkeypatch):
         assert queried.count("team_0") == 2
         with pytest.raises(InvalidRequest):
             await call(f"{KV}/Set", kv_pb2.SetRequest(key=b"log/1", indexes=[{"name": "team_" + "x" * 1_000}]))
+
+
+async def batch_of_two_commands(call):
+    """A write under the name team_a, and as many others in its partition as fill a command."""
+    anchor = (await call(f"{KV}/Set", set_request("log/{p}", "", {}))).header.log_time_ms
+    sets = [{"key": b"log/{p}/%d" % number, "anchor": anchor} for number in range(1 + MUTATIONS_PER_COMMAND_MAX)]
+    sets[0]["indexes"] = [{"name": "team_a", "value": b"x"}]
+    return kv_pb2.BatchRequest(operations=[{"set": each} for each in sets], request_id=b"batch")
+
+
+@virtual_time
+async def test_a_batch_can_be_repeated_after_the_query_for_a_name_has_failed(monkeypatch):
+    """If the other writes ran, the retry would have other commands under their ids, and apply the last write again."""
+
+    async def overloaded(*_):
+        raise Overloaded(Reason.OVERLOADED, "too many queries wait on this node")
+
+    async with calls_to_a_node() as (cluster, call, _):
+        await cluster.store(set_request("log/old", "", {"team_a": "x"}))
+        batch = await batch_of_two_commands(call)
+        with monkeypatch.context() as patch:
+            patch.setattr(LocalQueries, "query", overloaded)
+            with pytest.raises(Overloaded):
+                await call(f"{KV}/Batch", batch)
+        assert all(each.HasField("set") for each in (await call(f"{KV}/Batch", batch)).results)
+
+
+@virtual_time
+async def test_no_write_is_applied_twice_if_a_name_is_refused_in_only_one_attempt_of_a_batch():
+    async with calls_to_a_node() as (cluster, call, _):
+        batch = await batch_of_two_commands(call)
+        first = (await call(f"{KV}/Batch", batch)).results
+        assert [each.error.reason for each in first] == ["PERMISSION_DENIED"] + [""] * MUTATIONS_PER_COMMAND_MAX
+        with pytest.raises(KeyNotFound):
+            await cluster.nodes["a"].gateway.get(kv_pb2.GetRequest(key=b"log/{p}/0"), cluster.deadline)
+        await cluster.store(set_request("log/old", "", {"team_a": "x"}))
+        await pass_time(reserved_names.KEPT_S + 1)
+        second = (await call(f"{KV}/Batch", batch)).results
+        assert second[-1].set.version == first[-1].set.version
