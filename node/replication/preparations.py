@@ -6,6 +6,7 @@ waits in the queue of its group. See docs/internals/cost.md.
 
 import asyncio
 from collections import deque
+from collections.abc import Container, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from math import inf
@@ -14,6 +15,7 @@ from typing import TypeAlias
 from ...api.errors import Overloaded, Reason, RingholdError
 from ...api.slicing import Sliced
 from ..runtime.clock import Clock
+from ..statemachine.operations import Operation
 from .lock_queues import pass_on
 from .pending import AnchorOutOfRange, Applied, CommandAdmission, CommandId, NotLeader, keys_locked
 from .replicas import ReplicaSet
@@ -32,6 +34,7 @@ class Preparation:
 
     command_id: CommandId
     size: int
+    operations: Sequence[Operation]
     steps: Steps
     attempt: bytes = b""
     awaited_at: float = 0.0
@@ -96,6 +99,10 @@ class Preparations:
         self._bytes += preparation.size
         self.by_group.setdefault(group, deque()).append(preparation)
         return preparation.new_outcome()
+
+    def names_any(self, group: int, keys: Container[object]) -> bool:
+        """Whether a waiting command of a group has one of these keys."""
+        return any(key in keys for each in self.by_group[group] for _, key, _ in each.operations)
 
     def dismiss(self, group: int, attempt: bytes) -> None:
         """Drop the steps of an attempt that is over. They would lock keys after the step that unlocks them."""

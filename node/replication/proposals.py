@@ -17,6 +17,7 @@ from ..runtime.clock import Clock
 from ..statemachine import cost
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
 from ..statemachine.derivation import additions_to
+from ..statemachine.locks import wanted_locks
 from ..statemachine.operations import (
     PREDECESSOR,
     SET,
@@ -160,12 +161,17 @@ class Proposals:
         if is_predicted or self._predictions.followed:
             command = command if isinstance(command, ParsedCommand) else parse_command(encoded)
             is_predicted = is_predicted or bool(self._predictions.followed_among(group, command.operations))
-        if is_predicted or (machine.state.catalog_stamp and command.operations):
+        keeps_order = is_predicted
+        if not keeps_order and group in self.preparations.by_group and isinstance(command, ParsedCommand):
+            # A waiting command would meet the locks of a part that overtakes it, and begin anew.
+            is_part = command.step is not None and command.step.HasField("prepare")
+            keeps_order = is_part and self.preparations.names_any(group, wanted_locks(command))
+        if keeps_order or (machine.state.catalog_stamp and command.operations):
             parsed = command if isinstance(command, ParsedCommand) else parse_command(encoded)
             steps = self._prepare(group, machine, parsed, encoded, after, is_predicted=is_predicted)
             attempt = b"" if parsed.step is None else parsed.step.attempt
-            preparation = Preparation((group, xxh3_64_digest(encoded)), len(encoded), steps, attempt)
-            return self.preparations.start(preparation, keeps_order=is_predicted)
+            preparation = Preparation((group, xxh3_64_digest(encoded)), len(encoded), parsed.operations, steps, attempt)
+            return self.preparations.start(preparation, keeps_order=keeps_order)
         logged = wrap_command(encoded, stamp, ()) if (stamp := machine.state.catalog_stamp) else encoded
         if isinstance(command, ParsedCommand):
             return self._propose_logged(group, command, logged, command.operations)

@@ -134,6 +134,27 @@ async def test_the_writes_of_a_key_keep_their_order_behind_a_heavy_command(gatew
         assert json.loads(await value_of(node, b"{a}59")) == json.loads(ARRAY) | {"p": 1}
 
 
+@pytest.mark.parametrize(("key", "waits"), [(b"{a}0", True), (b"{a}other", False)])
+@virtual_time
+async def test_a_transaction_does_not_lock_the_key_of_a_command_that_is_being_derived(key, waits):
+    """The command would meet the lock and be derived again, for as long as such transactions keep coming."""
+    async with cluster(1) as made:
+        await declare(node := made.node(0))
+        partition, preparations = partition_of(b"{a}", PARTITIONS), node.replication.proposals.preparations
+        home = next(each for each in (b"b", b"c", b"d", b"e") if partition_of(each, PARTITIONS) != partition)
+        run_slice, preparations._run_slice = preparations._run_slice, lambda: None
+        heavy = asyncio.ensure_future(batch(node, sets(keys_of(60), ARRAY)))
+        await eventually(lambda: preparations.by_group)
+        request = kv_pb2.TransactRequest(then=sets([home, key], b"{}"))
+        transaction = asyncio.ensure_future(node.gateway.transact(request, soon(node)))
+        await pass_time(0.2)
+        assert transaction.done() != waits
+        preparations._run_slice = run_slice
+        run_slice()
+        assert (await heavy, (await transaction).succeeded) == ([], True)
+        assert await value_of(node, key) == b"{}"
+
+
 @virtual_time
 async def test_entries_with_long_keys_are_written_and_deleted_in_slices(written):
     """An engine write has a slice, and the record that ends it."""
