@@ -114,8 +114,11 @@ class Turns:
         keys = dict.fromkeys(request.read_keys, False) | dict.fromkeys(request.written_keys, True)
         for key in keys:
             self._limits.check_key(key)
-        # Whoever may write a key can make its transactions lose anyway. A mere reader must not hold them up.
-        return {key: writes for key, writes in keys.items() if user is None or user.allows(Right.WRITE, key)}
+        if user is None:
+            return keys
+        # Whoever may write a key can make its transactions lose anyway. A mere reader must not hold them up, and a mere
+        # writer must not learn from a wait that others work on the key.
+        return {key: keys[key] for key in keys if user.allows(Right.WRITE, key) and user.allows(Right.READ, key)}
 
     async def _wait(self, ticket: Ticket, wait_s: float) -> None:
         try:

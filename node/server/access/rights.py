@@ -89,8 +89,8 @@ def check_write(permissions: Permissions, request: kv_pb2.SetRequest | kv_pb2.De
 
 
 def check_ticket(permissions: Permissions, request: turns_pb2.TakeTurnRequest) -> None:
-    """A wait shows that others work on the keys."""
-    for key in (*request.read_keys, *request.written_keys):
+    """A transaction may write keys that its user may not read. gateway/turns.py leaves those out of the ticket."""
+    for key in request.read_keys:
         require(permissions, Right.READ, key)
 
 

@@ -14,8 +14,8 @@ from ringhold.node.gateway.turns import LEASE_S, WAIT_S_MAX, WEIGHT_MAX, Turns
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.ring.access import Permissions, Right
 
-ANN, BOB = (Permissions(name, {Right.WRITE: (b"",)}) for name in ("ann", "bob"))
-READER = Permissions("reader", {Right.WRITE: ()})
+ANN, BOB = (Permissions(name, {Right.READ: (b"",), Right.WRITE: (b"",)}) for name in ("ann", "bob"))
+READER = Permissions("reader", {Right.READ: (b"",), Right.WRITE: ()})
 
 
 class Keeper:
@@ -88,6 +88,14 @@ async def test_a_user_holds_up_nobody_on_keys_that_it_may_not_write_and_ends_onl
     assert await keeper.take(2, "ab", user=ANN)
     await keeper.end(2, BOB)
     assert not await keeper.take(3, "a", user=BOB)
+
+
+@virtual_time
+async def test_a_user_waits_only_for_those_of_its_written_keys_that_it_may_read() -> None:
+    keeper, user = Keeper(), Permissions("logger", {Right.READ: (b"a",), Right.WRITE: (b"",)})
+    assert await keeper.take(1, "b", user=ANN)
+    assert await keeper.take(2, "ab", user=user)
+    assert not await keeper.take(3, "a", user=ANN)
 
 
 @virtual_time
