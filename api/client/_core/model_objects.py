@@ -222,7 +222,17 @@ class Validation:
 def converted_by_msgspec(value: object, annotation: Any) -> Any:
     if value is msgspec.UNSET:
         return value
-    return msgspec.convert(value, annotation, str_keys=True, dec_hook=decoded_by_hook)
+    return msgspec.convert(value, annotation, str_keys=True, dec_hook=converted_by_hook)
+
+
+def converted_by_hook(kind: Any, value: object) -> Any:
+    """A program may give more than plain JSON for a pydantic model: a `Box` for a `Box[int]`, or a date in a dict."""
+    try:
+        return decoded_by_hook(kind, value)
+    except TypeError:
+        if not is_pydantic(kind):
+            raise
+    return kind.model_validate(value, by_alias=True, by_name=True)
 
 
 def initialized(value: Any) -> Any:

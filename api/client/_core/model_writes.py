@@ -51,7 +51,7 @@ class ModelWriter:
         """Like `encode`, with the unknown fields of a record. One that does not fit the model is replaced whole."""
         try:
             record = LoadedRecord(model=self.model, stored=stored, key=None)
-        except ModelMismatch:
+        except (ModelMismatch, LookupError, TypeError, AttributeError):  # pydantic passes these on from a validator
             return self.encode(value)
         return self.checked(value, record.rewritten)
 

@@ -8,7 +8,7 @@ from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum
 from itertools import count
-from typing import Annotated, Any
+from typing import Annotated, Any, Generic, TypeVar
 
 import msgspec
 import pydantic
@@ -285,3 +285,37 @@ def test_the_defaults_of_a_loaded_dataclass_are_written():
     loaded = load_model(Shop, b'{"name": "a", "place": {"x": 1}}')
     stored = {"name": "a", "place": {"x": 1, "y": 0}, "visits": 0, "note": None, "items": []}
     assert json.loads(ModelWriter(Shop, "refuse").encode(loaded)) == stored
+
+
+Content = TypeVar("Content")
+
+
+class Box(BaseModel, Generic[Content]):
+    content: Content
+
+
+@pytest.mark.parametrize(
+    ("annotation", "given", "stored"),
+    [
+        (Box[int], Box(content=3), 3),
+        (Box[int], Box(content="3"), 3),
+        (Box[date], {"content": NOON.date()}, "2026-01-31"),
+        (Box[Pet], {"content": Pet(name="Rex")}, {"name": "Rex"}),
+    ],
+)
+def test_a_patch_converts_objects_for_a_pydantic_model_in_a_dataclass(annotation, given, stored):
+    assert patched(dataclass_holding(annotation | None), {"it": None}, {"it": given}) == {"it": {"content": stored}}
+
+
+@pytest.mark.parametrize(
+    ("annotation", "given"), [(Box[int], Box(content="x")), (Box[Pet], Box(content=Dog(name="Rex")))]
+)
+def test_a_patch_refuses_a_generic_model_with_other_content(annotation, given):
+    with pytest.raises(ModelMismatch, match="field 'it"):
+        patched(dataclass_holding(annotation | None), {"it": None}, {"it": given})
+
+
+def test_a_record_on_which_a_validator_fails_is_replaced_whole():
+    """pydantic passes on a KeyError of a validator."""
+    model = holding(Annotated[str, AfterValidator(lambda size: {"small": "S", "S": "S"}[size])])
+    assert ModelWriter(model, "refuse").encode_over(b'{"it": "tiny", "old": 1}', model(it="S")) == b'{"it":"S"}'
