@@ -17,6 +17,10 @@ DIRECTIVES = frozenset("YmbBdHIpMSfz%")
 
 ADJACENT_NUMBERS = re.compile(r"(?:%[YmdHIMS]){2,}")
 FINER_THAN_MICROSECONDS = re.compile(r"[.,][0-9]{6}0*+[1-9]")
+ISO_DATE = r"[0-9]{4}-?(?:[0-9]{2}-?[0-9]{2}|W[0-9]{2}-?[0-9])"
+MISREAD_AS_ISO = re.compile(rf"{ISO_DATE}(?:[0-9]|[-+][0-9:]{{2,5}}$|.[0-9]{{2}}(?::?[0-9]{{2}})?[.,])")
+"""`fromisoformat` takes any character for the T, also a digit or the sign of an offset, and any fraction for one of a
+second. So it reads 1701011200000 as a day in 1701, 2026-02-01-05:00 as five o'clock, and 09.30 as 09:00:00.3."""
 
 JSON_NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][-+]?[0-9]++)?")
 COMMA_NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+|[1-9][0-9]{0,2}(?:[.\s'][0-9]{3})++)(?:,[0-9]++)?(?:[eE][-+]?[0-9]++)?")
@@ -114,7 +118,7 @@ def datetime_text(text: str, pattern: str | None, zone: ZoneInfo | None) -> str:
 
 def moment_of(text: str, pattern: str | None) -> datetime:
     problem = f"does not fit {pattern}" if pattern else "is not ISO 8601; add a format, as in COLUMN:date:%d/%m/%Y"
-    if any(sign.isdigit() and not sign.isascii() for sign in text):
+    if any(sign.isdigit() and not sign.isascii() for sign in text) or (not pattern and MISREAD_AS_ISO.match(text)):
         raise UnfitCell(problem)
     try:
         moment = datetime.strptime(text, pattern) if pattern else datetime.fromisoformat(text)  # noqa: DTZ007

@@ -109,7 +109,7 @@ class FileLayout:
         if isinstance(self.types, str) or isinstance(self.nulls, str):
             raise InvalidOptions("`types` and `nulls` are lists of texts")
         for name in (name for name, is_given in self._type_options.items() if is_given and form is not Format.CSV):
-            raise InvalidOptions(f"{name} is for CSV files: the other formats have types of their own")
+            raise InvalidOptions(f"{name} is for CSV, and this is read as {form}; if it is CSV, add --format csv")
         types, nulls = tuple(dict.fromkeys(self.types)), tuple(dict.fromkeys(self.nulls))
         columns = [ColumnType.parse(argument).column for argument in types]
         for column in (column for column in columns if columns.count(column) > 1):

@@ -13,6 +13,7 @@ from zoneinfo import ZoneInfo
 from ..errors import InvalidRequest
 from ..index_values import encode_index_value
 from ..json_forms import TypeName, parse_index_value
+from .cell_types import MISREAD_AS_ISO
 from .formats import Format
 from .layout import FileLayout, IndexedField
 from .rows import BadRow, ImportWarnings, NewRecord, Row, RowError, quoted_names, scalar_bytes, similar_name_text
@@ -193,6 +194,9 @@ class TableRecords:
         elif kind is TypeName.DATE:
             text = MIDNIGHT.sub("", text)  # pandas and spreadsheets have no dates without a time
         elif kind is TypeName.DATETIME:
+            if MISREAD_AS_ISO.match(text):
+                problem = f"{quoted_names([text])} is not a datetime such as 2026-01-31T12:00:00Z"
+                raise RowError(f"can't index {index.field.path!r}: {problem}")
             with suppress(ValueError):  # reported below
                 if (moment := datetime.fromisoformat(text)).tzinfo is None:
                     text = moment.replace(tzinfo=self._zone).isoformat() if self._zone else text

@@ -56,8 +56,8 @@ class TableOptions(NamedTuple):
     types: Annotated[
         list[str] | None,
         table_option(
-            "--type COLUMN:TYPE",
-            "Store a CSV column as text, number, bool, date or datetime. A format may follow: `day:date:%d/%m/%Y`.",
+            "--type COLUMN:TYPE",  # the example avoids `:date:`, which Rich shows as an emoji
+            "Store a CSV column as text, number, bool, date or datetime. A format may follow: `at:datetime:%d/%m/%Y`.",
         ),
     ] = None
     infer_types: Annotated[

@@ -95,3 +95,23 @@ def test_only_types_change_the_text_of_a_checkpoint():
     )
     for options in ({"types": ["x:bool"]}, {"infer_types": True}, {"nulls": [""]}):
         assert FileLayout(keys=["id"], **options).checked("table.csv").checkpoint_text != plain
+
+
+@pytest.mark.parametrize("option", ["types", "indexes"])
+@pytest.mark.parametrize(
+    "cell", ["2026-02-01 09.30", "2026-02-01T09:30.5Z", "2026-02-01-05:00", "1701011200000", "20260201101500123"]
+)
+def test_a_time_that_python_would_misread_is_invalid(option, cell):
+    [row], _ = read(f"id;x\na;{cell}\n", time_zone="UTC", **{option: ["x:datetime"]})
+    assert f"{cell!r} is not" in row.problem
+
+
+@pytest.mark.parametrize("cell", ["20260201T093015.5", "2026-02-01 09:30:15,5", "2026-02-01-09:30:15.5+00"])
+def test_a_fraction_of_a_second_is_read(cell):
+    [record], _ = read(f"id;x\na;{cell}\n", time_zone="UTC", types=["x:datetime"], indexes=["x:datetime"])
+    assert record.value == b'{"id":"a","x":"2026-02-01T09:30:15.500000+00:00"}'
+
+
+def test_types_for_standard_input_name_the_missing_format():
+    with pytest.raises(InvalidOptions, match="read as jsonl; if it is CSV, add --format csv"):
+        FileLayout(keys=["id"], infer_types=True).checked("-")
