@@ -39,6 +39,7 @@ class RateLimits:
         self._rules = rules
         self._clock = clock
         self._known_rules = AccessRules()
+        self._permissions = self._known_rules.permissions()
         self._buckets: dict[tuple[str, str], Bucket] = {}
 
     def admit(self, permissions: Permissions, method: AccessPolicy, request: Message) -> None:
@@ -65,9 +66,10 @@ class RateLimits:
 
     def charge(self, user: str, written_bytes: int) -> None:
         """Count what an admitted request has turned out to write and delete besides. Later ones wait for the debt."""
+        self._forget_deleted_users()
         if (bucket := self._buckets.get((user, WRITTEN_BYTES))) is None:
             return
-        permissions = self._rules().permissions().get(user)
+        permissions = self._permissions.get(user)
         if permissions is not None and permissions.written_bytes_per_s_max:
             self._buckets[user, WRITTEN_BYTES] = bucket._replace(balance=bucket.balance - written_bytes)
         else:  # the limit was lifted
@@ -77,6 +79,7 @@ class RateLimits:
         if (rules := self._rules()) is self._known_rules:
             return
         self._known_rules, users = rules, {user.name for user in rules.users}
+        self._permissions = rules.permissions()
         for key in [key for key in self._buckets if key[0] not in users]:
             del self._buckets[key]
 

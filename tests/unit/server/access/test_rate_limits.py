@@ -48,6 +48,22 @@ class Node:
         return 0
 
 
+def test_charges_compute_the_rights_once_for_the_same_rules(monkeypatch) -> None:
+    """That takes as long as the rules are, and a batch has a charge for each of its commands."""
+    node, computed, permissions = Node(), [], AccessRules.permissions
+    assert node.wait_s(SET) == 0
+    monkeypatch.setattr(AccessRules, "permissions", lambda rules: computed.append(rules) or permissions(rules))
+    for _ in range(10):
+        node.limits.charge("ann", 1_000)
+    assert len(computed) <= 1
+    assert node.wait_s(SET) == pytest.approx(12, abs=0.1)
+
+    node.rules = RULES.changed([replace(SLOW, written_bytes_per_s_max=0)])
+    node.limits.charge("ann", 1_000)
+    node.rules = RULES
+    assert node.wait_s(SET) == 0
+
+
 def test_a_user_gets_its_rate_and_one_second_in_advance() -> None:
     """However long it was idle, and however often it asks. Another user of the role has its own."""
     node, admitted = Node(), 0
