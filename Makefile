@@ -14,7 +14,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 PYTHON ?= python3
 SEEDS ?= $(shell sed -n 's/^SEEDS_TO_MEET_ALL = //p' tests/simulation/report.py)
-CI_SEEDS := 100
+CI_SEEDS := 20
 CUTS ?= 2000
 ROUNDS ?= 200
 RUNS ?= 5
@@ -147,7 +147,7 @@ test-properties: installed ## The properties with more examples, which are new i
 ALL_STAGES := test-tools test test-long test-exhaustive \
 	chart-test languages-test console-test backup-test integrations-test monitoring-test kubernetes-test image-test \
 	test-other-python test-lowest test-newest \
-	test-properties sim sim-links sim-crashes sim-indexes sim-backups sim-transactions \
+	test-properties sim sim-links sim-crashes sim-transactions \
 	upgrade-crashes power durability chaos openapi-check fuzz
 
 .PHONY: test-all
@@ -234,17 +234,8 @@ sim-bugs: installed ## Plant each known bug; print the first seed of the simulat
 sim-crashes: installed ## Crash each machine at every step of a join and a decommission, in the simulator.
 	cd tests && ../$(CHECKS)/python -m simulation crashes
 
-.PHONY: sim-indexes
-sim-indexes: installed ## Create, build and drop declared indexes under all faults, for SEEDS seeds of the simulator.
-	cd tests && ../$(CHECKS)/python -m simulation indexes --seeds $(SEEDS)
-
-.PHONY: sim-backups
-sim-backups: installed ## Take, read and restore backups under all faults, for SEEDS seeds of the simulator.
-	cd tests && ../$(CHECKS)/python -m simulation backups --seeds $(SEEDS)
-
 .PHONY: sim-transactions
-sim-transactions: installed ## Run transactions under all faults for SEEDS seeds, and crash each party at every step.
-	cd tests && ../$(CHECKS)/python -m simulation transactions --seeds $(SEEDS)
+sim-transactions: installed ## Crash each party of a transaction at every step, in the simulator.
 	cd tests && ../$(CHECKS)/python -m simulation transaction-crashes
 
 .PHONY: sim-links

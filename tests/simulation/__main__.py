@@ -2,15 +2,15 @@
 
 `python -m simulation bugs [NAME...]` plants known bugs and prints the first seed that detects each. `python -m
 simulation crashes` crashes a machine at every step of a join and a decommission. `python -m simulation links` prints
-the slowest calls under each fault of one node's links. `python -m simulation indexes` runs the seeds of declared
-indexes, `python -m simulation backups` those of backups, and `python -m simulation transactions` those of transactions.
-`python -m simulation transaction-crashes` crashes each party of a transaction at every step.
+the slowest calls under each fault of one node's links. `python -m simulation transaction-crashes` crashes each party of
+a transaction at every step.
 """
 
 import argparse
 import sys
 import time
 from functools import partial
+from typing import Any
 
 from .bug_search import BUG_SEEDS_MAX, search_bugs
 from .link_faults import HEADER, LINK_FAULTS, run_link_fault, table_row
@@ -19,9 +19,9 @@ from .planted_bugs import ALL_BUGS
 from .planted_bugs import BUGS as PLANTED
 from .probes import FAULTS, RARE_PATHS
 from .report import SEEDS_TO_MEET_ALL, Report
-from .simulator import FAULTS_S
+from .swarm import FEATURES, LIMITS, Draw
 from .transaction_crashes import SHAPES, all_crashes, outcome_of, run_transaction_crash
-from .workers import SCENARIOS, WorkerPool, processes_for, run_scenario_seed, run_with_bug
+from .workers import WorkerPool, processes_for, run_with_bug
 
 LINK_SEEDS = 10
 
@@ -32,13 +32,29 @@ def main() -> int:
     parser.add_argument("names", nargs="*", metavar="bug", help="planted bugs (default: all that are usually detected)")
     parser.add_argument("--seeds", type=int, help=f"how many (default: {SEEDS_TO_MEET_ALL}; bugs: {BUG_SEEDS_MAX})")
     parser.add_argument("--first", type=int, default=0, help="the first seed (default: %(default)s)")
-    parser.add_argument("--faults-s", type=float, default=FAULTS_S, help="for scenarios (default: %(default)s)")
+    parser.add_argument("--features", type=names_in, help=f"instead of those drawn; some of {','.join(FEATURES)}")
+    parser.add_argument("--limits", type=names_in, help=f"those that shrink, likewise; some of {','.join(LIMITS)}")
+    parser.add_argument("--faults-s", type=float, help="how long the faults last, likewise; 0 for none")
     parser.add_argument("--trace", action="store_true", help="print every event of every run")
     parser.add_argument("--processes", type=int, help="parallel processes (default: one per processor)")
     arguments = parser.parse_args()
     if unknown := set(arguments.names) - set(ALL_BUGS):
         parser.error(f"unknown planted bug: {', '.join(sorted(unknown))}; known are {', '.join(ALL_BUGS)}")
+    try:
+        Draw.of(arguments.first, **choices_in(arguments))
+    except ValueError as error:
+        parser.error(str(error))
     return RUNS[arguments.what](arguments)
+
+
+def names_in(text: str) -> frozenset[str]:
+    return frozenset(filter(None, text.split(",")))
+
+
+def choices_in(arguments: argparse.Namespace) -> dict[str, Any]:
+    """The fields of the draw that flags have set."""
+    fields = {name: getattr(arguments, name) for name in ("features", "limits", "faults_s")}
+    return {name: value for name, value in fields.items() if value is not None}
 
 
 def run_bugs(arguments: argparse.Namespace) -> int:
@@ -60,17 +76,15 @@ def run_seeds(arguments: argparse.Namespace) -> int:
     report = Report()
     count = arguments.seeds or SEEDS_TO_MEET_ALL
     seeds = range(arguments.first, arguments.first + count)
-    run = run_with_bug
-    if arguments.what in SCENARIOS:
-        run = partial(run_scenario_seed, scenario=arguments.what, faults_s=arguments.faults_s)
+    run = partial(run_with_bug, keep_trace=arguments.trace, drawing=partial(Draw.of, **choices_in(arguments)))
     with WorkerPool(arguments.processes or processes_for(count)) as pool:
-        for result in pool.map(partial(run, keep_trace=arguments.trace), seeds):
+        for result in pool.map(run, seeds):
             report.add(result)
             if arguments.trace:
                 print(*result.trace, sep="\n")
             print(f"seed {result.seed}: trace {result.digest}, {len(result.violations)} violations", flush=True)
     print(*report.lines(), sep="\n")
-    missed = report.never_met() if count >= SEEDS_TO_MEET_ALL and arguments.what == "seeds" else []
+    missed = report.never_met() if count >= SEEDS_TO_MEET_ALL and not choices_in(arguments) else []
     if missed:
         print(f"never met: {', '.join(missed)} (of {len(RARE_PATHS)} rare paths and {len(FAULTS)} faults)")
     return 1 if missed or report.failed else 0
@@ -128,7 +142,6 @@ def run_links(arguments: argparse.Namespace) -> int:
 
 RUNS = {
     "seeds": run_seeds,
-    **dict.fromkeys(SCENARIOS, run_seeds),
     "bugs": run_bugs,
     "crashes": run_crashes,
     "transaction-crashes": run_transaction_crashes,

@@ -1,6 +1,6 @@
 """Small applications that use the whole data API, and check their own invariants.
 
-They run next to the ordinary workload and its faults. Jepsen's bank, counter and lock tests are the models.
+Jepsen's bank, counter and lock tests are the models.
 """
 
 import asyncio
@@ -9,7 +9,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
-from itertools import chain
 from typing import Any
 
 from ringhold import (
@@ -35,18 +34,11 @@ from ringhold.api.client.operations import branch_of, comparison_of
 from ringhold.api.client.results import Record, TransactionResult
 from ringhold.api.errors import TRANSIENT_ERRORS
 from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest, TransactRequest, WatchRequest
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.history import CHANGE_BYTES_MIN
-from ringhold.ring.topology import partition_of_group
 
-from . import seams
-from .checker import revision_of
 from .clocks import APART_MAX
-from .machines import PARTITIONS
-from .patches import patched
 from .rpc import ClientNetwork
-from .simulator import FAULTS_S, RunResult, Simulator, run_scenario
-from .watchers import HISTORY_CHANGES, CheckedMultiplexer, Watcher, check_mutations, check_sequence
+from .simulator import Simulator
+from .watchers import CheckedMultiplexer, Watcher
 from .workload import WorkloadClient, WorkloadSettings, has_reason
 
 ACCOUNTS = (b"{a}account-1", b"{a}account-2", b"{a}account-3")
@@ -54,13 +46,12 @@ COUNTER, BUSY_LOCK, IDLE_LOCK = b"{a}counter", b"{a}lock", b"{b}lock"
 """One lock is in a partition with many writes, so it often expires before its leader proposes the removal."""
 
 REGISTER = b"register"
+OWN_PREFIXES = (b"{a}account", COUNTER, BUSY_LOCK, IDLE_LOCK, REGISTER, b"range/", b"key-")
+"""Of these keys, only the locks have a TTL."""
 
 TTLS_S = (0.05, 0.3, 1.0, 3.0)
 TIMEOUT_S = 2.0
 CLIENTS = 4
-
-APPLICATION_SEEDS = range(4, 2**63, 5)
-"""The seeds whose workload includes the applications. The others are faster, and have idle partitions."""
 
 
 @dataclass
@@ -110,6 +101,10 @@ class ApplicationClient(WorkloadClient):
         self._present: set[bytes] = set()
         self._unknown: set[bytes] = set()
         """The keys of this client's range that exist, and those whose Set has an unknown outcome."""
+
+    async def run(self, settings: WorkloadSettings, until: Callable[[], bool]) -> None:
+        """Its timeout is too short for a change of leaders, so it may fail in any phase."""
+        await super().run(WorkloadSettings(min(settings.pause_s, 0.08), TIMEOUT_S, may_fail=True), until)
 
     def require(self, holds: bool, violation: str) -> None:
         if not holds:
@@ -304,9 +299,9 @@ class ApplicationClient(WorkloadClient):
     def check_changes(self, model: Watcher) -> None:
         """Locks end only by expiry, and the register has changed as its writers were told."""
         for change in model.changes:
-            if change.record is None:
+            if change.record is None and change.key.startswith(OWN_PREFIXES):
                 self.require((change.kind is ChangeKind.EXPIRE) == (change.key in self._seen.locks), f"{change}")
-            elif swap := self._seen.swaps.get(change.record.value):
+            elif change.key == REGISTER and (swap := self._seen.swaps.get(change.record.value)):
                 self.require(swap == (change.version, change.previous), f"{swap} was returned for {change}")
 
     def _record_gone(self, lock: LockHistory, versions: Sequence[int]) -> None:
@@ -338,48 +333,3 @@ def new_watchers() -> list[Watcher]:
         Watcher(request(index={"name": "city", "value": b"Paris"}), is_in_paris, 1),
         Watcher(request(prefix=b"key-"), lambda change: change.key.startswith(b"key-"), 30),
     ]
-
-
-def run_applications(seed: int, *, stops_at_violation: bool = False) -> RunResult:
-    """Run a seed with limits that its few changes reach."""
-    with (
-        patched(seams.HISTORY_BYTES_MAX, lambda _: HISTORY_CHANGES * CHANGE_BYTES_MIN),
-        patched(seams.POSITIONS_CACHED_BYTES_MAX, lambda _: 4 * PARTITIONS * CHANGE_BYTES_MIN),
-        patched(seams.WATCH_STREAM_UNREAD_BYTES_MAX, lambda _: 16 * CHANGE_BYTES_MIN),
-        patched(seams.RECORDS_RANGE_KEYS_MAX, lambda _: 2),
-    ):
-        return run_scenario(run_with_applications, seed, stops_at_violation=stops_at_violation)
-
-
-async def run_with_applications(simulator: Simulator) -> None:
-    """The ordinary scenario of a seed, with the applications during its faults."""
-    seen, loop = Observations(), asyncio.get_running_loop()
-    simulator.history.other_keys = {*ACCOUNTS, COUNTER, REGISTER, *seen.locks}
-    clients = [
-        ApplicationClient(f"app{number}", simulator, simulator._derived_rng(), seen) for number in range(CLIENTS)
-    ]
-    settings = WorkloadSettings(0.08, TIMEOUT_S, may_fail=True)
-    watchers, ended = new_watchers(), asyncio.Event()
-    reader = ApplicationClient("watchers", simulator, simulator._derived_rng(), seen)
-    watching = asyncio.ensure_future(reader.watch(watchers, ended.is_set))
-    await asyncio.gather(simulator.run(), *(each.run(settings, lambda: loop.time() > FAULTS_S - 8) for each in clients))
-    clients[0]._settings = WorkloadSettings(0.08, TIMEOUT_S, may_fail=False)
-    clients[0]._core = simulator.clients[0]._core  # it knows the present nodes
-    await clients[0].audit()
-    await clients[0].count()
-    await clients[0].check_locks()
-    ended.set()
-    reader._core = clients[0]._core
-    await watching
-    await simulator.read_all()
-    revisions = {
-        partition_of_group(group): revision_of(each, group) for group, each in simulator._replicas().items() if group
-    }
-    model = watchers[0]
-    reader.check_changes(model)
-    comparisons = (each.check_against(model, revisions) for each in watchers)
-    for violation in chain(check_sequence(model, revisions), check_mutations(model, simulator.history), *comparisons):
-        simulator.history.add_violation(violation)
-    for group, engines in simulator._replicas().items():
-        left = [name for name, engine in engines.items() if load_state(engine, group).expiring_keys]
-        clients[0].require(not left, f"{left} have not removed the expired records of group {group}")

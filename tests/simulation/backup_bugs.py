@@ -1,4 +1,4 @@
-"""Planted bugs in backups. The seeds of backup_scenario.py must detect every one."""
+"""Planted bugs in backups. The script of backup_scripts.py must expose every one."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -30,6 +30,7 @@ class BackupLedger:
         self._records: dict[int, dict[bytes, StoredRecord]] = {group: {} for group in GROUPS}
         self._changed_at: dict[int, list[float]] = {group: [-inf] for group in GROUPS}
         self._positions = dict.fromkeys(GROUPS, (0, 0))
+        self._revisions = dict.fromkeys(GROUPS, 0)
         self._at_barrier: dict[int, int] = {}
         self._at_marker: dict[tuple[int, bytes], tuple[dict[bytes, StoredRecord], int]] = {}
         """By group and instant: the records, and the position of their last change in `_changed_at`."""
@@ -42,7 +43,9 @@ class BackupLedger:
             def run(machine: Any, command: Any, staged: Any) -> Any:
                 group, position = machine._group, (machine.state.applied_index, len(machine._progress.outcomes))
                 outcome = original(machine, command, staged)
-                if position > self._positions[group]:
+                # A replica that is behind may repeat the first part of a command that has paused.
+                if position > self._positions[group] and machine.state.revision >= self._revisions[group]:
+                    self._revisions[group] = machine.state.revision
                     self._command_applied(group, command, staged.changes)
                     if outcome is not None:  # else it has paused
                         self._positions[group] = position
@@ -54,25 +57,29 @@ class BackupLedger:
             yield
 
     def _command_applied(self, group: int, command: Any, changes: Mapping[bytes, bytes | None]) -> None:
-        records = self._records[group]
-        if command.backup_command is not None:
-            kind, last_change = command.backup_command.WhichOneof("kind"), len(self._changed_at[group]) - 1
-            if kind == "barrier":
-                self._at_barrier[group] = last_change
-            elif kind == "marker":
-                self._at_marker[group, command.backup_command.instant] = dict(records), last_change
-                if last_change != self._at_barrier[group]:
-                    self.report(f"group {group} has changed a record between a barrier and its marker")
-        for _, key, _ in command.operations:
-            if row_key(group, key) not in changes:
-                continue
-            row = (stored := changes[row_key(group, key)]) and verify_checksum(stored)
+        kind = None if command.backup_command is None else command.backup_command.WhichOneof("kind")
+        has_changed = self._follow_rows(group, changes)
+        if has_changed and kind != "marker":  # it finishes the parts of transactions that were decided before
+            self._changed_at[group].append(asyncio.get_running_loop().time())
+        last_change = len(self._changed_at[group]) - 1
+        if kind == "barrier":
+            self._at_barrier[group] = last_change
+        elif kind == "marker":
+            self._at_marker[group, command.backup_command.instant] = dict(self._records[group]), last_change
+            if last_change != self._at_barrier[group]:
+                self.report(f"group {group} has changed a record between a barrier and its marker")
+
+    def _follow_rows(self, group: int, changes: Mapping[bytes, bytes | None]) -> bool:
+        """Returns whether a record has changed. `changes` may also have those of earlier commands."""
+        records, start, has_changed = self._records[group], row_key(group, b""), False
+        for place in [each for each in changes if each.startswith(start)]:
+            key, row = place.removeprefix(start), (stored := changes[place]) and verify_checksum(stored)
             before, after = records.pop(key, None), decode_row(row) if row else None
-            if after != before:
-                self._changed_at[group].append(asyncio.get_running_loop().time())
+            has_changed |= after != before
             if after is not None:
                 records[key] = after
                 self._check_write(key, before, after, row)
+        return has_changed
 
     def _check_write(self, key: bytes, before: StoredRecord | None, after: StoredRecord, row: bytes) -> None:
         highest = self.highest_versions.get(key, 0)
@@ -82,7 +89,7 @@ class BackupLedger:
         if key.startswith(INDEXED) and not decode_indexes(row[ROW_HEAD_BYTES:], DERIVED):
             self.report(f"{key!r} was restored without the entry of its declared index")
 
-    def check_instant(self, begun: BeginInstantResponse, found: Mapping[bytes, BackupRecord]) -> None:
+    def check_instant(self, begun: BeginInstantResponse, found: Mapping[bytes, BackupRecord]) -> Iterator[str]:
         """There was a moment at which all partitions had the records of their markers, and the backup has these."""
         expected, began, ended = {}, -inf, inf
         for group, partition in zip(GROUPS, begun.partitions, strict=True):
@@ -93,10 +100,10 @@ class BackupLedger:
                 if not 0 < record.expiry_ms <= partition.log_time_ms:
                     expected[key] = as_backed_up(key, record, partition.log_time_ms)
         if began > ended:
-            self.report(f"a backup has a change of {began:.4f}, and lacks one of {ended:.4f}")
+            yield f"a backup has a change of {began:.4f}, and lacks one of {ended:.4f}"
         for key in sorted(expected.keys() | found.keys()):
             if expected.get(key) != found.get(key):
-                self.report(f"a backup has {[found.get(key)]} instead of {[expected.get(key)]}")
+                yield f"a backup has {[found.get(key)]} instead of {[expected.get(key)]}"
 
     def check_restored(self, restored: Iterable[BackupRecord], versions_up_to: int = 0) -> None:
         """The records are stored. With `versions_up_to`, they have their versions or a version above it."""

@@ -1,13 +1,11 @@
-"""The clients of backup_scenario.py."""
+"""The clients that take backups, and those that restore the backups of another cluster (P17)."""
 
 import asyncio
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple, TypeAlias
 
 from google.protobuf.message import Message
 
-from ringhold.api.client._core.client_core import ClientCore
-from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client.operations import Delete, Set, Touch
 from ringhold.api.errors import ConditionNotMet, Reason, RingholdError
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
@@ -31,6 +29,26 @@ RESTORED_VERSIONS = 1_000_000
 """Each foreign backup is so much further than the one before."""
 
 
+class Backup(NamedTuple):
+    """The revision of each partition, and all records. Its instant was taken between `invoked` and `returned`."""
+
+    revisions: Sequence[int]
+    records: Mapping[bytes, pb2.BackupRecord]
+    begun: pb2.BeginInstantResponse = pb2.BeginInstantResponse()
+    invoked: float = 0.0
+    returned: float = 0.0
+
+
+BackupCheck: TypeAlias = Callable[[Backup], Iterable[str]]
+"""Returns the violations in a backup."""
+
+
+def check_chain(backup: Backup) -> Iterator[str]:
+    numbers = sorted(int(backup.records[key].value) for key in CHAIN if key in backup.records)
+    if numbers and numbers != list(range(max(0, numbers[-1] + 1 - len(CHAIN)), numbers[-1] + 1)):
+        yield f"a backup has a hole in the chain {numbers}"
+
+
 class BackupClient(SteppingClient):
     """The `ledger` knows what a backup must have."""
 
@@ -40,7 +58,7 @@ class BackupClient(SteppingClient):
 
     async def set(self, key: bytes, ttl: float | None = None) -> None:
         value = b"%d" % self._rng.getrandbits(32)
-        await self._mutate_key(Set(key, value, self._rng.choice([{}, {"tag": value[:1]}]), ttl=ttl))
+        await self._mutate_key(Set(key, value, self._rng.choice([{}, {"label": value[:1]}]), ttl=ttl))
 
     async def delete(self, key: bytes) -> None:
         await self._mutate_key(Delete(key))
@@ -79,10 +97,15 @@ class Churner(BackupClient):
             await self._mutate_key(Touch(key, ttl), Reason.KEY_NOT_FOUND)
 
 
-class Archivist(BackupClient):
-    """Takes backups and checks them. It is sometimes killed, and then continues with a new client."""
+class Archivist(SteppingClient):
+    """Takes `backups`, which must pass the `checks`. It is sometimes killed, and then continues with a new client."""
 
-    _leased_at = 0.0
+    def __init__(self, name: str, simulator: Simulator, checks: Sequence[BackupCheck]) -> None:
+        super().__init__(name, simulator)
+        self.backups: list[Backup] = []
+        self._checks = checks
+        self._leased_at = 0.0
+        self._taken = (0.0, 0.0)
 
     async def step(self) -> None:
         begun = await self.begin()
@@ -90,11 +113,14 @@ class Archivist(BackupClient):
         await self.keep(begun)
         await self.read(begun)
         await self.end(begun)
+        await asyncio.sleep(self._rng.uniform(0, 1))
 
     async def begin(self) -> pb2.BeginInstantResponse:
-        self._leased_at = self._call_clock()
+        self._leased_at, invoked = self._call_clock(), self._now
         request = pb2.BeginInstantRequest(request_id=self._rng.randbytes(16), lease_ms=LEASE_S * 1000)
-        return await self._ask(request, Reason.TOO_MANY_INSTANTS)
+        begun = await self._ask(request, Reason.TOO_MANY_INSTANTS)
+        self._taken = invoked, self._now
+        return begun
 
     async def keep(self, begun: pb2.BeginInstantResponse) -> None:
         began = self._call_clock()
@@ -116,30 +142,28 @@ class Archivist(BackupClient):
                     break
                 request.after = page.next_after
             if keys != sorted(set(keys)):
-                self._ledger.report(f"the pages of a partition have the keys {keys}")
+                self._history.add_violation(f"the pages of a partition have the keys {keys}")
         self._check(begun, found)
         self._trace.count("backup checked under faults" if self._settings.may_fail else "backup checked")
         return found
 
     def _check(self, begun: pb2.BeginInstantResponse, found: Mapping[bytes, pb2.BackupRecord]) -> None:
-        if [each.prefix for each in begun.definitions] != [INDEXED]:
-            self._ledger.report(f"an instant has the definitions {begun.definitions}")
-        numbers = sorted(int(found[key].value) for key in CHAIN if key in found)
-        if numbers and numbers != list(range(max(0, numbers[-1] + 1 - len(CHAIN)), numbers[-1] + 1)):
-            self._ledger.report(f"a backup has a hole in the chain {numbers}")
-        self._ledger.check_instant(begun, found)
+        backup = Backup([each.revision for each in begun.partitions], found, begun, *self._taken)
+        self.backups.append(backup)
+        for problem in (problem for check in self._checks for problem in check(backup)):
+            self._history.add_violation(problem)
 
     async def _insist(self, request: Message) -> Any:
         """Within its lease, no fault loses an instant."""
         while True:
             if self._rng.random() < 0.02:
-                self._core = ClientCore(endpoints=self.endpoints, timeout=10.0, config=ClientConfig(), rng=self._rng)
+                self._core = self.new_core()
             try:
                 return await self._ask(request, Reason.INSTANT_LOST)
             except RingholdError as error:
                 is_leased = self._call_clock() - self._leased_at < LEASE_S * LEASE_SHARE_SURE
                 if error.reason == Reason.INSTANT_LOST and is_leased:
-                    self._ledger.report(f"an instant was lost within its lease: {error}")
+                    self._history.add_violation(f"an instant was lost within its lease: {error}")
                 if not is_leased or not isinstance(error, REFUSALS):
                     raise
 
@@ -165,18 +189,18 @@ class Restorer(BackupClient):
         self._backups += 1
         revision = self._backups * RESTORED_VERSIONS
         await self.raise_revisions([revision])
+        own = [b"%b%d/%d" % (INDEXED, self._backups, at) for at in range(3)]
+        self._history.other_keys.update(own)
         return [
             pb2.BackupRecord(
                 key=key,
                 value=b'{"n": %d}' % self._backups,
                 version=revision - number,
                 create_version=1 + number,
-                indexes=[{"name": "tag", "value": b"r"}] * (number % 2),
+                indexes=[{"name": "label", "value": b"r"}] * (number % 2),
                 ttl_ms=0 if number % 3 else 3_600_000,
             )
-            for number, key in enumerate(
-                (*(b"%b%d/%d" % (INDEXED, self._backups, at) for at in range(3)), *CHURNED[:4])
-            )
+            for number, key in enumerate((*own, *CHURNED[:4]))
         ]
 
     async def raise_revisions(self, revisions: Sequence[int]) -> None:

@@ -1,4 +1,4 @@
-"""The client that restores the backups of transaction_scenario.py, in another cluster (P16, P17)."""
+"""The client that restores the backups of a run, in another cluster (P16, P17)."""
 
 import json
 from collections.abc import Mapping
@@ -9,9 +9,10 @@ from ringhold import Delete, DuplicateValue
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
 from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest
 
+from .backup_workload import Backup
 from .sign_ups import Registrar
 from .transaction_ledger import USERS
-from .transaction_workload import ACCOUNTS, Backup, wrong_balances
+from .transaction_workload import ACCOUNTS, addresses_in, wrong_balances
 
 KEYS_PER_READ_MAX = 96
 
@@ -45,7 +46,7 @@ class BankRestorer(Registrar):
 
     async def check_an_address(self, records: Mapping[bytes, pb2.BackupRecord]) -> None:
         """That of a restored user is taken, until the user is deleted."""
-        if not (holders := [key for key in USERS if key in records and not records[key].ttl_ms]):
+        if not (holders := [key for key in addresses_in(records) if not records[key].ttl_ms]):
             return
         holder = self._rng.choice(holders)
         rival = self._rng.choice([key for key in USERS if key != holder])

@@ -74,7 +74,7 @@ LONG_TESTS_ONLY = frozenset(
         "vote_not_persisted",
     ]
 )
-"""Found by a dozen seeds, but not by the first few, or in a long run: `make test-long` has time for them."""
+"""Found by a dozen seeds, but not by the first few, or in a long run: `make test-exhaustive` has time for them."""
 
 
 LIKELY_SEEDS = {

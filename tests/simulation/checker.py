@@ -99,6 +99,8 @@ class RunChecker:
             done[group] += mutation.completion is Completion.OK and mutation.version != 0
             unknown[group] += mutation.completion is Completion.INFO
         shared = {group_of_partition(partition_of(key, PARTITIONS)) for key in self._history.other_keys}
+        if (counted := self._history.changes_by_group) is not None:
+            revisions, shared = {group: counted.get(group, 0) for group in revisions}, set()
         for group, revision in revisions.items():
             if group not in shared and not done[group] <= revision <= done[group] + unknown[group]:
                 self._history.add_violation(

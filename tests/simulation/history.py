@@ -3,7 +3,7 @@
 Checkers read it: mutations and reads of single keys, and pages of index queries.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from itertools import count
@@ -129,6 +129,8 @@ class History:
     pages: list[Page] = field(default_factory=list)
     other_keys: set[bytes] = field(default_factory=set)
     """Keys whose operations are not in this history, because their workload checks them itself."""
+    changes_by_group: Mapping[int, int] | None = None
+    """How often the keys of this history have changed, if a ledger has counted that apart from the other keys."""
     violations: list[str] = field(default_factory=list)
     operation_count: int = 0
     on_violation: Callable[[str], None] = lambda what: None

@@ -1,4 +1,4 @@
-"""Planted bugs in declared indexes. The seeds of index_scenario.py must detect every one."""
+"""Planted bugs in declared indexes. The script of index_scripts.py must expose every one."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

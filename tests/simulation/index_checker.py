@@ -15,6 +15,7 @@ from .history import Pair
 from .index_ledger import (
     EXPLICIT,
     GROUPS,
+    KEYS,
     Ledger,
     Meaning,
     Meanings,
@@ -27,7 +28,6 @@ from .index_ledger import (
 from .index_model import Fields
 from .stored_state import check_group, derived_entries, stored_records
 
-KEYS = tuple(b"%b/{%d}%d" % parts for parts in product((b"order", b"user"), range(8), range(3)))
 KEYS_OF_GROUP = {group: [key for key in KEYS if group_of(key) == group] for group in GROUPS}
 
 

@@ -11,13 +11,15 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import lru_cache
 from operator import itemgetter
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from ringhold import encode_index_value
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, LocalIndex
 from ringhold.node.statemachine.catalog import DERIVING, DROPPED, FAILED, MAINTAINED, NAME_TAKEN, load_catalog
-from ringhold.node.statemachine.encoding import DERIVED, UNCHANGED, decode_indexes, value_of
+from ringhold.node.statemachine.encoding import DERIVED, UNCHANGED, decode_indexes, decode_row, value_of
+from ringhold.node.statemachine.operations import RESTORE
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
@@ -31,6 +33,10 @@ from .simulator import Simulator
 State = TypeVar("State")
 
 GROUPS = tuple(map(group_of_partition, range(PARTITIONS)))
+TAGS = range(8)
+KEYS = tuple(b"%b/{%d}%d" % (kind, tag, number) for kind in (b"order", b"user") for number in range(3) for tag in TAGS)
+"""Those of the documents. Of any other key, the ledger has only the `values`."""
+
 WRITE_NUMBER = re.compile(rb"#(\d+)")
 """Each value names the write that has made it."""
 
@@ -59,7 +65,11 @@ class RecordState:
 
 @dataclass(eq=False)
 class Write:
-    """A Set of `value`, or a patch that merges `changes` and adds 1 to "n". `version` is 0 until it is applied."""
+    """A Set of `value`, a Delete, or a patch that merges `changes` and adds 1 to "n".
+
+    `version` is 0 until it is applied; that of a Delete, until it is answered. `later` has the writes of its key that
+    follow it in its batch.
+    """
 
     key: bytes
     invoked: float
@@ -67,8 +77,10 @@ class Write:
     explicit: frozenset[Entry] = frozenset()
     changes: dict[str, Any] = field(default_factory=dict)
     upsert: bool = False
+    deletes: bool = False
     version: int = 0
     has_failed: bool = False
+    later: "Sequence[Write]" = field(default=(), repr=False)
 
     def patched(self, value: bytes | None) -> dict[str, Any] | None:
         """None if there is nothing to patch."""
@@ -76,29 +88,52 @@ class Write:
         return None if document is None else merged(document, {**self.changes, "n": document.get("n", 0) + 1})
 
 
+class Change(NamedTuple):
+    """`content` is empty for a removal. `part_id` is that of the prepared part which has made it, if any."""
+
+    version: int
+    key: bytes
+    content: bytes
+    part_id: bytes | None
+
+
 Deletion: TypeAlias = Callable[[bytes, RecordState], bool]
 """Whether a request may delete a record."""
 
 
 class Ledger:
-    """`writes` and `deletions` are filled by the clients. A deletion stays until its outcome is known."""
+    """The clients fill `writes`, `transactions`, `restored` and `deletions`. A deletion stays until its outcome."""
 
     def __init__(self) -> None:
         self.writes: list[Write] = []
+        self.transactions: list[tuple[Sequence[Write], Sequence[Write]]] = []
+        """The writes of both branches."""
+        self.restored: set[tuple[bytes, bytes, frozenset[Entry]]] = set()
+        """The key, the value and the explicit entries of each record that a restore has sent."""
         self.deletions: list[Deletion] = []
         self.values: dict[tuple[int, int], tuple[bytes, bytes | None]] = {}
         """The key and the value of each change, by group and version."""
+        self._log_time_offsets_s = dict.fromkeys(GROUPS, 0.0)
         self._records: dict[bytes, list[tuple[int, RecordState]]] = defaultdict(lambda: [(0, RecordState())])
         self._catalogs: dict[int, list[tuple[int, Meanings]]] = {group: [(0, {})] for group in GROUPS}
         """Each state follows the index of the log entry that has made it."""
+        self._last_indexes = dict.fromkeys(GROUPS, 0)
         self._last_index_command = dict.fromkeys(GROUPS, (0, 0))
-        self._changes: list[tuple[int, bytes, bytes]] = []
-        self._expiring: list[bytes] = []
+        self._changes: list[Change] = []
+        self._prepared_under: dict[bytes, Meanings] = {}
+        """The catalog when each part was prepared. Its records keep the entries that were derived then."""
+        self._committing: bytes | None = None
+        self._expiring: list[tuple[bytes, int]] = []
 
     def attach(self, simulator: Simulator) -> None:
         self.report = simulator._invariant_violated
         self._count = simulator.trace.count
         self._visible_history = simulator._invariants._visible_history
+
+    def log_times_s(self) -> dict[int, float]:
+        """About the log time of each group. Faults of clocks let it run ahead of the simulator's time."""
+        now = asyncio.get_running_loop().time()
+        return {group: now + offset_s for group, offset_s in self._log_time_offsets_s.items()}
 
     def record_at(self, key: bytes, index: float) -> RecordState:
         return since_index(self._records[key], index)[0]
@@ -118,6 +153,13 @@ class Ledger:
         found = {catalog.get(name, EXPLICIT) for catalog in self.catalogs_since(group, moment)}
         return {EXPLICIT if each.state in (NAME_TAKEN, DROPPED) else each for each in found}
 
+    def partial_transactions(self) -> Iterator[str]:
+        """When no part is left, each has applied one whole branch or nothing, whatever its caller has learnt."""
+        for branches in self.transactions:
+            then, otherwise = ([write for write in branch if not write.deletes] for branch in branches)
+            if (applied := [write for write in (*then, *otherwise) if write.version]) not in ([], then, otherwise):
+                yield f"of a transaction with the branches {branches}, {applied} is applied"
+
     def _visible_index(self, group: int, moment: float) -> int:
         """The highest index that a leader had applied before a moment."""
         history = self._visible_history.get(group, [])
@@ -131,9 +173,11 @@ class Ledger:
         def follow_changes(original: Any) -> Any:
             def change_records(machine: Any, operations: Any, *arguments: Any) -> bytes:
                 version, effects = machine.state.revision, original(machine, operations, *arguments)
+                # What was only tried, or was refused after all, has given its versions back.
+                self._changes = [change for change in self._changes if change.version <= version]
                 for (_, key, content), effect in zip(operations, effects, strict=False):
                     if effect != UNCHANGED:
-                        self._changes.append((version := version + 1, key, content))
+                        self._changes.append(Change(version := version + 1, key, content, self._committing))
                 return effects
 
             return change_records
@@ -141,7 +185,7 @@ class Ledger:
         def follow_expiries(original: Any) -> Any:
             def attach(index: Any, key: bytes, *arguments: Any) -> None:
                 original(index, key, *arguments)
-                self._expiring.append(key)
+                self._expiring.append((key, decode_row(arguments[0]).version))
 
             return attach
 
@@ -157,25 +201,50 @@ class Ledger:
         with (
             patched(seams.RECORD_STATE_MACHINE_CHANGE_RECORDS, follow_changes),
             patched(seams.EXPIRY_INDEX_ATTACH, follow_expiries),
+            patched(seams.TRANSACTIONS_COMMIT, self._follow_parts),
             patched(seams.RECORD_STATE_MACHINE_RUN, follow_commands),
         ):
             yield
 
+    def _follow_parts(self, original: Any) -> Any:
+        def commit(transactions: Any, prepare: Any, *arguments: Any) -> bytes:
+            self._committing = prepare.request_id
+            try:
+                return original(transactions, prepare, *arguments)
+            finally:
+                self._committing = None
+
+        return commit
+
+    def _follow_log(self, machine: Any, command: Any) -> None:
+        """Note the log time of a new entry, and the catalog of a new part."""
+        group, index = machine._group, machine.state.applied_index
+        if index > self._last_indexes[group]:
+            self._last_indexes[group] = index
+            self._log_time_offsets_s[group] = machine.state.log_time_ms / 1000 - asyncio.get_running_loop().time()
+        if command.request_id in machine.parts.prepared:
+            self._prepared_under.setdefault(command.request_id, self.catalog_at(group, index))
+
     def _command_applied(self, machine: Any, command: Any, staged: Any, revision: int) -> None:
         """`revision` is that before the command."""
         group, index = machine._group, machine.state.applied_index
+        self._follow_log(machine, command)
         if command.index_command is not None:
             if machine.state.revision != revision:
                 self.report(f"group {group}: a command for indexes has changed the revision")
             if (position := (index, len(machine._progress.outcomes))) > self._last_index_command[group]:
                 self._last_index_command[group] = position
                 self._catalog_changed(group, index, meanings_in(load_catalog(staged, group)))
-        for version, key, content in self._changes:
+        for change in self._changes:
+            version, key, content, _ = change
             # A transaction that is refused takes its versions back.
             if version <= machine.state.revision and (group, version) not in self.values:
-                self._record_changed(index, version, key, content)
-        for key in self._expiring:
-            self.record_at(key, index).may_expire = True
+                self.values[group, version] = key, value_of(content) if content else None
+                if key in KEYS:
+                    self._record_changed(index, change, is_restore=is_restore(command))
+        for key, version in self._expiring:
+            for _, state in self._records.get(key, ()):
+                state.may_expire |= state.version == version
 
     def _catalog_changed(self, group: int, index: int, after: Meanings) -> None:
         before = self.catalog_at(group, index)
@@ -185,12 +254,15 @@ class Ledger:
             if meaning != before.get(name):
                 self._count(f"index in a partition: {state_name(meaning.state)}")
 
-    def _record_changed(self, index: int, version: int, key: bytes, content: bytes) -> None:
-        group, before, after = group_of(key), self.record_at(key, index), RecordState(version=version)
+    def _record_changed(self, index: int, change: Change, *, is_restore: bool) -> None:
+        version, key, content, part_id = change
+        before, after = self.record_at(key, index), RecordState(version=version)
         if content:
             after.value, after.explicit = value_of(content), frozenset(decode_indexes(content))
             derived = frozenset(decode_indexes(content, DERIVED))
-            problems = [*self._check_write(key, before, after), *self._check_entries(key, after, derived, index)]
+            wrong = self._check_restored(key, after) if is_restore else self._check_write(key, before, after)
+            catalog = self.catalog_at(group_of(key), index) if part_id is None else self._prepared_under[part_id]
+            problems = [*wrong, *self._check_entries(key, after, derived, catalog)]
         elif before.may_expire or any(may_delete(key, before) for may_delete in self.deletions):
             problems = []
         else:
@@ -198,12 +270,17 @@ class Ledger:
         for problem in problems:
             self.report(f"version {version} of {key!r} at {asyncio.get_running_loop().time():.3f}: {problem}")
         self._records[key].append((index, after))
-        self.values[group, version] = key, after.value
+
+    def _check_restored(self, key: bytes, after: RecordState) -> Iterator[str]:
+        if (key, after.value, after.explicit) not in self.restored:
+            yield f"no restore has sent {after}"
 
     def _check_write(self, key: bytes, before: RecordState, after: RecordState) -> Iterator[str]:
         write = self.writes[int(WRITE_NUMBER.search(after.value)[1])]
         if write.version or write.has_failed:
             yield f"{write} is applied {'twice' if write.version else 'although it has failed'}"
+        if overtaking := [each for each in write.later if each.version]:
+            yield f"{write} is applied after {overtaking[0]}, which follows it in its batch"
         write.version = after.version
         if write.value is None:
             is_right = (object_in(after.value), after.explicit) == (write.patched(before.value), before.explicit)
@@ -212,8 +289,9 @@ class Ledger:
         if not is_right or key != write.key:
             yield f"{write} has made {after} of {before}"
 
-    def _check_entries(self, key: bytes, state: RecordState, derived: frozenset[Entry], index: int) -> Iterator[str]:
-        catalog = self.catalog_at(group_of(key), index)
+    def _check_entries(
+        self, key: bytes, state: RecordState, derived: frozenset[Entry], catalog: Meanings
+    ) -> Iterator[str]:
         # A name that was taken still has explicit entries when its index is dropped, and a patch keeps them.
         if must_be_refused({name: each for name, each in catalog.items() if each.state != DROPPED}, key, state):
             yield f"{state} is accepted under {catalog}"
@@ -232,13 +310,20 @@ def since_index(states: Sequence[tuple[int, State]], index: float) -> list[State
     return [state for _, state in states[bisect_right(states, index, key=itemgetter(0)) - 1 :]]
 
 
+def is_restore(command: Any) -> bool:
+    return any(kind == RESTORE for kind, _, _ in command.operations)
+
+
+@lru_cache(maxsize=4096)
 def group_of(key: bytes) -> int:
     return group_of_partition(partition_of(key, PARTITIONS))
 
 
 def meanings_in(catalog: GroupCatalog) -> Meanings:
     return {
-        each.entry.name: Meaning(each.entry.id, Definition(each.entry.prefix, tuple(each.entry.fields)), each.state)
+        each.entry.name: Meaning(
+            each.entry.id, Definition(each.entry.prefix, tuple(each.entry.fields), each.entry.is_unique), each.state
+        )
         for each in catalog.indexes
     }
 

@@ -15,6 +15,7 @@ VALUES_CACHED_MAX = 8192
 class Definition(NamedTuple):
     prefix: bytes
     fields: tuple[str, ...]
+    unique: bool = False
 
 
 @lru_cache(maxsize=VALUES_CACHED_MAX)

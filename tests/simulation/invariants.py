@@ -438,7 +438,10 @@ def watch_effects(checker: InvariantChecker) -> Callable[[Any], Any]:
             before = self.state.revision
             outcome = original(self, command, staged)
             is_request = command.backup_command is None and (command.step is None or command.step.HasField("decide"))
-            if self.state.revision > before and is_request and (outcome is None or outcome[0] == Verdict.APPLIED):
+            # A command that pauses before its first own change has only removed records, and may yet be turned down.
+            has_begun = 0 < self._progress.version <= self.state.revision
+            is_applied = has_begun if outcome is None else outcome[0] == Verdict.APPLIED
+            if self.state.revision > before and is_request and is_applied:
                 checker.request_applied(self._group, command.request_id, self.state.applied_index)
             return outcome
 

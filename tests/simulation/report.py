@@ -7,7 +7,7 @@ from .probes import FAULTS, RARE_PATHS
 from .script_tables import PATH_SCRIPTS
 from .simulator import RunResult
 
-SEEDS_TO_MEET_ALL = 50
+SEEDS_TO_MEET_ALL = 80
 """This many seeds must meet every fault and rare path that has no script. The Makefile reads this line."""
 
 

@@ -77,4 +77,4 @@ PATH_SCRIPTS: Mapping[str, Script] = {
     "replica destroyed: damaged vote": storage_scripts.node_starts_with_a_damaged_vote,
     "resolved: unknown": raft_scripts.request_is_resolved_after_its_window,
 }
-"""The rare paths that fewer than one seed in six takes, so that `SEEDS_TO_MEET_ALL` seeds could miss them by chance."""
+"""The rare paths that fewer than one seed in ten takes, so that `SEEDS_TO_MEET_ALL` seeds could miss them by chance."""

@@ -1,6 +1,6 @@
-"""One simulation: a cluster and its clients, a phase with faults, a phase without, and the checks.
+"""One simulation: a cluster and its clients, the phases with and without faults, and the checks of every run.
 
-See docs/internals/testing.md.
+mixed_run.py makes the run of a seed from these. See docs/internals/testing.md.
 """
 
 import asyncio
@@ -123,7 +123,7 @@ class Simulator:
         self._machines_made = NODES
         environment = self._environment()
         self.machines = [self._machine(f"n{number}", environment, NODES) for number in range(1, NODES + 1)]
-        self._changes_membership = rng.random() < MEMBERSHIP_CHANGES_CHANCE
+        self.changes_membership = rng.random() < MEMBERSHIP_CHANGES_CHANCE
         self._crashes_during_bootstrap = rng.random() < CRASHES_DURING_BOOTSTRAP_CHANCE
         client_clocks = [self._new_clock() for _ in range(CLIENTS)]
         endpoints = tuple(machine.grpc_address for machine in self.machines)
@@ -153,22 +153,13 @@ class Simulator:
         )
         self.membership = self._nemesis.membership
 
-    async def run(self) -> None:
-        """Run the ordinary scenario of a seed. Violations are added to the history."""
+    async def boot(self, *, may_crash: bool) -> None:
+        """Start all nodes. In some runs that `may_crash`, most of them crash during their first steps."""
         for machine in self.machines:
             machine.boot()
-        if self._crashes_during_bootstrap:
+        if self._crashes_during_bootstrap and may_crash:
             self._nemesis.disturb_bootstrap()
         await asyncio.sleep(self._rng.uniform(0, 3))
-        await self._run_with_faults()
-        await self._nemesis.heal()
-        await self.wait_until_healthy()
-        self.update_endpoints()
-        await self._scrub()
-        self._count_milestones()
-        await self.end_pending_operations()
-        await self._run_without_faults(max(FAULT_FREE_S, RUN_S_MIN - self._loop.time()))
-        await self.read_all()
 
     async def end_pending_operations(self) -> None:
         """Wait until no request of the phase with faults is in progress."""
@@ -185,7 +176,7 @@ class Simulator:
         """Run the workload without faults: no operation may fail, even while one node joins or leaves (P6)."""
         self.trace.record("simulator", "peace")
         changing = None
-        if self._changes_membership:
+        if self.changes_membership:
             leaving = self.membership.pick_removable()
             self.update_endpoints(leaving)
             change = self.membership.decommission(leaving) if leaving else self.membership.join()
@@ -218,24 +209,27 @@ class Simulator:
             self.trace.count("node joined")
 
     async def _run_with_faults(self, seconds: float = FAULTS_S) -> None:
+        """Run the workload under faults, and end these."""
         suspends = self._rng.random() < 0.25
         settings = WorkloadSettings(0.12, self._rng.choice([1.5, 4.0, 10.0]), may_fail=True)
         hurts_disks = self._rng.random() < DISK_FAULTS_CHANCE
         raging = self._loop.create_task(
             self._nemesis.inject_faults(
-                seconds, suspends=suspends, hurts_disks=hurts_disks, changes_ring=self._changes_membership
+                seconds, suspends=suspends, hurts_disks=hurts_disks, changes_ring=self.changes_membership
             )
         )
-        await self.run_workload(settings, seconds)
+        working = self._loop.create_task(self.run_workload(settings, seconds))
         await raging
+        await self._nemesis.heal()  # some clients repeat a request until it has an answer
+        await working
 
     async def run_workload(self, settings: WorkloadSettings, seconds: float) -> None:
         end = self._loop.time() + seconds
         await asyncio.gather(*(program.run(settings, lambda: self._loop.time() >= end) for program in self.clients))
 
-    async def _scrub(self) -> None:
+    async def _scrub(self, *, may_delete_rows: bool = True) -> None:
         """Scrub all nodes, so that damage is repaired before clients read it."""
-        if self._rng.random() < DELETED_ROWS_CHANCE:
+        if self._rng.random() < DELETED_ROWS_CHANCE and may_delete_rows:
             await self._nemesis.disks.delete_rows()
         await self._nemesis.disks.scrub_all()
         await self.wait_until_healthy()
@@ -424,11 +418,6 @@ async def run_to_end(scenario: Scenario, seed: int, checker: InvariantChecker, s
         trace=simulator.trace.lines,
         tail=simulator.trace.tail(),
     )
-
-
-def run_seed(seed: int, *, stops_at_violation: bool = False) -> RunResult:
-    """Run a seed on a new loop. The same seed always gives the same run."""
-    return run_scenario(Simulator.run, seed, stops_at_violation=stops_at_violation)
 
 
 def run_scenario(scenario: Scenario, seed: int, *, stops_at_violation: bool = False) -> RunResult:

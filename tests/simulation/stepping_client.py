@@ -1,6 +1,6 @@
 """A client of a scenario that checks its own results, instead of adding them to the history."""
 
-from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
@@ -14,17 +14,16 @@ from .simulator import Simulator
 from .workload import WorkloadClient
 
 
-class SteppingClient(WorkloadClient, ABC):
+class SteppingClient(WorkloadClient):
     """Repeats its `step`, which may end with an error that `_call` has checked."""
+
+    step: Callable[[], Awaitable[None]]
+    """Raises RingholdError. A client that only scripts use has none."""
 
     def __init__(self, name: str, simulator: Simulator) -> None:
         first, network, rng = simulator.clients[0], ClientNetwork(simulator._client_network), simulator._derived_rng()
         super().__init__(name, first.endpoints, network, first._call_clock, rng, simulator.history, simulator.trace)
         self._kinds = {self._try_step: 1}
-
-    @abstractmethod
-    async def step(self) -> None:
-        """Raises RingholdError."""
 
     async def _try_step(self) -> None:
         with suppress(RingholdError):

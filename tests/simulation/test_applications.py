@@ -6,9 +6,10 @@ from typing import Any
 
 import pytest
 from simulation import seams
-from simulation.applications import APPLICATION_SEEDS, run_applications
 from simulation.bug_search import is_broken_patch
+from simulation.mixed_run import run_mixed
 from simulation.patches import Replace, patched
+from simulation.swarm import Draw
 
 from ringhold.node.statemachine.encoding import decode_outcome
 from ringhold.node.statemachine.history import NO_EXPIRIES
@@ -17,9 +18,7 @@ from ringhold.node.statemachine.records import version_of
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind
 
-SEEDS_FOR_A_BUG = APPLICATION_SEEDS[:16]
-LIKELY_SEEDS = {"range_deleted_again_by_retry": 24}
-"""The seed that found a rare bug the last time. It is tried first, which saves a minute."""
+SEEDS_FOR_A_BUG = range(16)
 
 
 def keep_index_entries(original: Any) -> Any:
@@ -152,13 +151,13 @@ BUGS: Mapping[str, tuple[seams.Seam, Replace]] = {
 }
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_bug_is_found(bug: str) -> None:
     """By one of the first seeds."""
-    seeds = sorted(SEEDS_FOR_A_BUG, key=lambda seed: seed != LIKELY_SEEDS.get(bug))
+    draws = (Draw.only(seed, "registers", "applications", "moves") for seed in SEEDS_FOR_A_BUG)
     with patched(*BUGS[bug]):
-        runs = (run_applications(seed, stops_at_violation=True) for seed in seeds)
+        runs = (run_mixed(draw, stops_at_violation=True) for draw in draws)
         found = next((each for each in runs if each.violations), None)
     assert found is not None
     print(f"{bug}: seed {found.seed}, {found.violations[0]}")

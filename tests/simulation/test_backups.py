@@ -1,12 +1,13 @@
-"""Backups on simulated nodes: seeds under all faults, and one test for each event that an instant must survive."""
+"""Backups on simulated nodes: one test for each event that an instant must survive."""
 
 import asyncio
 from contextlib import suppress
 
 import pytest
 from simulation.backup_ledger import backed_up_in
-from simulation.backup_scenario import run_backups
+from simulation.backup_scripts import backup_outlasts_a_restore, draw_for_backups
 from simulation.machines import PARTITIONS
+from simulation.mixed_run import run_mixed
 from simulation.stored_state import rows_of_kind
 from support.simulated_cluster import Cluster, cluster, put, remove
 from support.virtual_time import eventually, pass_time, virtual_time
@@ -57,10 +58,10 @@ async def restore(node, records, revisions=(), overwrite=False):
     return await node.backups.restore(pb2.RestoreRecordsRequest(records=records, overwrite=overwrite), soon(node))
 
 
-@pytest.mark.parametrize(("seed", "faults_s"), [(0, 4), pytest.param(1, 12, marks=pytest.mark.long)])
-def test_a_backup_is_one_instant_under_faults(seed, faults_s):
-    """All checkers pass while backups are taken and restored (P17)."""
-    result = run_backups(seed, faults_s=faults_s)
+@pytest.mark.long
+def test_a_backup_outlasts_a_restore():
+    """All checkers pass in the script that exposes the planted bugs of backups (P17)."""
+    result = run_mixed(draw_for_backups(0), backup_outlasts_a_restore)
     assert not result.violations, result.describe()
     for met in ("backup checked", "records restored", "records renumbered"):
         assert result.counts[met], met

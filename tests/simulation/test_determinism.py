@@ -3,22 +3,27 @@
 import os
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from simulation.simulator import RunResult, run_seed
+from simulation.mixed_run import run_mixed
+from simulation.simulator import RunResult
+from simulation.swarm import FEATURES, LIMITS, Draw
 
 SEED = 5
+MOST_FEATURES = frozenset(FEATURES) - {"first_level", "applications", "watches"}
+DRAW = Draw(SEED, MOST_FEATURES, frozenset(LIMITS), faults_s=4)
 TESTS = Path(__file__).resolve().parent.parent
 
 
 @pytest.fixture(scope="module")
 def first_run() -> RunResult:
-    return run_seed(SEED)
+    return run_mixed(DRAW)
 
 
 def digest_in_another_process(hash_seed: str) -> str:
-    command = [sys.executable, "-m", "simulation", "--seeds", "1", "--first", str(SEED)]
+    command = [sys.executable, "-m", "simulation", "--seeds", "1", "--first", str(SEED), *DRAW.arguments().split()]
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
     run = subprocess.run(command, cwd=TESTS, env=environment, capture_output=True, text=True, check=True)
     return run.stdout.partition("trace ")[2].partition(",")[0]
@@ -27,8 +32,8 @@ def digest_in_another_process(hash_seed: str) -> str:
 @pytest.mark.long
 def test_a_seed_gives_the_same_trace_again(first_run: RunResult) -> None:
     """Two runs of one seed have the same trace; another seed has a different one."""
-    assert run_seed(SEED).trace == first_run.trace
-    assert run_seed(SEED + 1).digest != first_run.digest
+    assert run_mixed(DRAW).trace == first_run.trace
+    assert run_mixed(replace(DRAW, seed=SEED + 1)).digest != first_run.digest
 
 
 @pytest.mark.long

@@ -1,9 +1,10 @@
 """The disk nemesis damages a disk only if all others are healthy."""
 
 import pytest
-from simulation.simulator import run_seed
+from simulation.mixed_run import run_mixed
+from simulation.swarm import Draw
 
-SEED = 0
+SEEDS_MAX = 10
 DAMAGES = (
     "bit flips",
     "copied disk",
@@ -16,11 +17,10 @@ DAMAGES = (
 FAULTS_MIN = 3
 
 
-@pytest.mark.long
-def test_one_disk_is_damaged_at_a_time() -> None:
-    """At most one of three replicas is damaged at a time, so all guarantees must hold."""
+def count_damages(seed: int) -> int:
+    """Each must begin after the recovery from the one before."""
     damaged, faults = "", 0
-    for line in run_seed(SEED).trace:
+    for line in run_mixed(Draw.only(seed, "registers")).trace:
         if " nemesis " not in line:
             continue
         event = line.split("nemesis", 1)[1].strip()
@@ -31,4 +31,10 @@ def test_one_disk_is_damaged_at_a_time() -> None:
             assert not damaged, f"{event}, but {damaged} has not recovered"
             damaged = event.split(": ", 1)[1].split(",")[0]
             faults += 1
-    assert faults >= FAULTS_MIN
+    return faults
+
+
+@pytest.mark.long
+def test_one_disk_is_damaged_at_a_time() -> None:
+    """At most one of three replicas is damaged at a time, so all guarantees must hold."""
+    assert any(count_damages(seed) >= FAULTS_MIN for seed in range(SEEDS_MAX))

@@ -5,9 +5,11 @@ import random
 
 import pytest
 from simulation.link_faults import CALL_S_MAX, LINK_FAULTS, slowest_calls
+from simulation.mixed_run import MixedRun, run_mixed
 from simulation.network import NetworkConditions
 from simulation.scripted import KEYS, ScriptedCluster
 from simulation.simulator import FAULTS_S, Simulator, run_scenario
+from simulation.swarm import Draw
 from support.virtual_time import pass_time
 
 from ringhold.node.config import ROUND_TRIP_MS_DEFAULT, ROUND_TRIP_MS_MAX
@@ -54,8 +56,8 @@ def test_a_cluster_serves_at_the_round_trip_of_its_setting(round_trip_ms: int) -
 def test_all_guarantees_hold_with_different_settings(seed: int) -> None:
     """Each process has another setting, also after a restart. The nemesis is joined by faults of single carriers."""
 
-    async def scenario(simulator: Simulator) -> None:
-        rng = random.Random(f"settings {seed}")
+    async def script(run: MixedRun) -> None:
+        simulator, rng = run.simulator, random.Random(f"settings {seed}")
 
         async def change_settings() -> None:
             while simulator.network.now < FAULTS_S - 10:
@@ -64,6 +66,6 @@ def test_all_guarantees_hold_with_different_settings(seed: int) -> None:
                 victim, *others = rng.sample([each.name for each in simulator.machines], len(simulator.machines))
                 await rng.choice(LINK_FAULTS).inject(simulator.network, victim, others, rng.uniform(0.5, 4))
 
-        await asyncio.gather(change_settings(), simulator.run())
+        await asyncio.gather(change_settings(), run.run())
 
-    assert run_scenario(scenario, seed).violations == []
+    assert run_mixed(Draw.only(seed, "registers", "moves"), script).violations == []

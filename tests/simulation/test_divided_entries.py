@@ -1,26 +1,16 @@
 """All guarantees hold while replicas pause within entries, as they do over large records (P12)."""
 
-from dataclasses import replace
-
 import pytest
 from simulation import seams
-from simulation.applications import run_applications
+from simulation.mixed_run import run_mixed
 from simulation.patches import patched
-
-from ringhold.node.replication.applier import ApplierConfig
+from simulation.swarm import Draw
 
 PAUSE_S = 0.005
 """So that reads, snapshots and faults meet entries that are applied in part."""
 
 
-def with_tiny_slices(original):
-    def make_groups(self, *, config, **parts):
-        original(self, config=replace(config, applier=ApplierConfig(work_max=1)), **parts)
-
-    return make_groups
-
-
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seed", range(2))
 def test_applications_through_all_faults(seed):
     """Every stored byte that is read ends a slice."""
@@ -35,7 +25,7 @@ def test_applications_through_all_faults(seed):
 
         return apply_backlog
 
-    with patched(seams.REPLICATION_INIT, with_tiny_slices), patched(seams.WRITE_LOOP_APPLY_BACKLOG, pausing):
-        result = run_applications(seed)
+    with patched(seams.WRITE_LOOP_APPLY_BACKLOG, pausing):
+        result = run_mixed(Draw.only(seed, "registers", "applications", "moves", limits=["slices"]))
     assert not result.violations, result.describe()
     assert sum(divided) > 50, "too few entries were divided for the run to show anything"

@@ -4,7 +4,7 @@ import pytest
 from simulation.bug_tests import LONG_TESTS_ONLY, assert_found
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("bug", sorted(LONG_TESTS_ONLY))
 def test_a_planted_bug_is_detected_by_more_seeds(bug: str) -> None:
     """A dozen seeds detect the bug."""

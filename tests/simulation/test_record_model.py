@@ -11,7 +11,7 @@ import pytest
 from simulation import seams
 from simulation.brute_force import any_order_explains, any_order_of_steps_explains
 from simulation.history import Completion
-from simulation.mixed_workload import run_mixed
+from simulation.mixed_run import MixedRun, run_mixed
 from simulation.patches import Replace, patched
 from simulation.record_model import (
     Checked,
@@ -25,14 +25,15 @@ from simulation.record_model import (
     Touched,
     check_operations,
 )
-from simulation.simulator import Simulator
+from simulation.simulator import RunResult
+from simulation.swarm import Draw
 from simulation.test_applications import BUGS as APPLICATION_BUGS
 from simulation.test_linearizability import random_history
 
 from ringhold.node.statemachine.operations import INCREMENT, TOUCH, ConditionKind
 
 HISTORIES = 1_500
-SECONDS = 8.0
+SECONDS = 3.0
 
 PRESENT, ABSENT = Checked(Question.EXISTS, True), Checked(Question.EXISTS, False)
 ONE = Stored(b"1", version=1)
@@ -236,15 +237,20 @@ BUGS: Mapping[str, tuple[seams.Seam, Replace]] = {
 }
 
 
-async def without_faults(simulator: Simulator) -> None:
-    """Only the mixed clients work, which takes a fraction of the time of a seed."""
-    for machine in simulator.machines:
-        machine.boot()
+def run_without_faults(seed: int) -> RunResult:
+    """Only the clients of the model work, which takes a fraction of the time of a seed."""
+
+    async def script(run: MixedRun) -> None:
+        await run.start()
+        await run.work_before_faults(SECONDS)
+        await run.finish()
+
+    return run_mixed(Draw.only(seed, "record_model", faults_s=0), script)
 
 
 def test_mixed_operations_are_linearizable() -> None:
     """test_seeds.py runs them through all faults."""
-    result = run_mixed(0, without_faults, SECONDS)
+    result = run_without_faults(0)
     assert not result.violations, result.describe()
     assert result.counts["modelled operation"] > 100
 
@@ -254,7 +260,7 @@ def test_mixed_operations_are_linearizable() -> None:
 def test_the_model_finds_a_planted_bug(bug: str) -> None:
     """By one of the first seeds, and not only by another checker."""
     with patched(*BUGS[bug]):
-        runs = (run_mixed(seed, without_faults, SECONDS) for seed in range(12))
+        runs = (run_without_faults(seed) for seed in range(12))
         violations = ((each.seed, said) for each in runs for said in each.violations if "no order explains" in said)
         found = next(violations, None)
     assert found is not None

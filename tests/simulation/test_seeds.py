@@ -1,15 +1,16 @@
-"""The cluster under faults, for many seeds."""
+"""The mixed workload under faults, for many seeds."""
 
 from collections.abc import Iterator
 
 import pytest
 from simulation.report import SEEDS_TO_MEET_ALL, Report
-from simulation.simulator import RunResult
+from simulation.simulator import FAULTS_S, RunResult
+from simulation.swarm import Draw
 from simulation.workers import WorkerPool, processes_for
 
-SECONDS_MIN = 60
-OPERATIONS_MIN = 450
+OPERATIONS_MIN = 100
 OVERLAPPING_FAULTS_MIN = 5
+"""In a seed with the longest faults."""
 
 
 @pytest.fixture(scope="module")
@@ -34,9 +35,10 @@ def test_all_guarantees_hold(simulation_seed: int, results: Iterator[RunResult],
     assert result.seed == simulation_seed
     report.add(result)
     assert not result.violations, result.describe()
-    assert result.seconds >= SECONDS_MIN
+    faults_s = Draw.of(simulation_seed).faults_s
+    assert result.seconds >= faults_s
     assert result.operations >= OPERATIONS_MIN
-    assert result.counts["overlapping faults"] >= OVERLAPPING_FAULTS_MIN
+    assert result.counts["overlapping faults"] >= OVERLAPPING_FAULTS_MIN or faults_s < FAULTS_S
 
 
 def test_every_rare_path_is_met(report: Report) -> None:

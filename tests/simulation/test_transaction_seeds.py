@@ -1,29 +1,20 @@
-"""Transactions and unique indexes under faults, in short runs. `make sim-transactions` runs more and longer ones."""
+"""Scripts and crashes of transactions and unique indexes. test_seeds.py has them under all faults."""
 
 import re
 
 import pytest
+from simulation.backup_workload import Backup
 from simulation.planted_bugs import ALL_BUGS
 from simulation.script_tables import TRANSACTION_SCRIPTS
 from simulation.transaction_crashes import SHAPES, all_crashes, outcome_of, run_transaction_crash
-from simulation.transaction_scenario import run_restores, run_transactions
+from simulation.transaction_scenario import run_restores
 from simulation.transaction_scripts import run_transaction_script
-from simulation.transaction_workload import DOCUMENTS, NUMBERS, Backup
+from simulation.transaction_workload import DOCUMENTS, NUMBERS
 
 from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord
 
 SHORT_TESTS = ("decision_forgotten_too_early", "void_claim_taken_without_a_check")
 SCRIPTS = dict.fromkeys(script for script, _ in TRANSACTION_SCRIPTS.values())
-
-
-def test_transactions_are_strictly_serializable_under_faults():
-    """All checkers pass, and each workload has had its effects (P16, P17)."""
-    result = run_transactions(0, faults_s=4)
-    assert not result.violations, result.describe()
-    for met in ("transaction committed", "transfer", "user written", "backup checked"):
-        assert result.counts[met], met
-    backups = result.counts["backup checked"] + result.counts["backup checked under faults"]
-    assert result.counts["restored total checked"] == backups
 
 
 @pytest.mark.long

@@ -3,7 +3,8 @@
 import pytest
 from simulation.workers import WorkerPool, processes_for, run_with_bug
 
-SEEDS = (3, 1, 2)
+SEEDS = (23, 1, 19)
+"""They draw few features, so their runs are short."""
 
 
 @pytest.mark.long

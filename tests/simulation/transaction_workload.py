@@ -1,12 +1,11 @@
-"""The clients of transaction_scenario.py that work on lists and on accounts. sign_ups.py has those of users."""
+"""The clients whose transactions work on lists and on accounts (P16)."""
 
-import asyncio
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import count
-from typing import Any, NamedTuple
+from typing import Any
 
 from ringhold import Compare, Get, Increment, InDoubt, KeyNotFound, Operation, Patch, RingholdError, Set
 from ringhold.api.client._core.calls import Call
@@ -15,15 +14,16 @@ from ringhold.api.client._core.wire import query_request, resolve_request, trans
 from ringhold.api.client.operations import branch_of, comparison_of
 from ringhold.api.client.results import Record, RequestOutcome, TransactionResult
 from ringhold.api.errors import Reason
-from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord, BeginInstantResponse
+from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord
 from ringhold.api.proto.ringhold.v1.kv_pb2 import Comparison, TransactRequest
 
-from .backup_workload import Archivist
+from .backup_workload import Backup
 from .dependency_cycles import Append, ListRead, Transaction
 from .history import Completion
 from .simulator import Simulator
 from .stepping_client import SteppingClient
-from .transaction_ledger import USERS, TransactionLedger
+from .transaction_ledger import USERS, texts_in
+from .workload import has_reason
 
 LIST_PREFIX = b"list/"
 ACTIVE_LISTS = 5
@@ -65,6 +65,10 @@ class TransactionClient(SteppingClient):
     async def _transact(self, request: TransactRequest, *expected: str) -> TransactionResult:
         return await self._call(self._transaction_call(request), *expected)
 
+    def _check_failure(self, outcome: object, *more: type[RingholdError]) -> None:
+        if not (self.has_small_patch_budget and has_reason(outcome, Reason.PATCHES_TOO_LARGE)):
+            super()._check_failure(outcome, *more)
+
     async def _read_together(self, keys: Sequence[bytes]) -> dict[bytes, Any]:
         """The record or None of each key, at one instant."""
         return dict(zip(keys, (await self._transact(request_of([*map(Get, keys)]))).results, strict=True))
@@ -98,6 +102,11 @@ class Lists:
         transaction = self.begin(invoked)
         transaction.steps = [ListRead(key, elements_in(record)) for key, record in records.items()]
         transaction.completion, transaction.returned = Completion.OK, returned
+
+    def add_backup(self, backup: Backup) -> Sequence[str]:
+        """A backup is like a transaction that reads everything (P17). It is judged with the others, at the end."""
+        self.add_reads({key: backup.records.get(key) for key in self.keys}, backup.invoked, backup.returned)
+        return ()
 
 
 @dataclass
@@ -348,36 +357,18 @@ class Banker(TransactionClient):
             self.require(is_live, f"the lease has expired within {result}")
 
 
-class Backup(NamedTuple):
-    """The revision of each partition, and all records."""
-
-    revisions: Sequence[int]
-    records: Mapping[bytes, BackupRecord]
+def check_balances(backup: Backup) -> Iterator[str]:
+    if balances := wrong_balances(backup.records):
+        yield f"a backup has the balances {balances}"
 
 
-class Auditor(Archivist):
-    """Takes `backups`. Each is like a transaction that reads everything (P17)."""
+def addresses_in(records: Mapping[bytes, Any]) -> dict[bytes, str]:
+    """Those of the users that have one."""
+    fields = {key: texts_in(records[key].value) for key in USERS if key in records}
+    return {key: texts["email"] for key, texts in fields.items() if "email" in texts}
 
-    def __init__(self, name: str, simulator: Simulator, ledger: TransactionLedger, lists: Lists) -> None:
-        super().__init__(name, simulator, ledger)
-        self.backups: list[Backup] = []
-        self._lists = lists
-        self._taken = (0.0, 0.0)
 
-    async def step(self) -> None:
-        await super().step()
-        await asyncio.sleep(self._rng.uniform(0, 1))
-
-    async def begin(self) -> BeginInstantResponse:
-        invoked, begun = self._now, await super().begin()
-        self._taken = invoked, self._now
-        return begun
-
-    def _check(self, begun: BeginInstantResponse, found: Mapping[bytes, BackupRecord]) -> None:
-        if balances := wrong_balances(found):
-            self._ledger.report(f"a backup has the balances {balances}")
-        addresses = [json.loads(found[key].value)["email"] for key in USERS if key in found]
-        if len(set(addresses)) < len(addresses):
-            self._ledger.report(f"a backup has the addresses {addresses}")
-        self._lists.add_reads({key: found.get(key) for key in self._lists.keys}, *self._taken)
-        self.backups.append(Backup([each.revision for each in begun.partitions], found))
+def check_addresses(backup: Backup) -> Iterator[str]:
+    addresses = list(addresses_in(backup.records).values())
+    if len(set(addresses)) < len(addresses):
+        yield f"a backup has the addresses {addresses}"

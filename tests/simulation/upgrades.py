@@ -23,6 +23,7 @@ from ringhold.api.proto.ringhold.v1.kv_pb2 import (
     TransactRequest,
 )
 from ringhold.node.gateway.gateway import Gateway
+from ringhold.node.statemachine.catalog import INDEX_COMMAND, parse_index_command
 from ringhold.node.statemachine.operations import CONDITIONAL, KEEP_HISTORY, LEADER_KINDS, parse_command
 from ringhold.node.statemachine.topology import decode_change
 from ringhold.node.storage.engine import EngineFailed
@@ -37,7 +38,6 @@ from .seams import method
 from .simulator import FAULT_FREE_S, RUN_S_MIN, RunResult, Simulator, run_scenario
 from .workload import WorkloadSettings
 
-UPGRADE_SEEDS = range(3, 2**63, 5)
 OLD_LEVEL = 1
 NEW_RELEASE_CHANCE = 0.75
 RAISE = ClusterOperation(raise_feature_level=True)
@@ -184,14 +184,36 @@ class MixedReleases:
 
 
 def needed_level(group: int, command: bytes) -> int:
-    if command[:1] in LEADER_KINDS:
-        return FEATURE_LEVEL
-    if group == SYSTEM_GROUP:
+    """The lowest feature level at which a command may be logged. It is stated here apart from the product's tables."""
+    if group == SYSTEM_GROUP and command[:1] not in LEADER_KINDS:
         return decode_change(command).feature_level or OLD_LEVEL
+    if command.startswith(INDEX_COMMAND):
+        return 3 if any(entry.has_failed for entry in parse_index_command(command).catalog.entries) else 2
     parsed = parse_command(command)
+    if parsed.step is not None:
+        return 3 if parsed.step.decide.then.gained or parsed.step.decide.otherwise.gained else 2
     newest = max((kind & ~CONDITIONAL for kind, _, _ in parsed.operations), default=0)
-    is_old = parsed.owner is None and parsed.step is None and newest <= KEEP_HISTORY  # the last kind of that release
-    return OLD_LEVEL if is_old else FEATURE_LEVEL
+    has_old_kinds = command[:1] not in LEADER_KINDS and newest <= KEEP_HISTORY  # the last kind of that release
+    return OLD_LEVEL if has_old_kinds and parsed.owner is None else 2
+
+
+def check_levels_of_entries(simulator: Simulator) -> None:
+    """From now on, report each entry that a leader sends although it needs a higher level than any node knows of."""
+    frame_sent, level = simulator._peer_network.on_raft_frame, OLD_LEVEL
+
+    def check_frame(sender, peer_id, frame) -> None:
+        nonlocal level
+        frame_sent(sender, peer_id, frame)
+        for message in frame.messages if level < FEATURE_LEVEL else ():
+            for command in (each for entry in message.entries for each in LogEntry.FromString(entry).commands):
+                is_topology = message.group == SYSTEM_GROUP and command[:1] not in LEADER_KINDS  # it raises the level
+                if is_topology or (needed := needed_level(message.group, command)) <= level:
+                    continue
+                topology = newest_topology(simulator.machines)
+                if needed > (level := max(level, topology.feature_level if topology else level)):
+                    simulator._invariant_violated(f"at level {level}, group {message.group} logs what needs {needed}")
+
+    simulator._peer_network.on_raft_frame = check_frame
 
 
 @contextmanager
@@ -224,7 +246,6 @@ async def upgrade_under_faults(simulator: Simulator, releases: MixedReleases) ->
     await releases.stop_trying(trying)
     if releases.level == FEATURE_LEVEL:
         simulator.trace.count("feature level raised under faults")
-    await simulator._nemesis.heal()
     releases.upgrade_refused_nodes()
     await simulator.wait_until_healthy()
     simulator.update_endpoints()

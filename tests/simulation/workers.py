@@ -14,17 +14,11 @@ from typing import Self, TypeVar
 
 from ringhold.node.runtime.garbage_collector import collect_rarely, freeze_existing_objects
 
-from .applications import APPLICATION_SEEDS, run_applications
-from .backup_bugs import BACKUP_BUGS
-from .backup_scenario import run_backups
-from .index_bugs import INDEX_BUGS
-from .index_scenario import run_indexes
-from .mixed_workload import MIXED_SEEDS, run_mixed
+from .mixed_run import run_mixed
 from .planted_bugs import ALL_BUGS
-from .simulator import RunResult, run_seed
-from .transaction_bugs import TRANSACTION_BUGS
-from .transaction_scenario import run_transactions
-from .upgrades import UPGRADE_SEEDS, run_upgrade
+from .searches import search_for
+from .simulator import RunResult
+from .swarm import Draw, Drawing
 
 Item = TypeVar("Item")
 Outcome = TypeVar("Outcome")
@@ -36,31 +30,15 @@ SEEDS_AHEAD = 2
 SEEDS_FOR_ANOTHER_PROCESS_MIN = 3
 """For fewer seeds, starting another process takes longer than it saves."""
 
-SCENARIOS = {"indexes": run_indexes, "backups": run_backups, "transactions": run_transactions}
-"""Those that have seeds of their own."""
-SCENARIO_OF_BUG = (
-    dict.fromkeys(INDEX_BUGS, run_indexes)
-    | dict.fromkeys(BACKUP_BUGS, run_backups)
-    | dict.fromkeys(TRANSACTION_BUGS, run_transactions)
-)
 
-
-def run_with_bug(seed: int, bug: str | None = None, keep_trace: bool = False) -> RunResult:
-    """Run a seed. If a bug is planted, the run ends at the first violation. The trace is dropped unless it is kept."""
-    if bug is not None:
-        with ALL_BUGS[bug]():
-            result = SCENARIO_OF_BUG.get(ALL_BUGS[bug], run_seed)(seed, stops_at_violation=True)
-    elif seed in APPLICATION_SEEDS:
-        result = run_applications(seed)
+def run_with_bug(seed: int, bug: str | None = None, keep_trace: bool = False, drawing: Drawing = Draw.of) -> RunResult:
+    """Run a seed. A planted bug has its own search, which ends at the first violation. The trace is usually dropped."""
+    if bug is None:
+        result = run_mixed(drawing(seed))
     else:
-        run = run_mixed if seed in MIXED_SEEDS else run_upgrade if seed in UPGRADE_SEEDS else run_seed
-        result = run(seed)
-    return result if keep_trace else replace(result, trace=[])
-
-
-def run_scenario_seed(seed: int, scenario: str, faults_s: float, keep_trace: bool = False) -> RunResult:
-    """Run a seed of one of the SCENARIOS."""
-    result = SCENARIOS[scenario](seed, faults_s=faults_s)
+        search = search_for(ALL_BUGS[bug])
+        with ALL_BUGS[bug]():
+            result = run_mixed(search.drawing(seed), search.script, stops_at_violation=True)
     return result if keep_trace else replace(result, trace=[])
 
 

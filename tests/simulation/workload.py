@@ -1,4 +1,4 @@
-"""The workload: clients that use the product's client core over the simulated network, on a few keys.
+"""The registers: clients that use the product's client core over the simulated network, on a few keys.
 
 They add their operations to the history. A result that no client may ever see is a violation at once.
 """
@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
+from ringhold.api import commands
 from ringhold.api.client._core.calls import (
     AllEnded,
     AttemptFailed,
@@ -74,6 +75,9 @@ class WorkloadSettings:
 class WorkloadClient:
     """One client, which runs one operation after the other."""
 
+    has_small_patch_budget = False
+    """Whether the nodes may refuse even a few small patches in one request as too much work."""
+
     def __init__(
         self,
         name: str,
@@ -92,7 +96,7 @@ class WorkloadClient:
         self._rng = rng
         self._history = history
         self._trace = trace
-        self._core = ClientCore(endpoints=endpoints, timeout=10.0, config=ClientConfig(), rng=rng)
+        self._core = self.new_core()
         self._recent_mutations: list[Mutation] = []
         self._settings = WorkloadSettings(0.1, 10.0, may_fail=True)
         self._kinds: Mapping[Callable[[], Any], int] = {
@@ -108,6 +112,10 @@ class WorkloadClient:
     @property
     def _now(self) -> float:
         return asyncio.get_running_loop().time()
+
+    def new_core(self) -> ClientCore:
+        """That of a program which has just started."""
+        return ClientCore(endpoints=self.endpoints, timeout=10.0, config=ClientConfig(), rng=self._rng)
 
     async def run(self, settings: WorkloadSettings, until: Callable[[], bool]) -> None:
         """Run operations until `until()` is true. The last operation is completed."""
@@ -221,7 +229,7 @@ class WorkloadClient:
             else:
                 self._record_mutation(subject, one)
         mutations = [(each, one) for each, one in zip(subjects, outcomes, strict=True) if isinstance(each, Mutation)]
-        places = positions_in_partition([mutation.key for mutation, _ in mutations])
+        places = positions_in_command([mutation.key for mutation, _ in mutations])
         for (mutation, one), place in zip(mutations, places, strict=True):
             await self._resolve_unknown(mutation, one, place)
 
@@ -439,10 +447,12 @@ def has_reason(outcome: object, reason: str) -> bool:
     return isinstance(outcome, RingholdError) and outcome.reason == reason
 
 
-def positions_in_partition(keys: Sequence[bytes]) -> list[int]:
-    """For each key, its position among the earlier keys of the same partition."""
+def positions_in_command(keys: Sequence[bytes]) -> list[int]:
+    """For each key, its position in its command, which has keys of the same partition."""
     partitions = [partition_of(key, PARTITIONS) for key in keys]
-    return [partitions[:at].count(partition) for at, partition in enumerate(partitions)]
+    return [
+        partitions[:at].count(partition) % commands.MUTATIONS_PER_COMMAND_MAX for at, partition in enumerate(partitions)
+    ]
 
 
 def indexes_of(mutation: Mutation) -> dict[str, list[bytes]]:

@@ -1,16 +1,15 @@
-"""Declared indexes under faults, in short runs. `make sim-indexes` runs more and longer ones."""
+"""The script of declared indexes, and the model that their checkers trust. test_seeds.py has them under faults."""
 
 import pytest
 from simulation.index_model import Definition, entries_under
-from simulation.index_scenario import run_indexes
+from simulation.index_scripts import draw_for_indexes, index_is_built_twice
+from simulation.mixed_run import run_mixed
 
 
-@pytest.mark.parametrize(
-    ("seed", "faults_s"), [(0, 6), (1, 6), *(pytest.param(seed, 15, marks=pytest.mark.long) for seed in (2, 3))]
-)
-def test_declared_indexes_are_complete_and_never_stale(seed, faults_s):
+@pytest.mark.long
+def test_declared_indexes_are_complete_and_never_stale():
     """All checkers pass while indexes are created, built, tried again and dropped (P15)."""
-    result = run_indexes(seed, faults_s=faults_s)
+    result = run_mixed(draw_for_indexes(0), index_is_built_twice)
     assert not result.violations, result.describe()
     for met in ("index in a partition: FAILED", "matches of declared indexes", "retry answered", "replica checked"):
         assert result.counts[met], met

@@ -1,9 +1,5 @@
-"""Clients that mix all operations of the data API on a few keys. `record_model.py` checks what they have seen.
+"""Clients that use all operations on a record with a few keys. `record_model.py` checks what they have seen."""
 
-They run next to the ordinary workload and its faults, and know no invariant of their own.
-"""
-
-import asyncio
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -32,9 +28,7 @@ from ringhold.api.client.operations import Conditional, Mutation, branch_of, com
 from ringhold.api.client.results import Record, TransactionResult
 from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest, TransactRequest
 
-from . import seams
 from .clocks import APART_MAX
-from .patches import patched
 from .record_model import (
     Checked,
     Deleted,
@@ -45,15 +39,10 @@ from .record_model import (
     Step,
     Stored,
     Touched,
-    check_operations,
 )
 from .rpc import ClientNetwork
-from .search import SearchAborted
-from .simulator import FAULTS_S, RunResult, Scenario, Simulator, run_scenario
+from .simulator import Simulator
 from .workload import WorkloadClient, WorkloadSettings, has_reason
-
-MIXED_SEEDS = range(2, 2**63, 5)
-"""The seeds whose workload includes these clients."""
 
 PREFIX = b"{m}"
 KEYS = (PREFIX + b"1", PREFIX + b"2", PREFIX + b"3")
@@ -131,7 +120,7 @@ def project(key: bytes, when: Sequence[Step], branch: Sequence[Operation], outco
     return [*when, *(step for each, result in own for step in steps_of(each, result, invoked))]
 
 
-class MixedClient(WorkloadClient):
+class ModelClient(WorkloadClient):
     """All of these clients have the same clock. Unlike the loop's time, it counts suspensions, as TTLs do."""
 
     def __init__(self, name: str, simulator: Simulator, rng: random.Random, histories: KeyHistories) -> None:
@@ -147,6 +136,10 @@ class MixedClient(WorkloadClient):
         if steps or doubt:
             self._histories[key].append(KeyOperation(tuple(steps), invoked, self._call_clock(), **doubt))
             self._trace.count("modelled operation of unknown outcome" if doubt else "modelled operation")
+
+    async def run(self, settings: WorkloadSettings, until: Callable[[], bool]) -> None:
+        """Its timeout is too short for a change of leaders, so it may fail in any phase."""
+        await super().run(WorkloadSettings(settings.pause_s, TIMEOUT_S, may_fail=True), until)
 
     async def read_all(self) -> None:
         self._settings = WorkloadSettings(0.1, 10.0, may_fail=False)
@@ -262,29 +255,3 @@ class MixedClient(WorkloadClient):
                 self._record(key, [Deleted()], invoked, certain=False)
             else:
                 self._record(key, [Deleted(None if count else 0)], invoked)
-
-
-def run_mixed(seed: int, scenario: Scenario = Simulator.run, seconds: float = FAULTS_S - 8) -> RunResult:
-    """Run these clients during the faults of a seed, or in another scenario. A page of a DeleteRange has two keys."""
-    with patched(seams.RECORDS_RANGE_KEYS_MAX, lambda _: 2):
-        return run_scenario(partial(run_with_mixed_clients, scenario, seconds), seed)
-
-
-async def run_with_mixed_clients(scenario: Scenario, seconds: float, simulator: Simulator) -> None:
-    loop, histories = asyncio.get_running_loop(), {key: list[KeyOperation]() for key in KEYS}
-    simulator.history.other_keys = set(KEYS)
-    clients = [
-        MixedClient(f"mixed{number}", simulator, simulator._derived_rng(), histories) for number in range(CLIENTS)
-    ]
-    settings = WorkloadSettings(0.12, TIMEOUT_S, may_fail=True)
-    await asyncio.gather(scenario(simulator), *(each.run(settings, lambda: loop.time() > seconds) for each in clients))
-    clients[0]._core = simulator.clients[0]._core  # it knows the present nodes
-    await clients[0].read_all()
-    await simulator._wait_until_applied()
-    for key, operations in histories.items():
-        try:
-            complaint = check_operations(operations)
-        except SearchAborted as error:
-            complaint = f"the check was aborted: {error}"
-        if complaint is not None:
-            simulator.history.add_violation(f"key {key!r}: {complaint}")

@@ -1,0 +1,603 @@
+"""The clients of each feature of the mixed workload, with what they do before and after a run, and their checks.
+
+To add an operation on the shared documents, see `DocumentClient`. Anything else is an `Activity` here, with a row in
+`ACTIVITIES` and one in swarm.py.
+"""
+
+import asyncio
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
+from itertools import chain
+from math import inf
+from typing import Any, ClassVar
+
+from ringhold.api.proto.ringhold.v1 import indexes_pb2
+from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest
+from ringhold.node.statemachine.catalog import BUILDING, DROPPED, DROPPING, READY
+from ringhold.node.statemachine.contract import load_state
+from ringhold.node.statemachine.history import CHANGE_BYTES_MIN
+from ringhold.node.storage.keyspace import Kind
+from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
+from ringhold.ring.topology import FEATURE_LEVEL, group_of_partition, partition_of_group
+
+from . import applications, machines, model_client, seams, workload
+from .applications import ApplicationClient, Observations, new_watchers
+from .backup_ledger import BackupLedger
+from .backup_workload import (
+    CHAIN,
+    CHURNED,
+    LEASE_S,
+    Archivist,
+    Backup,
+    BackupCheck,
+    ChainWriter,
+    Churner,
+    Restorer,
+    check_chain,
+)
+from .checker import revision_of
+from .dependency_cycles import anomalies
+from .document_workload import (
+    UNIQUE_DEFINITIONS,
+    DocumentClient,
+    DocumentRestorer,
+    IndexAdministrator,
+    definition_in,
+)
+from .impatience import AttemptsAtWork, ImpatientNetwork
+from .index_checker import IndexQuery, Selection, check_replica
+from .index_ledger import GROUPS, KEYS, Ledger
+from .machines import PARTITIONS
+from .membership_nemesis import newest_topology
+from .model_client import ModelClient
+from .patches import patched
+from .record_model import KeyOperation, check_operations
+from .search import SearchAborted
+from .simulator import HEALING_S_MAX, NODES, RunResult, Simulator
+from .stored_state import rows_of_kind
+from .swarm import Draw, Shrunk
+from .transaction_ledger import USERS, TransactionLedger
+from .transaction_scenario import run_restores, wait_until_none_left
+from .transaction_workload import LIST_PREFIX, Banker, ListClient, Lists, check_addresses, check_balances, elements_in
+from .upgrades import RAISE, check_levels_of_entries
+from .watchers import HISTORY_CHANGES, Watcher, check_mutations, check_sequence
+from .workload import WorkloadClient, WorkloadSettings
+
+MUST_SUCCEED = WorkloadSettings(0.01, 10.0, may_fail=False)
+REPLICA_CHECK_INTERVAL_S = 0.5
+RESTORED_ELSEWHERE_MAX = 2
+
+FAST_SNAPSHOTS: Shrunk = [(seams.constant(machines, "SNAPSHOT_BYTES_PER_S_MAX"), lambda _: 128 * 1024)]
+"""For features that make groups large. With this limit their moves still end within a minute."""
+
+
+class Ledgers:
+    """All that follow the logs of a run."""
+
+    def __init__(self) -> None:
+        self.documents = Ledger()
+        self.backups = BackupLedger()
+        self.transactions = TransactionLedger()
+        self.attempts = AttemptsAtWork(self.transactions)
+
+    def attach(self, simulator: Simulator) -> None:
+        self.documents.attach(simulator)
+        self.backups.report = self.transactions.report = simulator._invariant_violated
+        self.attempts.now = asyncio.get_running_loop().time
+
+    @contextmanager
+    def following(self, draw: Draw) -> Iterator[None]:
+        """Those that the draw needs follow all replicas during the block."""
+        with ExitStack() as stack:
+            stack.enter_context(self.documents.following())
+            stack.enter_context(patched(seams.CHECKS_DERIVATION_PROBLEM, self._report_scrubs))
+            if draw.has("backups", "foreign_restores"):
+                stack.enter_context(self.backups.following())
+            if draw.has("transactions", "unique_indexes", "lists", "bank"):
+                stack.enter_context(self.transactions.following())
+                stack.enter_context(self.attempts.following())
+            yield
+
+    def _report_scrubs(self, original: Any) -> Any:
+        """The nemesis makes no damage with a valid checksum, so only a bug lets a scrub find wrong entries."""
+
+        def derivation_problem(*arguments: Any) -> str:
+            if problem := original(*arguments):
+                self.documents.report(f"a scrub says: {problem}")
+            return problem
+
+        return derivation_problem
+
+
+class MixedCluster:
+    """What the activities of a run share. Each backup must pass all `backup_checks`."""
+
+    def __init__(self, simulator: Simulator, draw: Draw, ledgers: Ledgers) -> None:
+        ledgers.attach(simulator)
+        self.simulator = simulator
+        self.draw = draw
+        self.ledgers = ledgers
+        self.backup_checks: list[BackupCheck] = []
+        self.watchers: list[Watcher] = []
+        """If there are any, the first one watches all keys."""
+        self._other_clients: list[WorkloadClient] = []
+
+    def report(self, violations: Iterable[str]) -> None:
+        for violation in violations:
+            self.simulator._invariant_violated(violation)
+
+    def adopt(self, *clients: WorkloadClient) -> list[Any]:
+        """Give clients that may take locks the habits of the draw, and return them."""
+        for client in clients:
+            if self.draw.has("impatient_callers"):
+                client._network = ImpatientNetwork(self.simulator._client_network, self.simulator._derived_rng())
+            client.has_small_patch_budget = "patch_budget" in self.draw.limits
+        return list(clients)
+
+    def expect_success(self) -> None:
+        for client in self.simulator.clients:
+            client._settings = MUST_SUCCEED
+
+    async def wait_until_none_left(self, *counters: str) -> None:
+        await wait_until_none_left(self.simulator, *counters)
+
+    def revisions(self) -> dict[int, int]:
+        """By partition."""
+        replicas = self.simulator._replicas()
+        return {partition_of_group(group): revision_of(replicas[group], group) for group in GROUPS}
+
+
+class Activity:
+    """The `clients` work in all phases of a run. Each method is called for all activities before the next one."""
+
+    shrunk: ClassVar[Shrunk] = ()
+    """Limits that it always changes."""
+
+    needs_healthy_start: ClassVar[bool] = True
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        self.clients: Sequence[Any] = ()
+        self._cluster = cluster
+        self._simulator = cluster.simulator
+        self._draw = cluster.draw
+        self._ledgers = cluster.ledgers
+
+    async def start(self) -> None:
+        """Before the clients begin."""
+
+    async def settle(self) -> None:
+        """The faults have ended. Wait until the nodes have done what is left of this activity."""
+
+    async def finish(self) -> None:
+        """The clients have ended. Make the last requests, none of which may fail."""
+
+    async def stop(self) -> None:
+        """Nothing is written any more. End the tasks of this activity."""
+
+    def check(self) -> Iterable[str]:
+        """All replicas are up to date. Returns violations."""
+        return ()
+
+    def after_run(self, result: RunResult) -> RunResult:
+        """The run has had no violation, and its cluster is gone."""
+        return result
+
+
+class PreviousLevel(Activity):
+    """The nodes have the release before this one. With `raised_level`, they are upgraded, and later the level."""
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        super().__init__(cluster)
+        self._releases = cluster.simulator.machines[0].environment.releases
+        self._releases.choose = lambda _: FEATURE_LEVEL - 1
+        self._raising: asyncio.Future[None] | None = None
+        check_levels_of_entries(cluster.simulator)
+
+    async def start(self) -> None:
+        if not self._draw.has("raised_level"):
+            return
+        self._releases.choose = lambda _: FEATURE_LEVEL
+        for machine in self._simulator.machines:
+            machine.crash(0.0, silently=False)
+            machine.boot()
+        await self._simulator.wait_until_healthy()
+        self._raising = asyncio.ensure_future(self._raise_under_load())
+
+    async def _raise_under_load(self) -> None:
+        rng = self._simulator._derived_rng()
+        await asyncio.sleep(rng.uniform(0, rng.choice([4, 4 + self._draw.faults_s])))
+        while True:
+            if newest_topology(self._simulator.machines) and await self._simulator.membership._try_change(RAISE):
+                break
+            await asyncio.sleep(1)
+        self._simulator.trace.count("feature level raised under load")
+
+    async def stop(self) -> None:
+        if self._raising is not None:
+            end_task(self._raising)  # a node that is lost and not removed keeps the level down
+
+
+class Registers(Activity):
+    """Sets, Deletes, Gets and queries of explicit entries, whose history must be linearizable (workload.py)."""
+
+    needs_healthy_start = False
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        super().__init__(cluster)
+        are_alone = cluster.draw.features <= {"registers", "moves", "late_steps", "impatient_callers"}
+        self.clients = cluster.simulator.clients[: None if are_alone else NODES]
+
+    async def finish(self) -> None:
+        for client in self.clients[:NODES]:
+            await client.read_all()
+
+    def check(self) -> Iterable[str]:
+        """The revisions count the changes of other keys, too, so the ledger tells those of the registers."""
+        changes = self._ledgers.documents.values.items()
+        counts = Counter(group for (group, _), (key, _) in changes if key in workload.KEYS)
+        self._simulator.history.changes_by_group = counts if self._simulator.history.other_keys else None
+        return ()
+
+
+class Watching(Activity):
+    """Its `cluster.watchers` share a stream, and read from the start of the run to its end."""
+
+    def __init__(self, cluster: MixedCluster, watchers: Sequence[Watcher], seen: Observations) -> None:
+        super().__init__(cluster)
+        cluster.watchers += watchers
+        self._reader = ApplicationClient("watchers", cluster.simulator, cluster.simulator._derived_rng(), seen)
+        self._has_ended = False
+
+    async def start(self) -> None:
+        self._watching = asyncio.ensure_future(self._reader.watch(self._cluster.watchers, lambda: self._has_ended))
+
+    async def stop(self) -> None:
+        await self._cluster.wait_until_none_left("expiring_keys")
+        self._has_ended = True
+        self._reader._core = self._simulator.clients[0].new_core()
+        await self._watching
+
+    def check(self) -> Iterator[str]:
+        """The first has the changes of the ledger and no others, so builds and drops have told it nothing."""
+        model = self._cluster.watchers[0]
+        yield from check_sequence(model, self._cluster.revisions())
+        yield from check_mutations(model, self._simulator.history)
+        for change in model.changes:
+            expected = self._ledgers.documents.values.get((group_of_partition(change.partition), change.version))
+            if (change.key, change.record.value if change.record else None) != expected:
+                yield f"the watcher has {change}, not {expected}"
+
+
+class Watches(Watching):
+    """One watcher of all keys."""
+
+    shrunk = (*FAST_SNAPSHOTS, (seams.HISTORY_BYTES_MAX, lambda _: 32 * 1024))
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        everything = Watcher(WatchRequest(prefix=b"", with_previous=True), lambda _: True, 0.5)
+        super().__init__(cluster, [everything], Observations())
+
+
+class Applications(Watching):
+    """A bank, a counter, locks, ranges and their watchers (applications.py)."""
+
+    needs_healthy_start = False
+    shrunk = (
+        (seams.HISTORY_BYTES_MAX, lambda _: HISTORY_CHANGES * CHANGE_BYTES_MIN),
+        (seams.POSITIONS_CACHED_BYTES_MAX, lambda _: 4 * PARTITIONS * CHANGE_BYTES_MIN),
+        (seams.WATCH_STREAM_UNREAD_BYTES_MAX, lambda _: 16 * CHANGE_BYTES_MIN),
+        (seams.RECORDS_RANGE_KEYS_MAX, lambda _: 2),
+    )
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        seen, simulator = Observations(), cluster.simulator
+        super().__init__(cluster, new_watchers(), seen)
+        simulator.history.other_keys |= {
+            *applications.ACCOUNTS,
+            applications.COUNTER,
+            applications.REGISTER,
+            *seen.locks,
+        }
+        count = applications.CLIENTS // 2 if cluster.draw.has("documents") else applications.CLIENTS
+        self.clients = [
+            ApplicationClient(f"app{each}", simulator, simulator._derived_rng(), seen) for each in range(count)
+        ]
+
+    async def finish(self) -> None:
+        await self._cluster.wait_until_none_left("expiring_keys")
+        await self.clients[0].audit()
+        await self.clients[0].count()
+        await self.clients[0].check_locks()
+
+    def check(self) -> Iterator[str]:
+        watchers, revisions = self._cluster.watchers, self._cluster.revisions()
+        self._reader.check_changes(watchers[0])
+        return chain(super().check(), *(each.check_against(watchers[0], revisions) for each in watchers))
+
+
+class RecordModel(Activity):
+    """Conditions, increments, TTLs, transactions and range deletes on three keys, against record_model.py."""
+
+    needs_healthy_start = False
+    shrunk = ((seams.RECORDS_RANGE_KEYS_MAX, lambda _: 2),)
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        super().__init__(cluster)
+        simulator = cluster.simulator
+        simulator.history.other_keys |= set(model_client.KEYS)
+        self._histories = {key: list[KeyOperation]() for key in model_client.KEYS}
+        self.clients = [
+            ModelClient(f"model{number}", simulator, simulator._derived_rng(), self._histories)
+            for number in range(model_client.CLIENTS)
+        ]
+
+    async def finish(self) -> None:
+        await self.clients[0].read_all()
+
+    def check(self) -> Iterator[str]:
+        for key, operations in self._histories.items():
+            try:
+                complaint = check_operations(operations)
+            except SearchAborted as error:
+                complaint = f"the check was aborted: {error}"
+            if complaint is not None:
+                yield f"key {key!r}: {complaint}"
+
+
+class Documents(Activity):
+    """JSON records under all operations and indexes that the seed has drawn (document_workload.py)."""
+
+    WRITERS = 4
+    shrunk = FAST_SNAPSHOTS
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        super().__init__(cluster)
+        simulator, draw, ledger = cluster.simulator, cluster.draw, cluster.ledgers.documents
+        simulator.history.other_keys |= set(KEYS)
+        self._ledger = ledger
+        self.administrator = IndexAdministrator("admin0", simulator, ledger, draw)
+        self._writers = [DocumentClient(f"writer{number}", simulator, ledger, draw) for number in range(self.WRITERS)]
+        rivals = [IndexAdministrator("admin1", simulator, ledger, draw)] if draw.has("plain_indexes") else []
+        self.clients = cluster.adopt(*self._writers, self.administrator, *rivals)
+        cluster.backup_checks.append(self._check_backup)
+        self._checked: dict[tuple[str, int], int] = {}
+        """The applied index at the last check, by machine and group."""
+
+    async def start(self) -> None:
+        self._checking = asyncio.ensure_future(self._keep_checking_replicas())
+        if self._draw.has("unique_indexes"):
+            await self.administrator.create("email", UNIQUE_DEFINITIONS["email"])
+            await self.wait_for_builds()
+        await self.administrator.fill()
+
+    async def settle(self) -> None:
+        await self.wait_for_builds()  # a build reads as a client does, so it must not meet rows that were deleted
+
+    async def finish(self) -> None:
+        """Without faults and bad records every index gets ready, and then has the right entries."""
+        administrator = self.administrator
+        await self.wait_for_builds()
+        indexes = await administrator.list_indexes() or {}
+        for name in administrator.names:
+            definition = definition_in(indexes[name]) if name in indexes else administrator.new_definition(name)
+            await administrator.repair(name, definition)
+            await administrator.create(name, definition)
+        await self.wait_for_builds()
+        await self._expect_ready(administrator.names)
+        for name in administrator.names:
+            await administrator.find(IndexQuery((Selection(name),)), 200)
+        await self._simulator._wait_until_applied()
+        self.check_replicas(are_repaired=True)
+        if self._draw.has("unique_indexes"):
+            await administrator.free_all_addresses()
+            await self._cluster.wait_until_none_left("prepared_parts", "claims")
+        for name in administrator.names[1:]:  # one stays, for the checkers of all runs
+            await administrator.drop(name)
+        await self.wait_for_builds()
+        await self._expect_ready(administrator.names[:1])
+
+    async def stop(self) -> None:
+        end_task(self._checking)
+
+    def check(self) -> Iterator[str]:
+        self.check_replicas(are_repaired=True)
+        return self._ledger.partial_transactions()
+
+    async def _expect_ready(self, names: Sequence[str]) -> None:
+        indexes = await self.administrator.list_indexes() or {}
+        states = {name: index.state for name, index in indexes.items() if name in self.administrator.names}
+        if states != dict.fromkeys(names, indexes_pb2.INDEX_STATE_READY):
+            self._ledger.report(f"{names} should be ready, but the indexes are {states}")
+
+    async def wait_for_builds(self) -> None:
+        """Without any call, all partitions get the same definitions, and end their builds and drops."""
+
+        def unfinished() -> object:
+            catalogs = {group: self._ledger.catalog_at(group, inf) for group in GROUPS}
+            ids = {frozenset(each.id for each in catalog.values()) for catalog in catalogs.values()}
+            states = {each.state for catalog in catalogs.values() for each in catalog.values()}
+            return catalogs if len(ids) > 1 or states & {BUILDING, DROPPING, DROPPED} else None
+
+        await self._simulator._wait_until_none(unfinished, HEALING_S_MAX, "without faults the indexes are")
+        self.check_replicas()
+
+    async def _keep_checking_replicas(self) -> None:
+        while True:
+            await asyncio.sleep(REPLICA_CHECK_INTERVAL_S)
+            self.check_replicas()
+
+    def check_replicas(self, *, are_repaired: bool = False) -> None:
+        """Those that have changed, also on nodes that are down. Damaged disks are left out until their repair."""
+        for machine in self._simulator.machines:
+            if machine.is_damaged and not are_repaired:
+                continue
+            engine = machine.engine.clone()  # the original may be set to fail its next read
+            for group in GROUPS:
+                record, state = load_replica_record(engine, group), load_state(engine, group)
+                if not state.applied_index or (record is not None and record.status != HEALTHY):
+                    self._checked.pop((machine.name, group), None)
+                elif state.HasField("unfinished"):  # the ledger knows the states between entries
+                    continue
+                elif are_repaired or state.applied_index != self._checked.get((machine.name, group)):
+                    self._checked[machine.name, group] = state.applied_index
+                    self._simulator.trace.count("replica checked")
+                    problems = check_replica(self._ledger, engine, group)
+                    self._cluster.report(f"{machine.name}: {problem}" for problem in problems)
+
+    def _check_backup(self, backup: Backup) -> Iterator[str]:
+        """It has the definition of each index that was ready throughout, and no duplicate in a unique one."""
+        names = {each.name for each in backup.begun.definitions}
+        for name in self.administrator.names:
+            meanings = {each for group in GROUPS for each in self._ledger.meanings_since(group, name, backup.invoked)}
+            if len(meanings) == 1 and meanings.pop().state == READY:
+                if name not in names:
+                    yield f"a backup lacks the definition of {name}"
+                if name == "email":
+                    yield from check_addresses(backup)
+
+
+class ListAppends(Activity):
+    """Transactions on lists, whose dependencies must have no cycle (dependency_cycles.py)."""
+
+    shrunk = FAST_SNAPSHOTS
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        super().__init__(cluster)
+        self._lists = Lists()
+        self.clients = cluster.adopt(
+            *(ListClient(f"lister{each}", cluster.simulator, self._lists) for each in range(3))
+        )
+        cluster.backup_checks.append(self._lists.add_backup)
+
+    async def finish(self) -> None:
+        if self._lists.keys:
+            await self.clients[0].read(list(self._lists.keys))
+
+    def check(self) -> Iterator[str]:
+        """A watcher gets the changes of a transaction in one partition together."""
+        yield from anomalies(self._lists.transactions)
+        versions: dict[tuple[str, int], list[int]] = defaultdict(list)
+        for change in (change for watcher in self._cluster.watchers[:1] for change in watcher.changes):
+            if change.key.startswith(LIST_PREFIX):
+                versions[elements_in(change.record)[-1].partition(".")[0], change.partition].append(change.version)
+        for (name, partition), seen in versions.items():
+            if seen != list(range(seen[0], seen[-1] + 1)):
+                yield f"the watcher has the changes of {name} in partition {partition} at {seen}"
+
+
+class Bank(Activity):
+    """Transfers over partitions, whose total must be right in each consistent read and each backup."""
+
+    shrunk = FAST_SNAPSHOTS
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        super().__init__(cluster)
+        self.clients = cluster.adopt(*(Banker(f"banker{number}", cluster.simulator) for number in range(2)))
+        cluster.backup_checks.append(check_balances)
+
+    async def start(self) -> None:
+        await self.clients[0].open_accounts()
+
+    async def finish(self) -> None:
+        await self.clients[0].audit()
+
+
+class Backups(Activity):
+    """Backups of all keys, while a chain of numbers is written. With `restores`, the documents come back from them."""
+
+    shrunk = FAST_SNAPSHOTS
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        super().__init__(cluster)
+        simulator, ledger = cluster.simulator, cluster.ledgers.backups
+        simulator.history.other_keys |= set(CHAIN)
+        cluster.backup_checks += [check_chain, self._check_instant]
+        self.archivist = Archivist("archivist0", simulator, cluster.backup_checks)
+        self.clients = [self.archivist, ChainWriter("chain", simulator, ledger)]
+        if cluster.draw.has("restores"):
+            self.clients.append(
+                DocumentRestorer("restorer", simulator, cluster.ledgers.documents, self.archivist.backups)
+            )
+        else:
+            self.clients.append(Archivist("archivist1", simulator, cluster.backup_checks))
+
+    async def finish(self) -> None:
+        await self.wait_for_sweeps()
+
+    def _check_instant(self, backup: Backup) -> Iterator[str]:
+        return self._ledgers.backups.check_instant(backup.begun, backup.records)
+
+    async def wait_for_sweeps(self) -> None:
+        """Instants that no client has ended go with their leases, and leave nothing behind."""
+
+        def left() -> object:
+            return [
+                (name, group)
+                for group, engines in self._simulator._replicas().items()
+                for name, engine in engines.items()
+                if load_state(engine, group).instants or rows_of_kind(engine, Kind.PRESERVED, group)
+            ]
+
+        await self._simulator._wait_until_none(left, 2 * LEASE_S, "after the last backup, instants are left in")
+
+    def after_run(self, result: RunResult) -> RunResult:
+        """A new cluster restores the last backups, one over the other."""
+        backups = [without_duplicates(each) for each in self.archivist.backups[-RESTORED_ELSEWHERE_MAX:]]
+        if not (backups and self._draw.has("bank", "unique_indexes")):
+            return result
+        restored = run_restores(backups, self._draw.seed)
+        result.counts.update({name: count for name, count in restored.counts.items() if name.startswith("restored ")})
+        trace = [*result.trace, *restored.trace]
+        return replace(result, violations=restored.violations, trace=trace, tail=restored.tail)
+
+
+class ForeignRestores(Activity):
+    """Restores of another cluster's backups, whose versions are far ahead, over records that keep changing."""
+
+    shrunk = FAST_SNAPSHOTS
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        super().__init__(cluster)
+        simulator, ledger = cluster.simulator, cluster.ledgers.backups
+        simulator.history.other_keys |= set(CHURNED)
+        self.restorer = Restorer("importer", simulator, ledger)
+        self.clients = [self.restorer, Churner("churner", simulator, ledger)]
+        cluster.backup_checks.append(self._check_backup)
+
+    async def start(self) -> None:
+        await self.restorer.declare_index()
+
+    def _check_backup(self, backup: Backup) -> Iterator[str]:
+        if "n" not in {each.name for each in backup.begun.definitions}:
+            yield f"an instant has the definitions {backup.begun.definitions}"
+
+
+def without_duplicates(backup: Backup) -> Backup:
+    """The cluster that restores it has a unique index of addresses, which the source may have lacked."""
+    if not any(check_addresses(backup)):
+        return backup
+    return backup._replace(records={key: record for key, record in backup.records.items() if key not in USERS})
+
+
+def end_task(task: "asyncio.Future[None]") -> None:
+    """Raises its error if it has failed."""
+    if task.done():
+        task.result()
+    task.cancel()
+
+
+ACTIVITIES: Mapping[str, type[Activity]] = {
+    "previous_level": PreviousLevel,
+    "registers": Registers,
+    "watches": Watches,
+    "applications": Applications,
+    "record_model": RecordModel,
+    "documents": Documents,
+    "lists": ListAppends,
+    "bank": Bank,
+    "foreign_restores": ForeignRestores,
+    "backups": Backups,
+}
+"""By the feature that brings each. The other features change what these do."""

@@ -1,0 +1,230 @@
+"""What a seed draws: the features that take part, the limits that shrink, and how long the faults last.
+
+Leaving features out is swarm testing (Groce et al., 2012): one that is always there can hide the faults of the others.
+Small limits let small requests take the paths of large ones, as in FoundationDB. See docs/internals/testing.md.
+"""
+
+import random
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, replace
+from types import ModuleType
+from typing import Any, NamedTuple, Self, TypeAlias
+
+from ringhold.api import commands
+from ringhold.node.backups import restoring
+from ringhold.node.gateway import batches, delete_matches
+from ringhold.node.gateway.leader import local_query
+from ringhold.node.gateway.routing import ordered_commands, router
+from ringhold.node.gateway.transactions import claims, coordinator, settler
+from ringhold.node.replication import expiry, lock_queues
+from ringhold.node.replication.applier import ApplierConfig
+from ringhold.node.statemachine import parts, rehearsal
+
+from . import seams
+from .patches import Replace, patched
+from .simulator import FAULTS_S
+
+
+class Feature(NamedTuple):
+    """It takes part with this `chance`, if the seed has all that it `needs` and nothing that it `excludes`."""
+
+    chance: float
+    needs: tuple[str, ...] = ()
+    excludes: tuple[str, ...] = ()
+
+
+FEATURES: Mapping[str, Feature] = {
+    # What clients do with the documents, whose keys and indexes they all share (document_workload.py).
+    "documents": Feature(0.8),
+    "transactions": Feature(0.75, needs=("documents",)),
+    "patches": Feature(0.8, needs=("documents",)),
+    "batches": Feature(0.75, needs=("documents",)),
+    "ttls": Feature(0.5, needs=("documents",)),
+    "plain_indexes": Feature(0.55, needs=("documents",)),
+    "unique_indexes": Feature(0.7, needs=("documents",)),
+    "deletes_by_query": Feature(0.5, needs=("documents",)),
+    # Clients whose checkers need values of a certain form, and so keys of their own (activities.py).
+    "registers": Feature(0.6),
+    "record_model": Feature(0.2),
+    "applications": Feature(0.2),
+    "lists": Feature(0.25),
+    "bank": Feature(0.25),
+    # What concerns all keys.
+    "backups": Feature(0.35),
+    "restores": Feature(0.6, needs=("backups", "documents")),
+    "foreign_restores": Feature(0.4, needs=("backups",), excludes=("applications",)),  # they skip revisions
+    "watches": Feature(0.3, excludes=("applications", "foreign_restores")),  # the applications have watchers, too
+    "impatient_callers": Feature(0.55),
+    "late_steps": Feature(0.65),
+    "moves": Feature(0.6),
+    "previous_level": Feature(0.25),
+    "raised_level": Feature(0.6, needs=("previous_level",)),
+    # Feature level 1 has few of the above, so such a seed has only registers and moves (upgrades.py).
+    "first_level": Feature(0.08),
+}
+"""Each row comes after those that it names."""
+
+WITH_CLIENTS = frozenset(["documents", "registers", "record_model", "applications", "lists", "bank"])
+"""A seed that draws none of these gets the registers."""
+
+FAULT_DURATIONS_S = {FAULTS_S: 0.3, 15.0: 0.35, 4.0: 0.35}
+"""With their chances. Features meet most often without faults, when most requests succeed."""
+
+Shrunk: TypeAlias = Sequence[tuple[seams.Seam, Replace]]
+
+
+def constants(name: str, value: object, *modules: ModuleType) -> Shrunk:
+    """A constant in each module that uses it."""
+    return [(seams.constant(module, name), lambda _: value) for module in modules]
+
+
+def with_tiny_slices(original: Any) -> Any:
+    """Any work ends a slice, both where replicas apply and where leaders derive."""
+
+    def make_groups(self: Any, *, config: Any, **named: Any) -> None:
+        original(self, config=replace(config, applier=ApplierConfig(work_max=1), preparing_work_max=1), **named)
+
+    return make_groups
+
+
+class Limit(NamedTuple):
+    """Limits of the product that shrink together. `settings` are fields of `Limits`."""
+
+    chance: float
+    shrunk: Shrunk
+    settings: Mapping[str, int] = {}
+
+
+LIMITS: Mapping[str, Limit] = {
+    "commands": Limit(
+        0.6,
+        [
+            *constants("MUTATIONS_PER_COMMAND_MAX", 2, commands, batches, delete_matches, restoring, expiry),
+            *constants("ORDERED_COMMANDS_MAX", 2, ordered_commands),
+            *constants("COMMANDS_PER_REQUEST_MAX", 2, router),
+        ],
+    ),
+    "patch_budget": Limit(
+        0.6,
+        [*constants("LOGGED_BYTES_MAX", 0, rehearsal), *constants("WORK_BYTES_MAX", 0, rehearsal)],
+        {"value_bytes_max": 512},  # neither budget is less than a multiple of this
+    ),
+    "slices": Limit(
+        0.3,
+        [
+            (seams.REPLICATION_INIT, with_tiny_slices),
+            *constants("OPERATIONS_PER_SLICE", 2, batches),
+            *constants("MATCHES_PER_SLICE", 2, local_query),
+            *constants("RECORDS_PER_SLICE", 2, restoring),
+        ],
+    ),
+    "parts": Limit(
+        0.35,
+        [
+            *constants("PREPARED_PARTS_MAX", 12, parts),
+            *constants("CLAIMS_PER_PART_MAX", 2, claims),
+            *constants("PROBES_PER_PART_MAX", 1, claims),
+            *constants("SMALL_COMMAND_CLAIMS_MAX", 1, coordinator),
+            *constants("LARGE_COMMANDS_MAX", 1, coordinator),
+            *constants("WAITING_KEYS_MAX", 6, lock_queues),
+        ],
+    ),
+    "waits": Limit(
+        0.25,
+        [
+            *constants("STEP_S_MAX", 0.2, coordinator),
+            *constants("PART_OVERDUE_MS", 100, settler),
+            *constants("DECISION_OVERDUE_MS", 300, settler),
+        ],
+    ),
+    "pages": Limit(
+        0.75,
+        [
+            *constants("KEYS_PER_PAGE_MAX", 3, delete_matches),
+            *constants("KEYS_PER_ROUND_MAX", 2, expiry),
+            (seams.RECORDS_RANGE_KEYS_MAX, lambda _: 2),
+            (seams.BUILDER_STEP_RECORDS_MAX, lambda _: 2),
+            (seams.INSTANTS_STEP_ROWS_MAX, lambda _: 2),
+            (seams.INSTANTS_SWEPT_ROWS_MAX, lambda _: 2),
+            (seams.PAGES_PAGE_BYTES_MAX, lambda _: 600),
+        ],
+    ),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Draw:
+    """All that a run of the mixed workload depends on. `features` and `limits` are names from the tables above."""
+
+    seed: int
+    features: frozenset[str]
+    limits: frozenset[str]
+    faults_s: float
+
+    def __post_init__(self) -> None:
+        if unknown := (self.features - FEATURES.keys()) | (self.limits - LIMITS.keys()):
+            raise ValueError(f"unknown: {', '.join(sorted(unknown))}; known are {', '.join([*FEATURES, *LIMITS])}")
+        for name in sorted(self.features):
+            _, needs, excludes = FEATURES[name]
+            if not self.features.issuperset(needs) or self.features.intersection(excludes):
+                raise ValueError(f"{name} needs {list(needs)}, and excludes {list(excludes)}")
+        if self.features.isdisjoint({*WITH_CLIENTS, "backups"}):
+            raise ValueError("none of these features has a client")
+
+    @classmethod
+    def of(cls, seed: int, **chosen: Any) -> Self:
+        """What a seed draws, except for the fields that are `chosen`."""
+        return replace(cls._drawn(seed), **chosen)
+
+    @classmethod
+    def _drawn(cls, seed: int) -> Self:
+        """Each row has a generator of its own, so that a new row changes no other choice of a seed."""
+
+        def is_drawn(name: str, chance: float) -> bool:
+            return random.Random(f"{name} {seed}").random() < chance
+
+        features: set[str] = set()
+        for name, (chance, needs, excludes) in FEATURES.items():
+            if features.issuperset(needs) and features.isdisjoint(excludes) and is_drawn(name, chance):
+                features.add(name)
+        if "first_level" in features:
+            return cls(seed, frozenset(["first_level", "registers", *features & {"moves"}]), frozenset(), FAULTS_S)
+        if features.isdisjoint(WITH_CLIENTS):
+            features.add("registers")
+        limits = frozenset(name for name, limit in LIMITS.items() if is_drawn(name, limit.chance))
+        (faults_s,) = random.Random(f"faults {seed}").choices(list(FAULT_DURATIONS_S), list(FAULT_DURATIONS_S.values()))
+        return cls(seed, frozenset(features), limits, faults_s)
+
+    @classmethod
+    def only(cls, seed: int, *features: str, limits: Iterable[str] = (), faults_s: float = FAULTS_S) -> Self:
+        """For a test that knows what it needs."""
+        return cls(seed, frozenset(features), frozenset(limits), faults_s)
+
+    def has(self, *features: str) -> bool:
+        """Whether any of these takes part."""
+        assert FEATURES.keys() >= set(features), features
+        return not self.features.isdisjoint(features)
+
+    def arguments(self) -> str:
+        """The flags of `python -m simulation` that make this draw of any seed."""
+        features = ",".join(name for name in FEATURES if name in self.features)
+        limits = ",".join(name for name in LIMITS if name in self.limits)
+        return f"--features={features} --limits={limits} --faults-s={self.faults_s:g}"
+
+    def settings(self) -> dict[str, int]:
+        """The fields of `Limits` that shrink."""
+        return {field: value for name in sorted(self.limits) for field, value in LIMITS[name].settings.items()}
+
+    @contextmanager
+    def shrinking(self) -> Iterator[None]:
+        """The product has the small limits during the block."""
+        with ExitStack() as stack:
+            for name in sorted(self.limits):
+                for seam, make in LIMITS[name].shrunk:
+                    stack.enter_context(patched(seam, make))
+            yield
+
+
+Drawing: TypeAlias = Callable[[int], Draw]
+"""Makes the draw of a seed."""
