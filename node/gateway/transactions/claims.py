@@ -61,7 +61,7 @@ class Claiming:
         """Add the claims of a command that is no transaction. Its home refuses the operations that would duplicate."""
         wanted = {entry: keys[:CANDIDATES_MAX] for entry, keys in islice(self._plan.wanted.items(), GRANTS_MAX)}
         await self._lock(wanted)
-        holders = await self._probe({*self._other_candidates(wanted), *self._plan.suspects})
+        holders = await self._probe(dict.fromkeys([*self._other_candidates(wanted), *self._plan.suspects]))
         grants = [Grant(entry=entry) for entry in self._plan.wanted if entry not in wanted]
         claimed: dict[bytes, Sequence[bytes]] = {}
         for entry, keys in wanted.items():
