@@ -25,6 +25,9 @@ SLOW_DISKS_FACTOR = 10
 CANCELLED_ENDS_S = 0.2
 """After this time, a cancelled call has taken effect or never will."""
 
+CANCELLED_OPERATIONS_MAX = 3
+"""Longer batches are not cancelled: any subset of their operations may take effect, and the checker tries them all."""
+
 EXPIRIES_END_S = max(SHORT_TTLS_S) + 2 * EXPIRY_LATE_S
 SHRINKING_RUNS_MAX = 300
 
@@ -57,7 +60,10 @@ def draw_steps(world: World) -> list[Step]:
 
     def draw_start(delay_s: float) -> Start:
         cancelled_after_s = round(dice.uniform(0, 1.5 * call_s), 4) if dice.chance(cancel_chance) else None
-        return Start(palette.one_of(RECORD_CALLS), round(delay_s, 4), cancelled_after_s)
+        call = palette.one_of(RECORD_CALLS)
+        if isinstance(call, Batch) and len(call.operations) > CANCELLED_OPERATIONS_MAX:
+            cancelled_after_s = None
+        return Start(call, round(delay_s, 4), cancelled_after_s)
 
     steps: list[Step] = [(Start(kind.draw(palette)),) for kind in (CreateIndex, CreateIndex, Watch) if dice.chance(0.6)]
     while len(steps) < STEPS:
