@@ -10,7 +10,7 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
-from .api import deprecated as _deprecated
+from .api._internal import deprecated as _deprecated
 
 __version__ = "0.3.0"
 

@@ -17,7 +17,7 @@ def run() -> NoReturn:
     """Run the command line of this process and exit."""
     prepare_for_signals(sys.argv[1:])
     collect_rarely()
-    from .api.installation import version_conflict
+    from .api._internal.host.installation import version_conflict
 
     if conflict := version_conflict():
         sys.exit(f"ringhold: {conflict}")

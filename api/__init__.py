@@ -1,1 +1,1 @@
-"""The public API: protobuf definitions with generated stubs, errors, limits, and the Python client."""
+"""The side of clients. Programs use `client`, `bulk`, `backup`, `errors`, `limits` and `proto`, never `_internal`."""

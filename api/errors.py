@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from enum import IntEnum, StrEnum
 from typing import ClassVar, Self
 
-from . import deprecated
+from ._internal import deprecated
 
 DOMAIN = "ringhold"
 KEY_SHOWN_BYTES_MAX = 200

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from .commands import COMMAND_NUMBER_BYTES_MAX
+from ._internal.wire.commands import COMMAND_NUMBER_BYTES_MAX
 from .errors import InvalidRequest, Reason
 
 KIB = 1024
@@ -100,7 +100,7 @@ class Limits:
             )
 
     def check_resolvable(self, request_id: bytes, anchor: int) -> None:
-        """Checks the request_id and anchor of a Resolve. The id may have the suffix of api/commands.py."""
+        """Checks the request_id and anchor of a Resolve. The id may have the suffix of wire/commands.py."""
         if not request_id:
             raise InvalidRequest(Reason.REQUEST_ID_EMPTY, "the request_id of the mutation to resolve is missing")
         limit = self.request_id_bytes_max + COMMAND_NUMBER_BYTES_MAX

@@ -13,6 +13,7 @@ from itertools import count
 from pathlib import Path
 
 from ringhold import AsyncClient, Client, Delete, Set
+from ringhold.api._internal.access_rules import AccessRules
 from ringhold.api.backup import BackupDestination, BackupManifest
 from ringhold.api.backup.contents import (
     INVENTORY,
@@ -27,7 +28,6 @@ from ringhold.api.backup.contents import (
 from ringhold.api.backup.creating import next_id, now_ms
 from ringhold.api.limits import KIB, MIB
 from ringhold.node.config import PARTITIONS_DEFAULT
-from ringhold.ring.access import AccessRules
 from ringhold.ring.hashing import partition_of
 
 from .__main__ import RESULTS

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import grpc
 
-from ringhold.api.channels import open_channel
+from ringhold.api._internal.wire.channels import open_channel
 
 from . import etcd, redis_cluster
 from .errors import BenchmarkFailed

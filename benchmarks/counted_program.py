@@ -18,8 +18,9 @@ from typing import TypeAlias
 
 from google.protobuf.message import Message
 
+from ringhold.api._internal.access_rules import AccessRules, Grant, Right, Role, User
+from ringhold.api._internal.wire.commands import REQUEST_ID_BYTES
 from ringhold.api.client._core.access import credentials, new_token, token_operation
-from ringhold.api.commands import REQUEST_ID_BYTES
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.runtime.clock import LoopClock
@@ -28,7 +29,6 @@ from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
-from ringhold.ring.access import AccessRules, Grant, Right, Role, User
 
 from .bodies import VALUE, batch_request, get_request, indexed_batch, key_of, page_request, set_request
 from .callgrind import mark

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import grpc
 
-from ringhold.api.channels import open_channel
+from ringhold.api._internal.wire.channels import open_channel
 
 from .bodies import VALUE, framed, key_of
 from .errors import BenchmarkFailed

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeAlias
 
-from ringhold.api.channels import open_channel
+from ringhold.api._internal.wire.channels import open_channel
 from ringhold.api.limits import Limits
 
 from .bodies import batch_request, indexed_batch, key_of, page_request

@@ -22,10 +22,10 @@ from random import Random
 import grpc
 from google.protobuf.message import Message
 
-from ringhold.api.channels import open_async_channel
+from ringhold.api._internal.wire.channels import open_async_channel
+from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.api.status import from_rpc_error
 from ringhold.node.runtime.descriptors import limit_descriptors
 
 from .errors import BenchmarkFailed

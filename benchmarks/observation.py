@@ -51,7 +51,7 @@ def counted_functions() -> list[Callable[[bytes], Any]]:
     from ringhold.node.server.access.caller import Caller
     from ringhold.node.server.dispatcher import Dispatcher
     from ringhold.node.server.methods import KV, METHODS
-    from ringhold.node.server.observer import RequestObserver
+    from ringhold.node.server.metrics.observer import RequestObserver
 
     async def get(*_: object) -> GetResponse:
         return GetResponse()

@@ -9,11 +9,11 @@ from typing import TypeAlias
 
 import grpc
 
-from ringhold.api.channels import open_async_channel
+from ringhold.api._internal.wire.channels import open_async_channel
+from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.client import AsyncClient, Client, Set
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.api.status import from_rpc_error
 
 OK = "OK"
 OVERLOADED = "OVERLOADED"

@@ -8,7 +8,7 @@ from pathlib import Path
 import grpc
 
 from ringhold import Client, DeleteUser
-from ringhold.api.channels import open_channel
+from ringhold.api._internal.wire.channels import open_channel
 from ringhold.api.proto.ringhold.v1 import kv_pb2_grpc
 
 from .bodies import VALUE, get_request

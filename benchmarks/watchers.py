@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, TypeAlias
 
 from ringhold import AsyncClient
-from ringhold.api.channels import open_async_channel, open_channel
+from ringhold.api._internal.wire.channels import open_async_channel, open_channel
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 
 from .cases import CountedCase

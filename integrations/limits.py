@@ -7,8 +7,8 @@ import time
 from contextlib import suppress
 from typing import Any, TypeVar
 
+from ..api._internal.host.installation import imports_of_extra
 from ..api.client import AsyncClient, Client, Delete, KeyNotFound, Record, RingholdError
-from ..api.installation import imports_of_extra
 from .batches import raise_first_error
 from .key_parts import check_prefix, key_part
 from .rate_windows import Counts, Hit, MovingWindow, SlidingWindow, counts_of

@@ -15,7 +15,7 @@ from typing import Annotated, Literal, Self, TypeAlias
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, WithJsonSchema, model_validator
 
-from ..api.addresses import is_loopback, is_wildcard, parse_address
+from ..api._internal.wire.addresses import is_loopback, is_wildcard, parse_address
 from ..api.limits import MIB, Limits
 from ..ring.hashing import PARTITIONS_MAX
 from ..ring.node import WEIGHT_MAX

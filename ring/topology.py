@@ -13,7 +13,7 @@ from typing import TypeAlias
 
 import msgspec
 
-from .access import AccessRules
+from ..api._internal.access_rules import AccessRules
 from .hashing import check_partition_count
 from .node import NodeDescriptor
 

@@ -23,7 +23,7 @@ from rich.text import Text
 
 from benchmarks.servers import free_ports
 from ringhold import Client
-from ringhold.api.channels import open_channel
+from ringhold.api._internal.wire.channels import open_channel
 from ringhold.api.cli.errors import CommandFailed
 from ringhold.api.cli.terminal_encoding import escape_in_streams
 from ringhold.api.client import Set

@@ -13,8 +13,8 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
+from ..api._internal.host.system import IS_POSIX
 from ..api.errors import AccessDenied
-from ..api.system import IS_POSIX
 from ..node.cli.processes import PROBE_TIMEOUT_S, READY_TIMEOUT_S, LocalNode, exit_text, local_nodes, serve_command
 from ..node.datadir.cluster_secret import SECRET_FILE, create_cluster_secret
 

@@ -167,7 +167,7 @@ IN_PRODUCT = [
         r"\bexcept (Exception|BaseException)\b|\bexcept:", "typed errors", (*SUPERVISORS, *REQUEST_BORDERS, *CALLBACKS)
     ),
     Ban(r"contextlib\.suppress\(Exception|\bsuppress\(Exception", "typed errors; nothing is swallowed"),
-    Ban(r"(?<![\w.])print\(", "a log event, or the console of api/cli", ("/cli/", "api/escaping.py")),
+    Ban(r"(?<![\w.])print\(", "a log event, or the console of api/cli", ("/cli/", "api/_internal/escaping.py")),
     Ban(
         r"\btime\.(time|monotonic|perf_counter)\(",
         "Clock.now (P7)",
@@ -199,7 +199,11 @@ IN_PRODUCT = [
     Ban(r"\bouter_stack=True", "outer_stack=False: it walks the stack at every call"),
 ]
 BUT_FOR_TESTS = [
-    Ban(r"\binsecure_channel\(|grpc\.keepalive_time", "what api/channels.py has", ("api/channels.py",)),
+    Ban(
+        r"\binsecure_channel\(|grpc\.keepalive_time",
+        "what api/_internal/wire/channels.py has",
+        ("api/_internal/wire/channels.py",),
+    ),
     Ban(r"\burlopen\(|\btrust_env\b", "an opener without proxies: addresses of nodes are meant as they are"),
 ]
 IN_CORES = [
@@ -408,8 +412,8 @@ INTERNALS = {
     "node/peers/raft_websocket.py": "aiohttp",
     "node/process/startup.py": "protobuf",
     "node/server/http_connections.py": "aiohttp",
-    "node/storage/rocksdb_views.py": "rocksdict",
-    "node/storage/sqlite_connections.py": "sqlitedict",
+    "node/storage/rocksdb/views.py": "rocksdict",
+    "node/storage/sqlite/connections.py": "sqlitedict",
 }
 """Files that rely on private or undocumented parts of a dependency."""
 SELF_TESTED = {"node/server/grpc/completion_queue.py", "node/server/grpc/queue_self_test.py"}

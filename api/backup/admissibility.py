@@ -1,9 +1,9 @@
 """Finds out whether a cluster would take all records of a backup, before a restore changes anything."""
 
+from .._internal.indexes.index_definitions import IndexDefinition
+from .._internal.indexes.index_derivation import Deriver, NotIndexable
 from ..client import Client
 from ..errors import InvalidRequest, format_key
-from ..index_definitions import IndexDefinition
-from ..index_derivation import Deriver, NotIndexable
 from ..proto.ringhold.v1.backups_pb2 import RestoreRecordsRequest
 from .contents import ArchivedRecord
 from .errors import RestoreRefused

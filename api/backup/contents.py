@@ -11,9 +11,9 @@ from typing import Annotated, TypeVar
 
 import msgspec
 
-from ...ring.access import AccessRules
 from ...ring.hashing import check_partition_count
-from ..index_definitions import IndexDefinition
+from .._internal.access_rules import AccessRules
+from .._internal.indexes.index_definitions import IndexDefinition
 from .errors import BackupDamaged
 
 BACKUP_ID = re.compile(r"[0-9]{8}-[0-9]{6}-[0-9]{3}-[0-9a-f]{8}")

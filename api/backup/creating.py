@@ -11,8 +11,8 @@ from itertools import dropwhile
 import msgspec
 from msgspec.structs import replace
 
-from ...ring.access import AccessRules
-from ..access import operation_of
+from .._internal.access_rules import AccessRules
+from .._internal.wire.access import operation_of
 from ..client import Client
 from ..errors import Reason, RingholdError
 from ..limits import MIB

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from ..installation import install_command
+from .._internal.host.installation import install_command
 from .contents import (
     BACKUP_ID,
     BEGUN,

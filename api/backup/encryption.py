@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from ..files import read_plain_utf8
+from .._internal.host.files import read_plain_utf8
 from ..limits import KIB
 from .errors import InvalidBackupOptions
 

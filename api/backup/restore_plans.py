@@ -6,11 +6,11 @@ from hashlib import sha256
 
 import msgspec
 
-from ...ring.access import ADMIN_ROLE, AccessOperation, AccessRules, Right
-from ..arguments import Text, to_bytes
+from .._internal.access_rules import ADMIN_ROLE, AccessOperation, AccessRules, Right
+from .._internal.arguments import Text, to_bytes
+from .._internal.indexes.index_definitions import DEFINITIONS_MAX
 from ..client import Client
 from ..errors import KeyNotFound
-from ..index_definitions import DEFINITIONS_MAX
 from .admissibility import Admissibility
 from .chains import BackupChain
 from .contents import Amount, ArchivedIndex, BackupId

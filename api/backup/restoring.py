@@ -11,10 +11,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from ...ring.access import User
-from ..changes import OPERATIONS_MAX
+from .._internal.access_rules import User
+from .._internal.wire.changes import OPERATIONS_MAX
+from .._internal.wire.commands import REQUEST_ID_BYTES
 from ..client import Client
-from ..commands import REQUEST_ID_BYTES
 from ..errors import Conflict, InvalidRequest, Reason, RingholdError, format_key
 from ..limits import MIB
 from ..proto.ringhold.v1.backups_pb2 import BackupRecord, RestoreRecordsRequest, RestoreRecordsResponse

@@ -6,7 +6,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from ..durability import make_folder, sync_folder, write_durably
+from .._internal.host.durability import make_folder, sync_folder, write_durably
 from .errors import DestinationFailed
 
 

@@ -5,9 +5,9 @@ from datetime import datetime, time
 from typing import NamedTuple, Self
 from zoneinfo import ZoneInfo
 
+from .._internal.documents.json_forms import TypeName, parse_index_value
+from .._internal.indexes.index_values import encode_index_value
 from ..errors import InvalidRequest
-from ..index_values import encode_index_value
-from ..json_forms import TypeName, parse_index_value
 from .errors import InvalidOptions
 
 ARGUMENT = re.compile(r"(.+?):(text|number|bool|date|datetime)(?::(.*%.*))?", re.DOTALL)

@@ -7,7 +7,7 @@ from typing import Annotated, Generic, TypeVar
 import msgspec
 
 from ...ring.hashing import PARTITIONS_MAX
-from ..durability import write_durably
+from .._internal.host.durability import write_durably
 from ..limits import MIB
 from .errors import BulkError, InvalidOptions
 

@@ -8,12 +8,12 @@ from contextlib import closing, nullcontext, suppress
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, TypedDict, Unpack, cast
 
-from .. import system
-from ..arguments import Text, to_bytes
+from .._internal.arguments import Text, to_bytes
+from .._internal.host import system
+from .._internal.host.durability import sync_folder
+from .._internal.keys import prefix_end
 from ..client import Client, Record
-from ..durability import sync_folder
 from ..errors import Reason, RingholdError
-from ..keys import prefix_end
 from ..limits import MIB
 from .checkpoints import CheckpointFile, ExportPosition, cannot_resume
 from .errors import BulkError, ExportInterrupted, ExportStopped, InvalidOptions

@@ -4,7 +4,7 @@ from enum import StrEnum
 from importlib.util import find_spec
 from pathlib import Path
 
-from ..installation import install_command
+from .._internal.host.installation import install_command
 from .errors import InvalidOptions
 
 

@@ -14,9 +14,9 @@ from itertools import chain, zip_longest
 from typing import Self
 
 from ...ring.hashing import partition_of
+from .._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ..client import Client, Set
 from ..client import OperationResult as Result
-from ..commands import MUTATIONS_PER_COMMAND_MAX
 from ..errors import DuplicateValue, InDoubt, InvalidRequest, RingholdError
 from ..limits import MIB
 from .rows import BadRow, NewRecord

@@ -1,6 +1,6 @@
 """The fields of an exported record in JSON Lines and CSV, in both directions. Every record is read back exactly.
 
-The JSON is that of api/json_forms.py. See docs/guide/import-and-export.md.
+The JSON is that of api/_internal/documents/json_forms.py. See docs/guide/import-and-export.md.
 """
 
 import csv
@@ -12,10 +12,10 @@ from typing import Any
 
 import msgspec
 
+from .._internal.documents.json_forms import indexes_json, parse_record, record_json
+from .._internal.escaping import UNSAFE, escaped_json
 from ..client import Record
 from ..errors import InvalidRequest
-from ..escaping import UNSAFE, escaped_json
-from ..json_forms import indexes_json, parse_record, record_json
 from .layout import EXPORT_FIELDS
 from .rows import BadRow, NewRecord, Row
 from .text_lines import BYTE_ORDER_MARK

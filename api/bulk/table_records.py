@@ -10,9 +10,9 @@ from decimal import Decimal
 from typing import Any
 from zoneinfo import ZoneInfo
 
+from .._internal.documents.json_forms import TypeName, parse_index_value
+from .._internal.indexes.index_values import encode_index_value
 from ..errors import InvalidRequest
-from ..index_values import encode_index_value
-from ..json_forms import TypeName, parse_index_value
 from .cell_types import MISREAD_AS_ISO
 from .formats import Format
 from .layout import FileLayout, IndexedField

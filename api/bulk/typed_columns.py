@@ -8,7 +8,7 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 
-from ..json_forms import TypeName
+from .._internal.documents.json_forms import TypeName
 from .cell_types import ColumnType, UnfitCell, bool_of, date_text, datetime_text, number_text
 from .formats import Format
 from .layout import TEXT, FileLayout, IndexedField

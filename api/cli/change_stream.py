@@ -5,12 +5,12 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from .._internal.documents.json_forms import parse_token, token_text
+from .._internal.host.durability import write_durably
+from .._internal.wire.watch_token import decode_watch_token
 from ..client import Change, Watch
 from ..client._transport.contexts import FILE_BYTES_MAX, read_text
-from ..durability import write_durably
 from ..errors import TRANSIENT_ERRORS, Reason
-from ..json_forms import parse_token, token_text
-from ..watch_token import decode_watch_token
 from .errors import CommandFailed, print_note
 from .output import OutputFormat, json_line, printable, tab_separated, write_stdout
 from .views.records import record_fields

@@ -12,7 +12,7 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import TYPE_CHECKING
 
-from ..addresses import parse_address
+from .._internal.wire.addresses import parse_address
 from ..errors import Reason, Unavailable
 
 if TYPE_CHECKING:

@@ -4,6 +4,8 @@ import shlex
 import sys
 from enum import IntEnum
 
+from .._internal.escaping import escaped
+from .._internal.host.system import IS_POSIX
 from ..errors import (
     ConditionNotMet,
     DuplicateValue,
@@ -17,8 +19,6 @@ from ..errors import (
     TimedOut,
     Unavailable,
 )
-from ..escaping import escaped
-from ..system import IS_POSIX
 
 
 class ExitCode(IntEnum):

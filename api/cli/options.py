@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, NamedTuple, TypeVar
 
-from ..arguments import parse_endpoints
-from ..files import plain_utf8
+from .._internal.arguments import parse_endpoints
+from .._internal.host.files import plain_utf8
 from ..limits import MIB
 from .endpoints import check_endpoints
 from .errors import UsageError, cannot_read

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from ..escaping import escaped, escaped_json
-from ..json_forms import json_bytes
+from .._internal.documents.json_forms import json_bytes
+from .._internal.escaping import escaped, escaped_json
 from .terminal_encoding import as_shown
 
 if TYPE_CHECKING:

@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import NoReturn
 
+from .._internal.host.system import is_broken_pipe
 from ..errors import RingholdError
-from ..system import is_broken_pipe
 from .errors import CommandFailed, ExitCode, print_error, report_failure
 from .terminal_encoding import escape_in_streams
 

@@ -6,7 +6,8 @@ from dataclasses import dataclass, field
 import grpc
 from rich.console import RenderableType
 
-from ..channels import open_channel
+from .._internal.wire.channels import open_channel
+from .._internal.wire.status import from_rpc_error
 from ..client._core.access import credentials
 from ..client._core.config import ClientConfig
 from ..client._core.wire import result_of
@@ -16,7 +17,6 @@ from ..client.results import UnhealthyReplica
 from ..errors import RingholdError
 from ..proto.ringhold.v1.cluster_pb2 import Damage, ScrubRequest
 from ..proto.ringhold.v1.cluster_pb2_grpc import ClusterStub
-from ..status import from_rpc_error
 from .options import ClientOptions
 from .output import OutputView, borderless_table, count_text, size_text, stacked, styled, tab_separated
 from .progress import progress_bar

@@ -9,12 +9,12 @@ from datetime import timedelta
 from decimal import Decimal
 from typing import Any, NamedTuple, cast
 
-from ..arguments import to_bytes
+from .._internal.arguments import to_bytes
+from .._internal.documents.relations import check_relation
+from .._internal.durations import NEVER, parse_ttl
+from .._internal.wire.transactions import OPERATOR_SIGNS, Operator
 from ..client.operations import Compare, CompareField, CompareNumber, Comparison, Operation
-from ..durations import NEVER, parse_ttl
 from ..errors import InvalidRequest
-from ..relations import check_relation
-from ..transactions import OPERATOR_SIGNS, Operator
 from .errors import CommandFailed, UsageError
 from .output import OutputView
 from .words import QUOTED, split_words, unquoted

@@ -4,7 +4,7 @@ import os
 import re
 import string
 
-from ..escaping import escaped
+from .._internal.escaping import escaped
 from .errors import UsageError
 
 QUOTED = r"""(?:"(?:[^"\\]|\\.)*+"|\$'(?:[^'\\]|\\.)*+'|'[^']*+')"""

@@ -5,7 +5,18 @@
 
 from typing import TYPE_CHECKING
 
-from ...ring.access import DeleteAllUsers, DeleteRole, DeleteUser, Grant, RevokeToken, Right, Role, Token, User
+from .._internal.access_rules import (
+    DeleteAllUsers,
+    DeleteRole,
+    DeleteUser,
+    Grant,
+    RevokeToken,
+    Right,
+    Role,
+    Token,
+    User,
+)
+from .._internal.indexes.index_values import decode_index_value, encode_index_value
 from ..errors import (
     AccessDenied,
     ChangeRefused,
@@ -28,7 +39,6 @@ from ..errors import (
     Unavailable,
     Unsupported,
 )
-from ..index_values import decode_index_value, encode_index_value
 from . import deprecated
 from ._async.admin import AsyncAdmin
 from ._async.base_client import AsyncMatches, AsyncResults, AsyncTransaction

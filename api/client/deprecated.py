@@ -8,7 +8,16 @@ from dataclasses import MISSING, dataclass, fields, is_dataclass
 from functools import update_wrapper
 from typing import TYPE_CHECKING, Any
 
-from ..deprecated import BATCHES, OPERATIONS, RESULTS, add_fields, add_keywords, add_names, add_to_package, warn
+from .._internal.deprecated import (
+    BATCHES,
+    OPERATIONS,
+    RESULTS,
+    add_fields,
+    add_keywords,
+    add_names,
+    add_to_package,
+    warn,
+)
 from . import results
 from ._async.client import AsyncClient
 from ._blocking.client import Client

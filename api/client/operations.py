@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Generic, Literal, TypeAlias, TypedDict
 from google.protobuf.message import Message
 from typing_extensions import TypeVar
 
-from ..arguments import (
+from .._internal.arguments import (
     Duration,
     Text,
     check_anchor,
@@ -25,11 +25,17 @@ from ..arguments import (
     to_ttl_ms,
     wrong_type,
 )
+from .._internal.documents.json_values import encode_json
+from .._internal.indexes.index_values import (
+    INDEX_VALUE,
+    INDEX_VALUE_TYPES,
+    CompoundValue,
+    IndexValue,
+    encode_index_value,
+)
+from .._internal.wire.transactions import OPERATOR_SIGNS, Operator
 from ..errors import InvalidRequest, Reason
-from ..index_values import INDEX_VALUE, INDEX_VALUE_TYPES, CompoundValue, IndexValue, encode_index_value
-from ..json_values import encode_json
 from ..proto.ringhold.v1 import kv_pb2
-from ..transactions import OPERATOR_SIGNS, Operator
 
 Indexes: TypeAlias = Mapping[str, IndexValue | Iterable[IndexValue]]
 
@@ -302,7 +308,7 @@ def comparison_of(compare: Comparison) -> kv_pb2.Comparison:
 
 def relation_of(compare: CompareNumber | CompareField) -> kv_pb2.Relation:
     """Raises InvalidRequest, as the node would."""
-    from ..relations import check_relation  # a program without relations starts faster
+    from .._internal.documents.relations import check_relation  # a program without relations starts faster
 
     path, operand = "", compare.operand
     if isinstance(compare, CompareField) and not (

@@ -11,8 +11,8 @@ from typing import Any, Generic, NamedTuple
 from typing_extensions import TypeVar
 
 from ...ring.node import NodeDescriptor
+from .._internal.indexes.index_values import CompoundValue, IndexValue, decode_index_value
 from ..errors import RingholdError
-from ..index_values import CompoundValue, IndexValue, decode_index_value
 
 Value = TypeVar("Value", default=bytes, covariant=True)  # noqa: PLC0105 (programs see the name)
 """The type of `Record.value`: bytes, unless a codec has decoded it."""

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ringhold import AsyncClient, Client, Increment, Set, Tls
-from ringhold.api.channels import open_channel
+from ringhold.api._internal.wire.channels import open_channel
 
 from .records import ACCOUNT_PREFIX, NEWEST, PAGE, Person, Transfer
 

@@ -5,7 +5,8 @@ from functools import partial
 
 from google.protobuf.message import DecodeError
 
-from ...api.access import operations_of, rules_message
+from ...api._internal.access_rules import AccessOperation, Right, Role
+from ...api._internal.wire.access import operations_of, rules_message
 from ...api.errors import RingholdError
 from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Author,
@@ -19,7 +20,6 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
 from ...api.proto.ringhold.v1 import auth_pb2
 from ...gossip.core.member import Member
 from ...ring import changes
-from ...ring.access import AccessOperation, Right, Role
 from ...ring.topology import ROLE_LIMITS_LEVEL, SYSTEM_GROUP, NodeState, Topology
 from ..gateway.routing.router import Router
 from ..membership.topology_follower import wait_until_adopted

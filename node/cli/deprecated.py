@@ -12,9 +12,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from ...api._internal.host.system import sync
 from ...api.cli.deprecated import OldKeys, with_old_keys
 from ...api.cli.errors import CommandFailed
-from ...api.system import sync
 
 if TYPE_CHECKING:
     from ..config import NodeConfig
@@ -65,7 +65,7 @@ def secret_of_local_cluster(config: "NodeConfig", given: "Mapping[str, Given]") 
     that form a cluster by the old `expect` create it, under the address of the first seed. Those that join
     find it if they have this seed. Raises CommandFailed.
     """
-    from ...api.addresses import is_loopback, parse_address
+    from ...api._internal.wire.addresses import is_loopback, parse_address
     from ..datadir.cluster_secret import SECRET_FILE
 
     has_secret = config.cluster_secret_file or os.path.exists(config.data_dir / SECRET_FILE)

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self, TypeAlias
 
-from ...api.addresses import parse_address
+from ...api._internal.host.durability import make_folder
+from ...api._internal.wire.addresses import parse_address
 from ...api.cli.errors import CommandFailed
-from ...api.durability import make_folder
 from ..datadir.cluster_secret import SECRET_FILE, ClusterSecretError, create_cluster_secret
 from ..runtime.signals import stop_signals
 

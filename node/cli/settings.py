@@ -13,8 +13,8 @@ from typing import Any
 
 from pydantic import ValidationError
 
+from ...api._internal.host.files import read_plain_utf8
 from ...api.cli.errors import CommandFailed, UsageError
-from ...api.files import read_plain_utf8
 from ..config import ConfigError, NodeConfig
 from . import deprecated
 from .described_settings import PREFIX, Given, described_settings

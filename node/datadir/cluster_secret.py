@@ -12,8 +12,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from ...api.durability import make_folder, write_durably
-from ...api.files import UTF_16_MARKS, plain_utf8
+from ...api._internal.host.durability import make_folder, write_durably
+from ...api._internal.host.files import UTF_16_MARKS, plain_utf8
 from ...gossip.cluster_secrets import ClusterSecrets
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog

@@ -12,9 +12,9 @@ from math import inf
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from ...api.durability import FILE_MODE
+from ...api._internal.host.durability import FILE_MODE
+from ...api._internal.host.system import allocate
 from ...api.limits import MIB
-from ...api.system import allocate
 from ..raft.support import DiskRoom
 from ..runtime.clock import Clock
 from ..statemachine.cost import DISK_FACTOR

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 from xxhash import xxh3_64_hexdigest
 
-from ...api.durability import write_durably
+from ...api._internal.host.durability import write_durably
 from ...gossip.core.member import GENERATION_MAX
 from ...ring.topology import FEATURE_LEVEL
 from ..storage.folder_lock import FolderError, FolderLock, folder_error

@@ -8,7 +8,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from ...api.durability import sync_folder
+from ...api._internal.host.durability import sync_folder
 from ..runtime.events import EventLog
 from ..storage.folder_lock import folder_error
 from ..storage.synced_position import POSITION_FILE

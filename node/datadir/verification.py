@@ -11,8 +11,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from ...api.durability import make_folder, sync_folder, write_durably
-from ...api.keys import prefix_end
+from ...api._internal.host.durability import make_folder, sync_folder, write_durably
+from ...api._internal.keys import prefix_end
 from ...gossip.core.member import Member
 from ...gossip.core.wire import decode
 from ...ring.topology import InvalidTopology, Topology

@@ -7,12 +7,12 @@ from typing import TypeAlias
 
 import msgspec
 
-from ...api.commands import MUTATIONS_PER_COMMAND_MAX, command_id
+from ...api._internal.access_rules import Permissions
+from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, command_id
+from ...api._internal.wire.status import to_operation_error
 from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
-from ...api.status import to_operation_error
-from ...ring.access import Permissions
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..replication.pending import Applied, RecordLost

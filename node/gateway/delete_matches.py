@@ -15,13 +15,13 @@ from typing import Annotated
 
 import msgspec
 
-from ...api import page_token
-from ...api.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
+from ...api._internal.access_rules import Permissions, Right
+from ...api._internal.indexes.selections import SELECTION_LEVEL, selects_whole_index
+from ...api._internal.wire import page_token
+from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
 from ...api.errors import DataLoss, InvalidRequest, Reason, RingholdError, error_for
 from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.v1 import kv_pb2
-from ...api.selections import SELECTION_LEVEL, selects_whole_index
-from ...ring.access import Permissions, Right
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..statemachine.entry_conditions import encode_conditions

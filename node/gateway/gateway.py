@@ -13,12 +13,12 @@ from typing import Any
 
 import msgspec
 
-from ...api.commands import REQUEST_ID_BYTES
+from ...api._internal.access_rules import Permissions
+from ...api._internal.wire.commands import REQUEST_ID_BYTES
+from ...api._internal.wire.status import to_operation_error
+from ...api._internal.wire.transactions import keys_of_transaction
 from ...api.limits import Limits
 from ...api.proto.ringhold.v1 import kv_pb2
-from ...api.status import to_operation_error
-from ...api.transactions import keys_of_transaction
-from ...ring.access import Permissions
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..peers.exchange import Exchange

@@ -3,8 +3,8 @@
 A step is made from the leader's rows, which may be outdated: the replicas check its position and each record's version.
 """
 
+from ...api._internal.indexes.index_derivation import NotIndexable, deriver_of
 from ...api.errors import Reason, RingholdError
-from ...api.index_derivation import NotIndexable, deriver_of
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep, LocalIndex
 from ...ring.topology import partition_of_group

@@ -6,7 +6,7 @@ explicit entries themselves when they log a definition.
 
 from collections.abc import Iterable
 
-from ...api.commands import MUTATIONS_PER_COMMAND_MAX
+from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ..context import NodeContext
 from ..gateway.outcomes import check_answered
 from ..gateway.routing.router import Router

@@ -6,10 +6,10 @@ a unique one a duplicate, and any one a record that exceeds its limits or has an
 
 from collections.abc import Iterable
 
+from ...api._internal.access_rules import Permissions, Right
+from ...api._internal.indexes.index_definitions import DEFINITIONS_MAX
 from ...api.errors import Reason, error_for, format_key
-from ...api.index_definitions import DEFINITIONS_MAX
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
-from ...ring.access import Permissions, Right
 from ..statemachine.dedupe import SHARE_FACTOR
 
 

@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-from ...api.keys import prefix_end
+from ...api._internal.keys import prefix_end
 from ...gossip.core.member import Member
 from ...gossip.core.wire import WireError, decode, encode
 from ..runtime.supervisor import Supervisor

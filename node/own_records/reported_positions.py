@@ -11,7 +11,7 @@ from struct import Struct
 
 from xxhash import xxh3_128_digest
 
-from ...api.keys import prefix_end
+from ...api._internal.keys import prefix_end
 from ...api.proto.ringhold.internal.v1 import peer_pb2
 from ..runtime.clock import Clock
 from ..storage.checksums import Damaged, add_checksum, verify_checksum

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 import grpc
 from google.protobuf.message import DecodeError
 
-from ...api.channels import ChannelTls, keepalive, open_async_channel
+from ...api._internal.wire.channels import ChannelTls, keepalive, open_async_channel
 from ...api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest
 from ..runtime.supervisor import Supervisor
 from .peer_methods import PeerMethod, call_peer

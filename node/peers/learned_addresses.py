@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from math import inf
 
-from ...api.addresses import is_dns_name, is_ip, join_address, parse_address
+from ...api._internal.wire.addresses import is_dns_name, is_ip, join_address, parse_address
 from ...gossip.config import BODY_BYTES_MAX
 from ...gossip.ports import GossipRequestFailed, GossipTransport
 from ..runtime.clock import Clock

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from math import ceil, inf
 
-from ...api.backoff import longest_pause_s
+from ...api._internal.backoff import longest_pause_s
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
 from ..raft.support import HEARTBEAT_INTERVAL_S, SUPPORT_S, LinkState
 from ..runtime.clock import Clock

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 
 import grpc
 
-from ...api.channels import ChannelTls, keepalive, open_async_channel, reconnection
+from ...api._internal.wire.channels import ChannelTls, keepalive, open_async_channel, reconnection
 from .peer_methods import ByteCall, PeerMethod, call_peer
 
 CHANNEL_OPTIONS = (

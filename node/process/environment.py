@@ -6,7 +6,7 @@ import secrets
 import socket
 from collections.abc import Callable
 
-from ...api.addresses import is_loopback, parse_address
+from ...api._internal.wire.addresses import is_loopback, parse_address
 from ...gossip.config import lan, local
 from ...gossip.core.wire import WireError, decode
 from ...gossip.http import HttpGossipTransport

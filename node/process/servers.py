@@ -6,8 +6,8 @@ from contextlib import AsyncExitStack
 
 import grpc
 
-from ...api.addresses import parse_address
-from ...api.channels import keepalive
+from ...api._internal.wire.addresses import parse_address
+from ...api._internal.wire.channels import keepalive
 from ...api.limits import Limits
 from ..admin.scrub_reports import ScrubReports
 from ..config import GrpcImplementation, NodeConfig
@@ -18,7 +18,6 @@ from ..peers.exchange import RequestServer
 from ..peers.network_transport import NetworkTransport
 from ..runtime.clock import BootClock
 from ..server.access.access_control import AccessControl
-from ..server.activity_totals import activity_totals
 from ..server.console.context import ConsoleContext
 from ..server.console.front import ConsoleFront
 from ..server.direct.front import DirectFront
@@ -30,7 +29,8 @@ from ..server.http import ClusterChecks, application
 from ..server.http_connections import HttpHandler, serving_http
 from ..server.listeners import bind
 from ..server.methods import Backends, handlers_of
-from ..server.metrics import NodeCollector
+from ..server.metrics.activity_totals import activity_totals
+from ..server.metrics.metrics import NodeCollector
 from ..server.rest.api import RestApi
 from ..server.rest.browsers import BrowserPolicy
 from ..storage.engine import Engine

@@ -1,9 +1,9 @@
 """Turns on the traces of a node if its environment asks for them. Otherwise OpenTelemetry is not even imported."""
 
-from ...api.system import asks_for_traces
+from ...api._internal.host.system import asks_for_traces
 from ..logs import get_logger
 from ..node import RunningNode
-from ..server.observer import RequestObserver
+from ..server.metrics.observer import RequestObserver
 
 
 def observer_of(node: RunningNode, *, with_keys: bool) -> RequestObserver:
@@ -11,8 +11,8 @@ def observer_of(node: RunningNode, *, with_keys: bool) -> RequestObserver:
     if not asks_for_traces():
         return RequestObserver(node)
     try:
-        from ...api.tracing import provider_from_environment
-        from ..server.tracing import TracingObserver
+        from ...api._internal.tracing import provider_from_environment
+        from ..server.metrics.tracing import TracingObserver
 
         tracer = provider_from_environment("ringhold", node.settings.node.name).get_tracer("ringhold")
     except (ImportError, ValueError) as error:

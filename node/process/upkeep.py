@@ -1,6 +1,6 @@
 """The loops that only a real process has: they reload files, and look after descriptors, memory and the engine."""
 
-from ...api.addresses import parse_address
+from ...api._internal.wire.addresses import parse_address
 from ..config import NodeConfig
 from ..datadir.cluster_secret import (
     follow_secret_file,

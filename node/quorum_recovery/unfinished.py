@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-from ...api.durability import write_durably
+from ...api._internal.host.durability import write_durably
 from .documents import MalformedDocument, decode_document, encode_document
 from .inspection import StoppedNode, UnusableFolder
 from .plans import RecoveryPlan

@@ -10,8 +10,8 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Protocol, TypeVar
 
+from ...api._internal.access_rules import InvalidAccessRules
 from ...api.errors import Reason, Unavailable, error_for
-from ...ring.access import InvalidAccessRules
 from ...ring.changes import TopologyChange, TopologyChangeRefused
 from ...ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
 from ..own_records.topology_store import TopologyStore

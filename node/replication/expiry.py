@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 
-from ...api.commands import MUTATIONS_PER_COMMAND_MAX
+from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ...api.errors import Overloaded, Unavailable
 from ..raft.replica import Replica
 from ..statemachine.contract import StateMachine

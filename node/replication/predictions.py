@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 
 from xxhash import xxh3_64_intdigest
 
+from ...api._internal.slicing import finished
 from ...api.limits import MIB
-from ...api.slicing import finished
 from ..runtime.clock import Clock
 from ..statemachine.encoding import Verdict, split_expiry
 from ..statemachine.locks import Locks

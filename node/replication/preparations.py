@@ -12,8 +12,8 @@ from functools import partial
 from math import inf
 from typing import TypeAlias
 
+from ...api._internal.slicing import Sliced
 from ...api.errors import Overloaded, Reason, RingholdError
-from ...api.slicing import Sliced
 from ..runtime.clock import Clock
 from ..statemachine.operations import Operation
 from .lock_queues import pass_on

@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 from xxhash import xxh3_64_digest
 
+from ...api._internal.indexes.index_derivation import Deriver
+from ...api._internal.slicing import Sliced
 from ...api.errors import Overloaded, Reason, Unavailable
-from ...api.index_derivation import Deriver
-from ...api.slicing import Sliced
 from ...ring.topology import SYSTEM_GROUP
 from ..raft.replica import QueuedCommand, Replica
 from ..raft.support import Support

@@ -3,7 +3,7 @@
 import asyncio
 from typing import Protocol
 
-from ...api.system import now_s
+from ...api._internal.host.system import now_s
 
 
 class Clock(Protocol):

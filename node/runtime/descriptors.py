@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from ...api.system import descriptors_max
+from ...api._internal.host.system import descriptors_max
 from ..memory_budget import MemoryBudget
 from .clock import Clock
 from .events import EventLog

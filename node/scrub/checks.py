@@ -13,9 +13,9 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from google.protobuf.message import DecodeError
 
-from ...api.index_definitions import IndexDefinition
-from ...api.index_derivation import NotIndexable, deriver_of
-from ...api.keys import prefix_end
+from ...api._internal.indexes.index_definitions import IndexDefinition
+from ...api._internal.indexes.index_derivation import NotIndexable, deriver_of
+from ...api._internal.keys import prefix_end
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import (
     Claim,

@@ -11,23 +11,23 @@ from typing import Any, TypeAlias, cast, overload
 
 from google.protobuf.message import DecodeError, Message
 
+from ...api._internal.access_rules import Permissions
 from ...api.errors import CLUSTER_ID_KEY, InvalidRequest, Overloaded, Reason, RingholdError, cluster_mismatch, error_for
 from ...api.limits import KIB, Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.access import Permissions
 from ..runtime.clock import Clock
 from ..runtime.event_loop import idle_s
 from ..runtime.supervisor import Supervisor
 from .access.access_control import AccessControl
 from .access.caller import Caller
 from .access.reserved_names import ReservedNames
-from .admission import Admission
-from .call_counters import OK, CallCounters
-from .fair_share import FairShare, overloaded
-from .field_count import check_field_count
+from .admission.admission import Admission
+from .admission.fair_share import FairShare, overloaded
+from .admission.field_count import check_field_count
+from .admission.unread_answers import SMALL_ANSWER_BYTES_MAX, UnreadAnswers
 from .methods import KV, METHODS, Method
-from .observer import EndedRequest, RequestObserver
-from .unread_answers import SMALL_ANSWER_BYTES_MAX, UnreadAnswers
+from .metrics.call_counters import OK, CallCounters
+from .metrics.observer import EndedRequest, RequestObserver
 from .watch_call import WatchCall
 
 RESPONSE_MARGIN_S = 0.1

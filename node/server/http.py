@@ -28,9 +28,9 @@ from ..tls.node_tls import NodeTls
 from ..tls.subject import Subject
 from .access.access_control import AccessControl
 from .methods import METRICS
-from .metric_families import CONTENT_TYPE
-from .metrics import NodeCollector, collect_process
-from .metrics_page import MetricsPage
+from .metrics.metric_families import CONTENT_TYPE
+from .metrics.metrics import NodeCollector, collect_process
+from .metrics.metrics_page import MetricsPage
 from .rest.call import http_caller
 
 Endpoint: TypeAlias = Callable[[web.Request], Awaitable[web.StreamResponse]]

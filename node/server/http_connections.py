@@ -16,17 +16,17 @@ from typing import TypeAlias, cast
 from aiohttp import web
 from aiohttp.http_exceptions import BadHttpMessage, BadHttpMethod, InvalidURLError, LineTooLong
 
+from ...api._internal.wire.frames import PREAMBLE
 from ...api.errors import Reason, error_for
-from ...api.frames import PREAMBLE
 from ...api.limits import KIB
 from ...gossip.http import SERVER_KEEPALIVE_S
 from ..memory_budget import MemoryBudget
 from ..peers.raft_websocket import RAFT_PATH
+from .admission.unchecked_bytes import UncheckedBytes
 from .direct.front import DirectFront
 from .rest.api import is_rest
 from .rest.browsers import PROTECTIVE_HEADERS
 from .rest.problems import malformed, problem_response
-from .unchecked_bytes import UncheckedBytes
 
 HttpHandler: TypeAlias = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 

@@ -10,13 +10,13 @@ from typing import Any, Final, Literal
 
 from google.protobuf.message import Message
 
-from ...api.access import grant_messages
+from ...api._internal.access_rules import Grant, Permissions, Right
+from ...api._internal.wire.access import grant_messages
 from ...api.errors import Reason
 from ...api.limits import Limits
 from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ...api.proto.ringhold.v1 import auth_pb2, backups_pb2, cluster_pb2, indexes_pb2, kv_pb2, turns_pb2
 from ...gossip.cluster_secrets import ClusterSecrets
-from ...ring.access import Grant, Permissions, Right
 from ..admin.access_commands import AccessCommands
 from ..admin.activity import ActivityCollector
 from ..admin.explanation import KeyExplainer
@@ -35,8 +35,8 @@ from . import deprecated
 from .access import rights
 from .access.rights import AccessPolicy, anybody, needs, needs_for_key, needs_for_range
 from .access.token_cipher import with_encrypted_tokens
+from .admission.request_limits import check_access_change, check_cluster_change
 from .legacy import LegacyService
-from .request_limits import check_access_change, check_cluster_change
 
 KV = "ringhold.v1.KV"
 TURNS = "ringhold.v1.Turns"

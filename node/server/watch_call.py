@@ -5,13 +5,13 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, TypeAlias
 
+from ...api._internal.access_rules import Permissions, Right
 from ...api.errors import AccessDenied, InvalidRequest, Overloaded, Reason
 from ...api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
-from ...ring.access import Permissions, Right
 from ..gateway.watch.streams import WatchStream
 from ..runtime.event_loop import next_slice
 from .access.rights import keep_allowed
-from .unread_answers import UnreadAnswers
+from .admission.unread_answers import UnreadAnswers
 
 WATCH_UNREAD_S_MAX = 30.0
 """A stream ends if its client accepts no message for this long. The client continues from its last tokens."""

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from aiohttp import ClientError, ClientSession, ClientTimeout, DummyCookieJar, TCPConnector
 
-from ...api.files import read_at_most
+from ...api._internal.host.files import read_at_most
 from ..runtime.clock import Clock
 from .policy import (
     MalformedAnswer,

@@ -9,7 +9,7 @@ from functools import lru_cache
 
 from google.protobuf.message import DecodeError
 
-from ...api.index_definitions import DEFINITIONS_MAX, IndexDefinition
+from ...api._internal.indexes.index_definitions import DEFINITIONS_MAX, IndexDefinition
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupCatalog, IndexCommand, LocalIndex
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Reader

@@ -9,8 +9,8 @@ from collections.abc import Iterable
 
 import msgspec
 
+from ...api._internal.slicing import Result, Sliced
 from ...api.limits import KIB, MIB
-from ...api.slicing import Result, Sliced
 from ..storage.engine import WriteBatch
 from ..storage.keyspace import END
 from .encoding import NO_INDEXES, SIZE_BYTES

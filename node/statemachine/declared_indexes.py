@@ -3,7 +3,7 @@
 They need no stored outcome: a catalog applies only if it is not older, and a step only at its own position.
 """
 
-from ...api.index_derivation import Deriver
+from ...api._internal.indexes.index_derivation import Deriver
 from ...api.limits import MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import (
     Catalog,

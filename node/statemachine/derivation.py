@@ -6,9 +6,9 @@ is, so its fingerprint is the same under every catalog.
 
 from collections.abc import Container, Sequence
 
-from ...api.index_derivation import Deriver, NotIndexable
+from ...api._internal.indexes.index_derivation import Deriver, NotIndexable
+from ...api._internal.slicing import Sliced
 from ...api.limits import KIB
-from ...api.slicing import Sliced
 from .cost import ENTRY_WORK, decoding_work
 from .encoding import NO_INDEXES, decode_indexes, encode_derived, value_of
 from .operations import ENTRIES, REFUSAL, SET, Addition, Operation, record_content

@@ -7,7 +7,7 @@ record will be (P2).
 import re
 from typing import NamedTuple
 
-from ...api.relations import number_relates
+from ...api._internal.documents.relations import number_relates
 from .encoding import (
     CONDITION_NOT_MET,
     NO_INDEXES,

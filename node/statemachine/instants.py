@@ -8,7 +8,7 @@ the revision of the instant was written later, so new records need no preserved 
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ...api.keys import prefix_end
+from ...api._internal.keys import prefix_end
 from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState, KeptInstant
 from ..storage.checksums import Damaged, add_checksum, verify_checksum

@@ -16,10 +16,10 @@ from struct import Struct
 import msgspec
 from xxhash import xxh3_128_digest
 
+from ...api._internal.documents.merge_patch import check_patch
+from ...api._internal.documents.relations import check_relation
 from ...api.errors import InvalidRequest, Reason
 from ...api.limits import KIB, Limits
-from ...api.merge_patch import check_patch
-from ...api.relations import check_relation
 from ..storage.checksums import Damaged
 from .encoding import (
     NO_INDEXES,

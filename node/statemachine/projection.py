@@ -6,9 +6,9 @@ from typing import TypeAlias
 import msgspec
 from msgspec import Raw
 
-from ...api.index_derivation import is_too_deep
-from ...api.merge_patch import MEMBER_WORK_BYTES
-from ...api.slicing import Sliced
+from ...api._internal.documents.merge_patch import MEMBER_WORK_BYTES
+from ...api._internal.indexes.index_derivation import is_too_deep
+from ...api._internal.slicing import Sliced
 from .encoding import ROW_HEAD_BYTES, split_expiry, value_of, with_expiry
 
 PATHS_MAX = 32

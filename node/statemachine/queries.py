@@ -14,8 +14,8 @@ from operator import itemgetter
 from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
 
-from ...api.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
-from ...api.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
+from ...api._internal.indexes.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
+from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 from ...ring.hashing import hashed_part
 from ..storage.checksums import HEADER_BYTES, Damaged, verify_checksum
 from ..storage.engine import EngineView, KeyRange

@@ -5,12 +5,12 @@ Nothing here decides an outcome. If a rehearsal differs from what the replicas d
 
 from collections.abc import Callable, Sequence
 
-from ...api.index_derivation import Deriver, NotIndexable
+from ...api._internal.documents.merge_patch import WORK_BYTES_MAX, NotPatchable, Patcher, TooMuchWork
+from ...api._internal.documents.relations import field_relates
+from ...api._internal.indexes.index_derivation import Deriver, NotIndexable
+from ...api._internal.slicing import Sliced
 from ...api.limits import MIB
-from ...api.merge_patch import WORK_BYTES_MAX, NotPatchable, Patcher, TooMuchWork
 from ...api.proto.ringhold.storage.v1.records_pb2 import TransactionStep
-from ...api.relations import field_relates
-from ...api.slicing import Sliced
 from ..storage.checksums import Damaged
 from .cost import ENTRY_WORK, ROW_WORK, parsing_work
 from .encoding import (

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from google.protobuf.message import DecodeError
 
-from ...api.commands import MUTATIONS_PER_COMMAND_MAX
+from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ...api.proto.ringhold.storage.v1.records_pb2 import (
     FATE_ABORT,
     FATE_OTHERWISE,

@@ -8,8 +8,8 @@ import errno
 import os
 from pathlib import Path
 
-from ...api import system
-from ...api.durability import FILE_MODE, make_folder
+from ...api._internal.host import system
+from ...api._internal.host.durability import FILE_MODE, make_folder
 
 
 class FolderError(Exception):

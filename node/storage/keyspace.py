@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from enum import IntEnum
 from typing import NamedTuple
 
-from ...api.keys import prefix_end
+from ...api._internal.keys import prefix_end
 
 
 class Kind(IntEnum):

@@ -21,8 +21,8 @@ def open_engine(kind: str, path: Path, memory: MemoryBudget | None = None) -> En
     memory = memory or MemoryBudget()
     cache_bytes = memory.cache_bytes
     if kind == "sqlite":
-        from .sqlite import SqliteEngine
-        from .sqlite_settings import SqliteConfig
+        from .sqlite.engine import SqliteEngine
+        from .sqlite.settings import SqliteConfig
 
         half, for_view = cache_bytes // 2, cache_bytes // 16
         return SqliteEngine(
@@ -31,8 +31,8 @@ def open_engine(kind: str, path: Path, memory: MemoryBudget | None = None) -> En
     if kind != "rocksdb":
         raise EngineUnavailable(f"unknown engine {kind!r}: choose one of {', '.join(ENGINES)}")
     try:
-        from .rocksdb import RocksdbEngine
-        from .rocksdb_options import RocksdbConfig
+        from .rocksdb.engine import RocksdbEngine
+        from .rocksdb.options import RocksdbConfig
     except ModuleNotFoundError as error:
         if error.name != "rocksdict":
             raise

@@ -14,8 +14,8 @@ from random import Random
 from struct import Struct
 from typing import NamedTuple, Protocol
 
-from ...api.durability import write_durably
-from ...api.system import sync_content
+from ...api._internal.host.durability import write_durably
+from ...api._internal.host.system import sync_content
 from .checksums import Damaged, add_checksum, verify_checksum
 from .engine import EngineFailed
 

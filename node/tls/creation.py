@@ -17,9 +17,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from ...api.addresses import is_host
-from ...api.durability import make_folder, write_durably
-from ...api.files import read_pem
+from ...api._internal.host.durability import make_folder, write_durably
+from ...api._internal.host.files import read_pem
+from ...api._internal.wire.addresses import is_host
 from .credentials import current_time
 from .errors import CertificateError
 from .subject import AUTHORITY_URI, Subject, authority_uri, cluster_server_name, node_server_name

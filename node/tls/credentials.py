@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from ...api.files import read_pem
+from ...api._internal.host.files import read_pem
 from .errors import CertificateError
 from .subject import Subject, cluster_server_name, node_server_name
 

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 
-from ...api.channels import ChannelTls, open_channel
+from ...api._internal.wire.channels import ChannelTls, open_channel
 from .credentials import Credentials, TlsFiles
 from .errors import CertificateError
 from .subject import node_server_name

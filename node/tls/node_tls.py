@@ -10,7 +10,7 @@ from typing import Any
 
 import grpc
 
-from ...api.channels import ChannelTls
+from ...api._internal.wire.channels import ChannelTls
 from ...gossip.http import HttpTls
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog

@@ -22,7 +22,7 @@ from pathlib import Path
 import msgspec
 from xxhash import xxh3_64_hexdigest
 
-from ...api.durability import make_folder, sync_folder, write_durably
+from ...api._internal.host.durability import make_folder, sync_folder, write_durably
 from ..datadir.folder import (
     IDENTITY_FILE,
     LOCK_FILE,

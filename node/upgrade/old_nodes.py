@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 
-from ...api.keys import prefix_end
+from ...api._internal.keys import prefix_end
 from ...ring.topology import SYSTEM_GROUP, Topology
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.keyspace import node_key, row_key

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 
 from xxhash import xxh3_128_intdigest
 
-from ...api.addresses import is_loopback, parse_address
+from ...api._internal.wire.addresses import is_loopback, parse_address
 from ...api.limits import MIB, Limits
 from ...ring.changes import TopologyChangeRefused, remove
 from ...ring.hashing import partition_of

@@ -4,7 +4,7 @@ import secrets
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing
 
-from ...api.durability import make_folder, write_durably
+from ...api._internal.host.durability import make_folder, write_durably
 from ...api.limits import MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState
 from ...gossip.core.member import Member, MemberState

@@ -13,10 +13,10 @@ from support.fronts import NodeFront, channel_over, client_over
 from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
 
 from ringhold import AccessDenied, ChangeRefused, Client, DeleteUser, Get, Grant, RevokeToken, Right, Role, Set, User
+from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.backup.instants import records_in_page
 from ringhold.api.proto.api import distributed_storage_engine_pb2
 from ringhold.api.proto.ringhold.v1 import auth_pb2, backups_pb2, cluster_pb2, indexes_pb2, kv_pb2, turns_pb2
-from ringhold.api.status import from_rpc_error
 from ringhold.node.server.methods import METHODS
 
 SERVICES = {

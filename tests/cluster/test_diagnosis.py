@@ -17,7 +17,7 @@ from support.span_receiver import SpanReceiver, span_receiver
 from support.terminal import on_terminal
 
 from ringhold import Client
-from ringhold.api.channels import open_channel
+from ringhold.api._internal.wire.channels import open_channel
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 
 pytestmark = pytest.mark.long
@@ -134,7 +134,11 @@ def test_variables_alone_trace_a_command(nodes, receiver: SpanReceiver) -> None:
     variables = {"OTEL_EXPORTER_OTLP_ENDPOINT": receiver.endpoint, "OTEL_SERVICE_NAME": "script"}
     for given, printed in (({}, b"False\n"), (variables, b"True\n")):
         # The end of a process waits only briefly for the collector, which is too short on a busy machine.
-        flush = "; ringhold.api.tracing.provider_from_environment('ringhold-client').force_flush()" if given else ""
+        flush = (
+            "; ringhold.api._internal.tracing.provider_from_environment('ringhold-client').force_flush()"
+            if given
+            else ""
+        )
         ended = subprocess.run(
             [sys.executable, "-c", script + flush], env=os.environ | given, capture_output=True, check=True
         )

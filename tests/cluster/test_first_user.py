@@ -10,9 +10,9 @@ from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
 from support.relay import Relay, relay_to
 
 from ringhold import Client
-from ringhold.api.channels import open_channel
+from ringhold.api._internal.wire.channels import open_channel
+from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
-from ringhold.api.status import from_rpc_error
 
 
 def refusal_without_token(node: NodeProcess) -> str:

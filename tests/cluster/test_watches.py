@@ -12,9 +12,9 @@ import pytest
 from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_until
 
 from ringhold import AccessDenied, AsyncClient, Client, Delete, Grant, Right, Role, Set, Unavailable
-from ringhold.api.channels import open_channel
+from ringhold.api._internal.wire.channels import open_channel
+from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
-from ringhold.api.status import from_rpc_error
 
 
 @pytest.mark.parametrize("server", ["completion-queue", pytest.param("aio", marks=pytest.mark.long)])

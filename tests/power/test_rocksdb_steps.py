@@ -9,8 +9,8 @@ from power.disk import O_CREAT, Disk, File, Write
 from power.recording import CompilerMissing, Kind, build_recorder, record
 from support.engine_writer import batch_number
 
-from ringhold.node.storage.rocksdb import RocksdbEngine
-from ringhold.node.storage.rocksdb_options import RocksdbConfig
+from ringhold.node.storage.rocksdb.engine import RocksdbEngine
+from ringhold.node.storage.rocksdb.options import RocksdbConfig
 
 STEPS = 20
 WRITES_PER_STEP_MAX = 30

@@ -20,9 +20,9 @@ from support.engine_writer import batch_number, create_format_2_file, last_batch
 
 from ringhold.node.storage.engine import Engine
 from ringhold.node.storage.opening import ENGINES
-from ringhold.node.storage.rocksdb import RocksdbConfig, RocksdbEngine
-from ringhold.node.storage.sqlite import SqliteEngine
-from ringhold.node.storage.sqlite_settings import SqliteConfig
+from ringhold.node.storage.rocksdb.engine import RocksdbConfig, RocksdbEngine
+from ringhold.node.storage.sqlite.engine import SqliteEngine
+from ringhold.node.storage.sqlite.settings import SqliteConfig
 
 KIB = 1024
 WRITES_DURING_SYNC_MAX = 4

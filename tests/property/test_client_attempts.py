@@ -6,6 +6,7 @@ from typing import Any
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from ringhold.api._internal.wire.status import to_operation_error
 from ringhold.api.client._core.calls import (
     TIMEOUTS,
     AttemptFailed,
@@ -24,7 +25,6 @@ from ringhold.api.client._core.wire import resolve_request
 from ringhold.api.client.operations import Delete, Get, Increment, Set
 from ringhold.api.errors import CLASS_BY_REASON, InDoubt, RingholdError, Unavailable, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
-from ringhold.api.status import to_operation_error
 from ringhold.ring.hashing import partition_of
 
 PARTITIONS = 4

@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ringhold import decode_index_value, encode_index_value
-from ringhold.api.index_values import COMPOUND, join_fields, split_fields
+from ringhold.api._internal.indexes.index_values import COMPOUND, join_fields, split_fields
 
 FIELDS = st.lists(st.sampled_from([0, 1, 2, 0xFD, 0xFF]), max_size=3).map(bytes)
 TUPLES = st.builds(lambda first, rest: [first, *rest], FIELDS, st.lists(st.none() | FIELDS, max_size=3))

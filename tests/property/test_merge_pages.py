@@ -4,8 +4,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.rows import DictEngine, query
 
-from ringhold.api import page_token
-from ringhold.api.merge import NodeMatches, Page, merge_page
+from ringhold.api._internal.wire import page_token
+from ringhold.api._internal.wire.merge import NodeMatches, Page, merge_page
 from ringhold.node.statemachine.queries import QuerySpec
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.keyspace import Bounds

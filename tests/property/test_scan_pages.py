@@ -6,7 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.rows import DictEngine, query
 
-from ringhold.api.merge import merge_page
+from ringhold.api._internal.wire.merge import merge_page
 from ringhold.node.statemachine.queries import GroupCount, QuerySpec, count_in_slices
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.keyspace import Bounds

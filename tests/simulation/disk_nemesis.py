@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from ringhold.api.keys import prefix_end
+from ringhold.api._internal.keys import prefix_end
 from ringhold.node.membership.identity_conflict import GenerationTooLow, IdentityConflict
 from ringhold.node.node import RunningNode
 from ringhold.node.own_records.known_members import load_known_members

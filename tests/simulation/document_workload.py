@@ -30,13 +30,13 @@ from ringhold import (
     Touch,
     decode_index_value,
 )
+from ringhold.api._internal.indexes.selections import require_select
 from ringhold.api.client._core.calls import Call
 from ringhold.api.client._core.declared_indexes import create_request
 from ringhold.api.client._core.pages import Pages
 from ringhold.api.client._core.wire import query_request
 from ringhold.api.client.operations import branch_of, comparison_of
 from ringhold.api.proto.ringhold.v1 import backups_pb2, indexes_pb2, kv_pb2
-from ringhold.api.selections import require_select
 from ringhold.node.statemachine.catalog import READY
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
 from ringhold.node.statemachine.steps import CANDIDATES_MAX

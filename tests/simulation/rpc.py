@@ -15,12 +15,12 @@ from google.protobuf.message import Message
 from google.rpc.status_pb2 import Status
 from xxhash import xxh3_64_hexdigest
 
+from ringhold.api._internal.wire.status import from_status, to_status
 from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._core.watch_stream import WatchMultiplexer
 from ringhold.api.client._transport.channels import METHODS
 from ringhold.api.errors import RingholdError, error_for
 from ringhold.api.proto.ringhold.v1 import backups_pb2, cluster_pb2, indexes_pb2, kv_pb2, turns_pb2
-from ringhold.api.status import from_status, to_status
 from ringhold.gossip.config import BODY_BYTES_MAX
 from ringhold.gossip.core.wire import WireError
 from ringhold.gossip.ports import GossipRequestFailed
@@ -262,7 +262,7 @@ class ClientNetwork:
         self._questions = questions
 
     async def call(self, address: str, request: Any, timeout_s: float) -> Any:
-        """The response to a request. Raises the same errors as api/status.py makes of a gRPC error."""
+        """The response to a request. Raises the same errors as api/_internal/wire/status.py makes of a gRPC error."""
         method = METHODS[type(request)]
         response = await self._exchange(address, method.path.rpartition("/")[2], request.SerializeToString(), timeout_s)
         return method.response.FromString(response)

@@ -11,10 +11,10 @@ from sys import modules
 from types import ModuleType
 from typing import Any
 
-from ringhold.api import merge, page_token
+from ringhold.api._internal.wire import merge, page_token
+from ringhold.api._internal.wire.merge import merge_page
 from ringhold.api.client._core import page_calls, watch_stream
 from ringhold.api.client._core.routing import Routing
-from ringhold.api.merge import merge_page
 from ringhold.node.backups import pages
 from ringhold.node.backups.leader import BackupLeader
 from ringhold.node.datadir import verification

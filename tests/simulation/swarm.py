@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from types import ModuleType
 from typing import Any, NamedTuple, Self, TypeAlias
 
-from ringhold.api import commands
+from ringhold.api._internal.wire import commands
 from ringhold.node.backups import restoring
 from ringhold.node.gateway import batches, delete_matches
 from ringhold.node.gateway.leader import local_query

@@ -8,7 +8,7 @@ from simulation.machines import DISK_RESERVE_BYTES, PARTITIONS
 from support.simulated_cluster import cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api import index_derivation
+from ringhold.api._internal.indexes import index_derivation
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2

@@ -6,16 +6,16 @@ from simulation.test_unique_builds import store
 from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api.access import message_of
+from ringhold.api._internal.access_rules import Grant, Permissions, Right, Role, User
+from ringhold.api._internal.indexes.index_definitions import DEFINITIONS_MAX
+from ringhold.api._internal.wire.access import message_of
 from ringhold.api.errors import AccessDenied, ChangeRefused
-from ringhold.api.index_definitions import DEFINITIONS_MAX
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ringhold.node.indexes.service import describe
 from ringhold.node.statemachine.catalog import BUILDING, FAILED, NAME_TAKEN
-from ringhold.ring.access import Grant, Permissions, Right, Role, User
 
 GRANTS = {
     "owner": "read:b/ write:b/ index:b_",

@@ -14,11 +14,11 @@ from support.simulated_cluster import cluster, put
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import AnyOf, Between, InvalidRequest, RingholdError, decode_index_value
+from ringhold.api._internal.indexes.index_values import UntypedText
+from ringhold.api._internal.indexes.selections import require_select, selects_whole_index
 from ringhold.api.client._core.wire import query_request, with_fields
-from ringhold.api.index_values import UntypedText
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
-from ringhold.api.selections import require_select, selects_whole_index
 from ringhold.node.indexes import builder
 
 VALUES = {"a": ["x", "xy", "y", ""], "b": [-1, 0, 2, 10], "c.d": [1, 2, 3], "e:number": ["1", "5", "20"]}

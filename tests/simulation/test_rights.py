@@ -8,13 +8,13 @@ from simulation.fault_free import FaultFreeCluster, run_without_faults
 from simulation.network import Channel
 from support.virtual_time import pass_time
 
-from ringhold.api.access import message_of
+from ringhold.api._internal.access_rules import DeleteAllUsers, DeleteUser, RevokeToken, Token, User
+from ringhold.api._internal.wire.access import message_of
 from ringhold.api.errors import AccessDenied
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ChangeRequest
 from ringhold.node.membership.topology_contact import LEASE_S
-from ringhold.ring.access import DeleteAllUsers, DeleteUser, RevokeToken, Token, User
 from ringhold.ring.topology import SYSTEM_GROUP
 
 TOKEN = Token(sha256(b"old").digest(), "old")

@@ -10,9 +10,9 @@ from math import inf
 from typing import Any, TypeAlias
 
 from ringhold import Increment, Patch, Set
+from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.config import ClientConfig
-from ringhold.api.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import DuplicateValue, Reason
 from ringhold.node.statemachine.operations import Command
 

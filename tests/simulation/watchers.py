@@ -11,11 +11,11 @@ from math import inf
 from typing import TypeAlias
 
 from ringhold import Change, Compacted
+from ringhold.api._internal.wire.watch_token import WatchToken, decode_watch_token
 from ringhold.api.client._async.connections import AsyncSignal
 from ringhold.api.client._core.watch_stream import WatchMultiplexer, WatchState
 from ringhold.api.client._core.wire import change_of
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
-from ringhold.api.watch_token import WatchToken, decode_watch_token
 from ringhold.ring.hashing import partition_of
 
 from .history import Completion, History

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from ringhold.api import commands
+from ringhold.api._internal.wire import commands
 from ringhold.api.client._core.calls import (
     AllEnded,
     AttemptFailed,

@@ -9,6 +9,7 @@ from itertools import count
 from threading import Event
 
 from ringhold import Client, Record, Set
+from ringhold.api._internal.access_rules import AccessRules
 from ringhold.api.backup import BackupDestination, BackupManifest
 from ringhold.api.backup.chains import BackupChain
 from ringhold.api.backup.contents import (
@@ -22,7 +23,6 @@ from ringhold.api.backup.contents import (
     encode_chunk,
 )
 from ringhold.api.backup.creating import next_id, now_ms
-from ringhold.ring.access import AccessRules
 
 from .nodes import wait_until
 

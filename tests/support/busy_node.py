@@ -12,7 +12,7 @@ from ringhold.api.errors import RingholdError, error_for
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.server.admission import Admission
+from ringhold.node.server.admission.admission import Admission
 
 from .client_core import header, topology
 

@@ -7,9 +7,9 @@ from typing import Any, Literal, cast
 
 import grpc
 
+from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.api.status import from_rpc_error
 from ringhold.node.config import GrpcImplementation
 from ringhold.node.process.servers import make_grpc_server
 from ringhold.node.runtime.clock import BootClock

@@ -11,9 +11,9 @@ from math import ceil
 from aiohttp import web
 from google.rpc.status_pb2 import Status
 
-from ringhold.api import frames
+from ringhold.api._internal.wire import frames
+from ringhold.api._internal.wire.status import from_status
 from ringhold.api.limits import MIB, Limits
-from ringhold.api.status import from_status
 from ringhold.node.memory_budget import MemoryBudget
 from ringhold.node.server.direct.front import DirectFront
 from ringhold.node.server.dispatcher import Dispatcher

@@ -13,11 +13,11 @@ from itertools import count
 from pathlib import Path
 from random import Random
 
-from ringhold.api.durability import make_folder
+from ringhold.api._internal.host.durability import make_folder
 from ringhold.node.storage.engine import Engine, EngineFull, Row, WriteBatch
 from ringhold.node.storage.opening import open_engine
-from ringhold.node.storage.sqlite import SqliteEngine
-from ringhold.node.storage.sqlite_settings import SqliteConfig
+from ringhold.node.storage.sqlite.engine import SqliteEngine
+from ringhold.node.storage.sqlite.settings import SqliteConfig
 
 KIB = 1024
 LAST = b"last"

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from multiprocessing.context import ForkServerContext
 from pathlib import Path
 
-IMPORTED = ["ringhold.node.cli.root", "ringhold.node.process.lifetime", "ringhold.node.storage.rocksdb"]
+IMPORTED = ["ringhold.node.cli.root", "ringhold.node.process.lifetime", "ringhold.node.storage.rocksdb.engine"]
 
 
 class ForkedProcess:

@@ -11,8 +11,8 @@ from google.rpc.status_pb2 import Status
 from grpc_status import rpc_status
 
 from ringhold import Client, ClientConfig
-from ringhold.api import frames
-from ringhold.api.addresses import parse_address
+from ringhold.api._internal.wire import frames
+from ringhold.api._internal.wire.addresses import parse_address
 from ringhold.api.client._transport.channels import now_s
 from ringhold.api.limits import MIB
 

@@ -7,7 +7,7 @@ from typing import Any, TypeAlias
 
 import grpc
 
-from ringhold.api.channels import Options
+from ringhold.api._internal.wire.channels import Options
 from ringhold.node.server.grpc.queue_server import CompletionQueueServer
 
 SERVICE = "test.Conformance"

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from ringhold.api.merge import NodeMatches
+from ringhold.api._internal.wire.merge import NodeMatches
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as records
 from ringhold.node.statemachine.contract import StateMachine
 from ringhold.node.statemachine.operations import (

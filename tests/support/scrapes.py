@@ -4,11 +4,11 @@ from simulation.machines import Machine
 
 from ringhold.node.peers.unauthenticated_callers import UnauthenticatedCallers
 from ringhold.node.runtime.event_loop import idle_s
-from ringhold.node.server.admission import Admission
-from ringhold.node.server.call_counters import CallCounters
-from ringhold.node.server.metrics import NodeCollector
-from ringhold.node.server.metrics_page import MetricsPage
-from ringhold.node.server.unread_answers import UnreadAnswers
+from ringhold.node.server.admission.admission import Admission
+from ringhold.node.server.admission.unread_answers import UnreadAnswers
+from ringhold.node.server.metrics.call_counters import CallCounters
+from ringhold.node.server.metrics.metrics import NodeCollector
+from ringhold.node.server.metrics.metrics_page import MetricsPage
 
 from .events import ignore_log
 

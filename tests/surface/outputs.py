@@ -106,7 +106,7 @@ def first_token(client):
     """The token of a watch that begins now. A placeholder in a release without watches."""
     if not hasattr(client, "watch"):
         return "-"
-    from ringhold.api.json_forms import token_text
+    from ringhold.api._internal.documents.json_forms import token_text
 
     with client.watch("r", with_previous=True) as watch:
         return token_text(watch.token)

@@ -24,7 +24,7 @@ from ringhold.api.proto.ringhold.v1 import cluster_pb2, cluster_pb2_grpc
 from ringhold.node.cli import deprecated as cli_aliases
 from ringhold.node.cli.settings import given_settings, make_config
 from ringhold.node.server import deprecated as server_aliases
-from ringhold.node.server.metric_families import gauge, texts_of
+from ringhold.node.server.metrics.metric_families import gauge, texts_of
 
 OLD_PROGRAM = Path(__file__).with_name("deprecated_program.py")
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "deprecated.md"

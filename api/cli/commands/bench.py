@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from ...durations import parse_duration
+from ..._internal.durations import parse_duration
 from ...limits import MIB
 from ..declarations import Commands, argument, option
 from ..errors import ExitCode, UsageError

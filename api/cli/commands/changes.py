@@ -4,8 +4,8 @@ from typing import Annotated
 
 import typer
 
+from ..._internal.escaping import escaped
 from ...errors import InvalidRequest, Reason, error_for
-from ...escaping import escaped
 from ..declarations import Commands, argument, option
 from ..errors import UsageError
 from ..options import ClientOptions
@@ -72,7 +72,7 @@ def remove_node(
     Its replicas are rebuilt on other nodes. Rejected while the node is alive, and if a partition needs it for a
     majority.
     """
-    from ...changes import check_node_name
+    from ..._internal.wire.changes import check_node_name
 
     check_node_name(name)
     if not force:

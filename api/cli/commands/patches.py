@@ -4,7 +4,7 @@ import decimal
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Annotated
 
-from ...durations import NEVER
+from ..._internal.durations import NEVER
 from ..declarations import Commands, argument, option
 from ..errors import UsageError
 from ..options import ClientOptions, as_bytes, read_input

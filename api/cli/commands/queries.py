@@ -5,7 +5,7 @@ import os
 import sys
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, TypeVar
 
-from ...json_forms import TypeName
+from ..._internal.documents.json_forms import TypeName
 from ..declarations import Commands, argument, option
 from ..errors import UsageError, print_note
 from ..index_hints import note_similar_index, warnings_as_notes

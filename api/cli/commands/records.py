@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import typer
 
-from ...durations import NEVER, parse_ttl
+from ..._internal.documents.json_forms import TypeName
+from ..._internal.durations import NEVER, parse_ttl
+from ..._internal.escaping import escaped
 from ...errors import format_key
-from ...escaping import escaped
-from ...json_forms import TypeName
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, UsageError
 from ..index_values import indexes_of
@@ -38,7 +38,7 @@ from ..views.records import (
 )
 
 if TYPE_CHECKING:
-    from ...arguments import Duration
+    from ..._internal.arguments import Duration
     from ...client import Consistency, Record
     from ...client.operations import IncrementOptions, SetOptions
 

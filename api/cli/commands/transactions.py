@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ...arguments import to_bytes
+from ..._internal.arguments import to_bytes
 from ..declarations import Commands, argument
 from ..errors import ExitCode, print_note
 from ..index_values import indexes_of

@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import Annotated
 
-from ...arguments import NoDefault
+from ..._internal.arguments import NoDefault
 from ..declarations import Commands, argument, option
 from ..errors import UsageError
 from ..index_values import leading_values, query_value

@@ -8,9 +8,9 @@ from typing import Any
 from prompt_toolkit.completion import CompleteEvent, Completer, Completion, PathCompleter
 from prompt_toolkit.document import Document
 
+from ..._internal.indexes.index_definitions import Conversion
 from ...client import Client
 from ...errors import RingholdError
-from ...index_definitions import Conversion
 from ..commands.transactions import verbs
 from ..errors import CommandFailed
 from ..options import CONNECTION_OPTIONS

@@ -6,9 +6,9 @@ from pathlib import Path
 
 from prompt_toolkit.history import FileHistory, History, InMemoryHistory
 
-from ...durability import FILE_MODE, FOLDER_MODE
+from ..._internal.host.durability import FILE_MODE, FOLDER_MODE
+from ..._internal.host.system import set_mode
 from ...limits import MIB
-from ...system import set_mode
 from ..errors import print_note
 
 HISTORY_BYTES_MAX = MIB

@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from ..._internal.host.files import UTF_16_MARKS
 from ...errors import RingholdError
-from ...files import UTF_16_MARKS
 from ...limits import MIB
 from ..errors import CommandFailed, ExitCode, UsageError, report_failure
 from ..options import INPUT_BYTES_MAX, edited_text, read_input

@@ -8,7 +8,7 @@ from operator import attrgetter
 from time import gmtime, strftime
 from typing import TYPE_CHECKING
 
-from ...json_forms import indexes_json
+from ..._internal.documents.json_forms import indexes_json
 from .. import deprecated
 from ..index_values import index_value_text
 from ..output import (

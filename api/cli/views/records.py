@@ -5,8 +5,8 @@ from dataclasses import asdict
 from itertools import chain
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
-from ...index_values import TYPED_START, encode_index_value
-from ...json_forms import found_value_json, index_value_json, record_json
+from ..._internal.documents.json_forms import found_value_json, index_value_json, record_json
+from ..._internal.indexes.index_values import TYPED_START, encode_index_value
 from .. import deprecated
 from ..index_values import index_value_text
 from ..output import (

@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from ....ring.access import AccessOperation
-from ...arguments import Duration, Text, check_int, to_bytes, wrong_type
+from ..._internal.access_rules import AccessOperation
+from ..._internal.arguments import Duration, Text, check_int, to_bytes, wrong_type
 from ...proto.ringhold.v1.auth_pb2 import ListAccessRequest
 from ...proto.ringhold.v1.cluster_pb2 import ActivityRequest, ExplainRequest, StatusRequest, TopologyRequest
 from .._core import wire

@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, overload
 
-from ...arguments import Duration, Text, to_bytes
+from ..._internal.arguments import Duration, Text, to_bytes
 from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model
 from .admin import AsyncAdmin
 from .base_client import Result

@@ -14,7 +14,7 @@ from weakref import WeakSet, finalize
 
 import grpc
 
-from ...channels import ChannelTls, open_async_channel
+from ..._internal.wire.channels import ChannelTls, open_async_channel
 from ...proto.ringhold.v1.kv_pb2 import GetRequest, WatchRequest
 from .._core.calls import AttemptFailed, Call, Effect, Event, ResponseReceived, SendRequest
 from .._core.config import ClientConfig

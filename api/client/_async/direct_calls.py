@@ -10,10 +10,10 @@ from contextlib import suppress
 from math import inf
 from typing import Any, TypeAlias
 
+from ..._internal.host.system import IS_POSIX
+from ..._internal.wire.frames import CANCEL, ERROR, GOODBYE, PING, PONG, RESPONSE, InvalidFrame, encode_frame
 from ...errors import Reason, error_for
-from ...frames import CANCEL, ERROR, GOODBYE, PING, PONG, RESPONSE, InvalidFrame, encode_frame
 from ...limits import KIB
-from ...system import IS_POSIX
 from .._core.calls import ATTEMPT_S_MIN, AttemptFailed, Event, SendRequest
 from .._core.config import ClientConfig
 from .._core.routing import Metadata

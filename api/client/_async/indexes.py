@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Iterable, Iterator
 
-from ...arguments import Duration, Text, check_bool
+from ..._internal.arguments import Duration, Text, check_bool
 from ...proto.ringhold.v1.indexes_pb2 import DropIndexRequest, ListDefinitionsRequest
 from .._core.declared_indexes import (
     MAY_BE_BUILDING,

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 
-from ...arguments import Duration, check_seconds, to_bytes
+from ..._internal.arguments import Duration, check_seconds, to_bytes
 from ...errors import ConditionNotMet, Reason, RingholdError, format_key
 from .._core.conflicts import conflict_pauses
 from .._core.model_checks import RecordProblem

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable
 
+from ..._internal.indexes.index_definitions import IndexDefinition
 from ...errors import RingholdError
-from ...index_definitions import IndexDefinition
 from .._core.declared_indexes import DeclaredIndex, DeclaredIndexState
 from .._core.hints import PROBE_TIMEOUT_S, warn_program
 from .indexes import AsyncIndexMethods

@@ -5,10 +5,10 @@ from copy import deepcopy
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, cast, overload
 
-from ...arguments import Duration, NoDefault, Text, check_bool, check_keys, check_updated, selector, to_bytes
+from ..._internal.arguments import Duration, NoDefault, Text, check_bool, check_keys, check_updated, selector, to_bytes
+from ..._internal.indexes.index_values import encode_index_value
+from ..._internal.keys import prefix_end
 from ...errors import InvalidRequest, Reason, RingholdError, format_key
-from ...index_values import encode_index_value
-from ...keys import prefix_end
 from .._core.declared_indexes import DeclaredIndex
 from .._core.value_codecs import Codec, CodecName, Decoded, Model, codec_of
 from .._core.wire import delete_range_request

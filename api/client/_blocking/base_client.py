@@ -10,7 +10,7 @@ from functools import cached_property
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Protocol, Self, TypeVar, Unpack, cast, overload
 
-from ...arguments import (
+from ..._internal.arguments import (
     Duration,
     NoDefault,
     Text,
@@ -22,6 +22,7 @@ from ...arguments import (
     to_bytes,
     wrong_type,
 )
+from ..._internal.indexes.index_values import CompoundValue, IndexValue, UntypedText, decode_index_value
 from ...errors import (
     TRANSIENT_ERRORS,
     ConditionNotMet,
@@ -31,7 +32,6 @@ from ...errors import (
     Reason,
     RingholdError,
 )
-from ...index_values import CompoundValue, IndexValue, UntypedText, decode_index_value
 from ...proto.ringhold.v1.auth_pb2 import WhoAmIRequest
 from ...proto.ringhold.v1.indexes_pb2 import ListDefinitionsRequest
 from ...proto.ringhold.v1.kv_pb2 import (

@@ -4,7 +4,7 @@
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, overload
 
-from ...arguments import Duration, Text, to_bytes
+from ..._internal.arguments import Duration, Text, to_bytes
 from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model
 from .admin import Admin
 from .base_client import Result

@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
 
-from ...arguments import (
+from ..._internal.arguments import (
     Duration,
     NoDefault,
     Text,

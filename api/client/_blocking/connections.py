@@ -18,10 +18,10 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 import grpc
 
-from ...channels import ChannelTls, open_channel
+from ..._internal.host.system import WAIT_S_MAX
+from ..._internal.wire.channels import ChannelTls, open_channel
 from ...errors import Reason, error_for
 from ...proto.ringhold.v1.kv_pb2 import WatchRequest
-from ...system import WAIT_S_MAX
 from .._core.calls import AttemptFailed, Call, Effect, Event, Fail, Finish, ResponseReceived, SendRequest, StartedCall
 from .._core.config import ClientConfig
 from .._core.routing import Routing

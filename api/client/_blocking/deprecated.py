@@ -3,7 +3,7 @@
 
 from typing import Any
 
-from ...deprecated import moved_to_admin
+from ..._internal.deprecated import moved_to_admin
 from .admin import Admin
 
 

@@ -6,7 +6,7 @@ call only closes its connection, which also cancels the request at the node.
 
 from typing import Any
 
-from ...frames import ERROR, GOODBYE, PING, PONG, RESPONSE, InvalidFrame, encode_frame
+from ..._internal.wire.frames import ERROR, GOODBYE, PING, PONG, RESPONSE, InvalidFrame, encode_frame
 from .._core.calls import Event, SendRequest
 from .._core.config import ClientConfig
 from .._transport.channels import now_s

@@ -4,7 +4,7 @@
 import time
 from collections.abc import Iterable, Iterator
 
-from ...arguments import Duration, Text, check_bool
+from ..._internal.arguments import Duration, Text, check_bool
 from ...proto.ringhold.v1.indexes_pb2 import DropIndexRequest, ListDefinitionsRequest
 from .._core.declared_indexes import (
     MAY_BE_BUILDING,

@@ -3,7 +3,7 @@
 from collections.abc import ItemsView, Iterator, MutableMapping, ValuesView
 from typing import Any
 
-from ...arguments import NoDefault, check_str
+from ..._internal.arguments import NoDefault, check_str
 from ...errors import ConditionNotMet
 from .._core.value_codecs import Decoded
 from .view import View

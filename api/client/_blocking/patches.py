@@ -5,7 +5,7 @@ import json
 from contextlib import suppress
 from typing import Any, Literal, Unpack, overload
 
-from ...arguments import Duration, Text
+from ..._internal.arguments import Duration, Text
 from ...errors import RingholdError
 from ..operations import Fields, Patch, PatchOptions, Sums
 from ..results import Record

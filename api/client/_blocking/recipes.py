@@ -10,7 +10,7 @@ from math import inf
 from typing import Self
 from weakref import WeakMethod
 
-from ...arguments import Duration, Text, check_int, check_seconds, to_bytes, to_ttl_ms
+from ..._internal.arguments import Duration, Text, check_int, check_seconds, to_bytes, to_ttl_ms
 from ...errors import (
     TRANSIENT_ERRORS,
     ConditionNotMet,

@@ -10,7 +10,7 @@ from contextlib import closing
 from itertools import count
 from typing import Any, Generic, Protocol, TypeVar, overload
 
-from ...arguments import Duration, NoDefault, Text, check_keys, check_seconds, wrong_type
+from ..._internal.arguments import Duration, NoDefault, Text, check_keys, check_seconds, wrong_type
 from ...errors import (
     TRANSIENT_ERRORS,
     InDoubt,

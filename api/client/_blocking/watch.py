@@ -8,7 +8,7 @@ from functools import partial
 from math import inf
 from typing import Any, Generic, Self, TypeAlias
 
-from ...arguments import Duration, check_seconds
+from ..._internal.arguments import Duration, check_seconds
 from ...errors import TRANSIENT_ERRORS, RingholdError
 from ...proto.ringhold.v1.kv_pb2 import WatchRequest
 from .._core.present_records import PresentRecords

@@ -8,9 +8,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 
-from ....ring.access import AccessOperation, Grant, InvalidAccessRules, Role, Token, User
-from ...access import grants_of, message_of, operations_of, role_of
-from ...arguments import check_seconds, check_str, wrong_type
+from ..._internal.access_rules import AccessOperation, Grant, InvalidAccessRules, Role, Token, User
+from ..._internal.arguments import check_seconds, check_str, wrong_type
+from ..._internal.wire.access import grants_of, message_of, operations_of, role_of
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import auth_pb2
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from google.protobuf.message import Message
 
-from ...arguments import (
+from ..._internal.arguments import (
     Duration,
     Text,
     check_anchor,
@@ -23,11 +23,11 @@ from ...arguments import (
     to_bytes,
     wrong_type,
 )
-from ...commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES
+from ..._internal.host.system import asks_for_traces
+from ..._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES
+from ..._internal.wire.transactions import keys_of_transaction
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
-from ...system import asks_for_traces
-from ...transactions import keys_of_transaction
 from ..operations import Consistency, Mutation, Operation, Patch, check_operations, consistency_of, fill_condition
 from ..results import ClusterActivity, ClusterChange, Record, Resolution, TransactionResult, WithPrevious
 from . import wire
@@ -202,7 +202,7 @@ class ClientCore:
 
     def _page_call(self, request: wire.PageRequest, timeout: Duration | None, accept: Callable[..., Any]) -> Call[Any]:
         # A program that makes no query starts faster without these.
-        from ...stored_rows import STORED_FORMAT
+        from ..._internal.wire.stored_rows import STORED_FORMAT
         from .page_calls import PageCall
 
         request.stored_format = STORED_FORMAT

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, fields
 
-from ...arguments import check_bool, check_int, check_seconds
+from ..._internal.arguments import check_bool, check_int, check_seconds
 from ...errors import InvalidRequest, Reason
 
 MIB = 1024 * 1024

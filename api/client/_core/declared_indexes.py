@@ -4,9 +4,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from ...arguments import Text, check_bool, to_bytes, wrong_type
+from ..._internal.arguments import Text, check_bool, to_bytes, wrong_type
+from ..._internal.indexes.index_definitions import IndexDefinition, IndexField
 from ...errors import Conflict, Reason, format_key
-from ...index_definitions import IndexDefinition, IndexField
 from ...proto.ringhold.v1 import indexes_pb2
 
 

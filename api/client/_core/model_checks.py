@@ -10,10 +10,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
+from ..._internal.indexes.index_definitions import IndexDefinition
+from ..._internal.indexes.index_derivation import NotIndexable, deriver_of
+from ..._internal.indexes.index_values import encode_index_value
 from ...errors import InvalidRequest, format_key
-from ...index_definitions import IndexDefinition
-from ...index_derivation import NotIndexable, deriver_of
-from ...index_values import encode_index_value
 from ..results import Record
 from .hints import warn_program
 from .model_indexes import ModelIndex, ModelIndexField

@@ -10,9 +10,9 @@ from uuid import UUID
 
 import msgspec
 
-from ...arguments import Duration, Text, check_bool, check_str
+from ..._internal.arguments import Duration, Text, check_bool, check_str
+from ..._internal.indexes.index_definitions import Conversion, IndexDefinition, IndexField, convert_text
 from ...errors import ChangeRefused, InvalidRequest, Reason
-from ...index_definitions import Conversion, IndexDefinition, IndexField, convert_text
 from ..operations import AnyOf, Between, Consistency, FieldSelection, IndexSelection, StartsWith
 from ..results import Record, Value
 from .declared_indexes import DeclaredIndex, definition_text

@@ -7,7 +7,7 @@ from typing import Any, Self, TypeAlias
 
 import msgspec
 
-from ...arguments import wrong_type
+from ..._internal.arguments import wrong_type
 from ...errors import format_key
 from ...limits import KIB
 from ..operations import Set

@@ -12,7 +12,7 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from ...arguments import check_str, wrong_type
+from ..._internal.arguments import check_str, wrong_type
 from .model_objects import Path, assigned, changed, is_same, members
 from .model_records import LoadedRecord, parsed, set_field
 from .model_writes import ModelWriter, has_json_form

@@ -9,7 +9,7 @@ from typing import Any, Literal, TypeAlias, get_args, get_origin
 
 import msgspec
 
-from ...arguments import check_str
+from ..._internal.arguments import check_str
 from ...errors import InvalidRequest, Reason
 from .hints import warn_program
 from .model_objects import SEQUENCES, Difference, Path, changed, differences, dotted, fields_of, is_same, members

@@ -16,8 +16,8 @@ from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 import msgspec
 from typing_extensions import is_typeddict
 
+from ..._internal.documents.json_values import dumped_model
 from ...errors import format_key
-from ...json_values import dumped_model
 from .value_codecs import validated_model
 
 MODELS_CACHED_MAX = 1_024

@@ -9,12 +9,12 @@ from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
 from ....ring.topology import group_of_partition
-from ... import page_token
+from ..._internal.indexes.selections import has_shares
+from ..._internal.wire import page_token
+from ..._internal.wire.merge import InvalidAnswer, Match, NodeMatches, merge_page
+from ..._internal.wire.stored_rows import STORED_FORMAT
 from ...errors import TRANSIENT_ERRORS, InDoubt, RingholdError
-from ...merge import InvalidAnswer, Match, NodeMatches, merge_page
 from ...proto.ringhold.v1 import kv_pb2
-from ...selections import has_shares
-from ...stored_rows import STORED_FORMAT
 from .calls import (
     AllEnded,
     CallContext,

@@ -15,9 +15,9 @@ from typing import Any, TypeAlias
 
 from xxhash import xxh32_digest
 
-from ...arguments import check_bool, check_int, check_str
+from ..._internal.arguments import check_bool, check_int, check_str
+from ..._internal.documents.json_forms import parse_token, token_text
 from ...errors import InvalidRequest, Reason
-from ...json_forms import parse_token, token_text
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Consistency, consistency_of
 from ..results import Match, Record

@@ -5,7 +5,7 @@ position of the watch. The changes up to its version are left out, so that a key
 """
 
 from ....ring.hashing import partition_of
-from ...watch_token import decode_watch_token
+from ..._internal.wire.watch_token import decode_watch_token
 from ..results import Change, ChangeKind, Record
 
 

@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import Any, TypeAlias
 
-from ...arguments import check_seconds
-from ...commands import MUTATIONS_PER_COMMAND_MAX
+from ..._internal.arguments import check_seconds
+from ..._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ...errors import InvalidRequest, Reason
 from ...limits import KIB
 from ...proto.ringhold.v1.kv_pb2 import SetRequest

@@ -1,7 +1,7 @@
 """Patches and increments of a value that a transaction has read, with the results that the cluster has for them."""
 
+from ..._internal.documents.merge_patch import NotPatchable, Patcher, TooMuchWork, check_patch
 from ...errors import Conflict, InvalidRequest, Reason, format_key
-from ...merge_patch import NotPatchable, Patcher, TooMuchWork, check_patch
 from ...proto.ringhold.v1.kv_pb2 import PatchRequest
 from ..operations import NUMBER_MAX, NUMBER_MIN, Patch
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TypeAlias
 
-from ...commands import command_id
+from ..._internal.wire.commands import command_id
 from ...errors import InDoubt, KeyNotFound, RingholdError
 from ..operations import Get, Operation
 from ..results import Record

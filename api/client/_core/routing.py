@@ -10,8 +10,8 @@ from math import inf
 from typing import TypeAlias
 
 from ....ring.hashing import partition_of
-from ...addresses import is_dns_name, is_ip, with_ip
-from ...backoff import longest_pause_s
+from ..._internal.backoff import longest_pause_s
+from ..._internal.wire.addresses import is_dns_name, is_ip, with_ip
 from ...errors import CLUSTER_ID_KEY, ClusterMismatch, InDoubt, Reason, RingholdError, Unavailable, cluster_mismatch
 from ...proto.ringhold.v1 import cluster_pb2
 from ...proto.ringhold.v1.kv_pb2 import Header

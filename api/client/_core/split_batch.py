@@ -6,7 +6,7 @@ The mutations of a partition stay together, because they form one command. Each 
 from collections.abc import Sequence
 
 from ....ring.hashing import partition_of
-from ...arguments import to_bytes
+from ..._internal.arguments import to_bytes
 from ...errors import RingholdError
 from ...limits import Limits
 from ..operations import Operation

@@ -1,4 +1,4 @@
-"""Makes the results of a page from matches that have travelled as stored (api/stored_rows.py).
+"""Makes the results of a page from matches that have travelled as stored (api/_internal/wire/stored_rows.py).
 
 The constructor of a frozen dataclass makes a call for each field, which was the largest cost of a page. So each result
 is filled in as a draft that has the same slots, and then gets its class. Importing this module wraps the slot
@@ -9,11 +9,19 @@ from collections.abc import Iterable
 from struct import error
 from typing import Any, Generic, TypeVar
 
+from ..._internal.wire.merge import VALUE_END
+from ..._internal.wire.merge import Match as StoredMatch
+from ..._internal.wire.stored_rows import (
+    ESCAPED_ZERO,
+    EXPIRING_KIND,
+    HEAD,
+    HEAD_BYTES,
+    PLAIN_KIND,
+    TTL_BYTES,
+    decode_entries,
+)
 from ...errors import Reason, error_for
-from ...merge import VALUE_END
-from ...merge import Match as StoredMatch
 from ...proto.ringhold.v1 import kv_pb2
-from ...stored_rows import ESCAPED_ZERO, EXPIRING_KIND, HEAD, HEAD_BYTES, PLAIN_KIND, TTL_BYTES, decode_entries
 from ..results import Match, Record
 from . import wire
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from math import ceil, inf
 from typing import cast
 
-from ...commands import REQUEST_ID_BYTES
+from ..._internal.wire.commands import REQUEST_ID_BYTES
 from ...errors import Reason
 from ...proto.ringhold.v1.turns_pb2 import EndTurnRequest, TakeTurnRequest
 from .calls import (

@@ -6,10 +6,10 @@ from typing import Any, Generic, TypeVar, cast
 
 from opentelemetry import trace
 
+from ..._internal.host.system import asks_for_traces
+from ..._internal.tracing import end_span, headers_of, provider_from_environment
 from ...errors import RingholdError
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
-from ...system import asks_for_traces
-from ...tracing import end_span, headers_of, provider_from_environment
 from .calls import Call, Effect, Event, RunAll, SendRequest, StartedCall
 from .watch_stream import WatchStreamCall
 

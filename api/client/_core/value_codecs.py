@@ -11,9 +11,9 @@ from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
 import msgspec
 
-from ...arguments import check_str, to_bytes
+from ..._internal.arguments import check_str, to_bytes
+from ..._internal.documents.json_values import encode_json
 from ...errors import InvalidRequest, Reason
-from ...json_values import encode_json
 
 Decoded = TypeVar("Decoded")
 Model = TypeVar("Model")

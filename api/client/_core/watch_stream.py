@@ -9,11 +9,11 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import count
 
+from ..._internal.wire.status import from_operation_error
+from ..._internal.wire.watch_token import WatchToken, decode_watch_token
 from ...errors import Reason, RingholdError, TimedOut, error_for
 from ...limits import KIB, MIB
 from ...proto.ringhold.v1.kv_pb2 import Change, WatchRequest, WatchResponse
-from ...status import from_operation_error
-from ...watch_token import WatchToken, decode_watch_token
 from .calls import AttemptFailed, CallContext, Effect, Event, ReadCall
 from .retry_state import more_informative, without_doubt
 

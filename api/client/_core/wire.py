@@ -7,7 +7,7 @@ from typing import Any, TypeAlias, TypeVar
 from google.protobuf.message import Message
 
 from ....ring.hashing import PARTITIONS_MAX
-from ...arguments import (
+from ..._internal.arguments import (
     Text,
     check_anchor,
     check_bool,
@@ -19,12 +19,18 @@ from ...arguments import (
     to_bytes,
     wrong_type,
 )
-from ...changes import check_added_nodes, check_change, check_node_name, check_replication_factor
+from ..._internal.indexes.index_values import (
+    CompoundValue,
+    IndexValue,
+    UntypedText,
+    encode_index_range,
+    encode_index_value,
+)
+from ..._internal.indexes.selections import require_select
+from ..._internal.wire.changes import check_added_nodes, check_change, check_node_name, check_replication_factor
+from ..._internal.wire.status import from_operation_error
 from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, Unsupported, error_for
-from ...index_values import CompoundValue, IndexValue, UntypedText, encode_index_range, encode_index_value
 from ...proto.ringhold.v1 import cluster_pb2, kv_pb2
-from ...selections import require_select
-from ...status import from_operation_error
 from ..operations import AnyOf, Between, IndexSelection, MatchOptions, OperationRequest, StartsWith, Where
 from ..results import (
     Change,

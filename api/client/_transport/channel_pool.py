@@ -5,10 +5,10 @@ from typing import Generic, TypeVar
 
 import grpc
 
-from ...addresses import join_address, parse_address, split_ip
-from ...channels import ChannelTls
+from ..._internal.wire.addresses import join_address, parse_address, split_ip
+from ..._internal.wire.channels import ChannelTls
+from ..._internal.wire.status import REFUSED_STREAM, from_rpc_error
 from ...errors import Reason, RingholdError
-from ...status import REFUSED_STREAM, from_rpc_error
 from .channels import RECONNECT_S_MAX, now_s
 from .tls import ClientTls, explain_failure
 

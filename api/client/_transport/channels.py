@@ -8,8 +8,8 @@ import grpc
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from ... import system
-from ...channels import keepalive, reconnection
+from ..._internal.host import system
+from ..._internal.wire.channels import keepalive, reconnection
 from ...proto.ringhold.v1 import auth_pb2, backups_pb2, cluster_pb2, indexes_pb2, kv_pb2, turns_pb2
 from .._core.config import ClientConfig
 

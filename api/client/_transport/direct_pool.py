@@ -15,10 +15,10 @@ from dataclasses import dataclass, field
 from math import inf
 from weakref import ref
 
-from ...addresses import Address, InvalidAddress, is_loopback, parse_address, split_ip
-from ...backoff import longest_pause_s
+from ..._internal.backoff import longest_pause_s
+from ..._internal.wire.addresses import Address, InvalidAddress, is_loopback, parse_address, split_ip
+from ..._internal.wire.frames import AGE_S_MAX, IDLE_S_MAX, InvalidFrame
 from ...errors import InvalidRequest
-from ...frames import AGE_S_MAX, IDLE_S_MAX, InvalidFrame
 from .._core.config import ClientConfig
 from .._core.routing import KnownNode, Routing
 from .channels import now_s

@@ -15,9 +15,8 @@ from weakref import finalize
 from google.protobuf.message import DecodeError
 from google.rpc.status_pb2 import Status
 
-from ...addresses import Address
-from ...errors import Reason, error_for
-from ...frames import (
+from ..._internal.wire.addresses import Address
+from ..._internal.wire.frames import (
     HEAD,
     PREAMBLE,
     REQUEST,
@@ -30,8 +29,9 @@ from ...frames import (
     decode_hello,
     encode_headers,
 )
+from ..._internal.wire.status import from_status
+from ...errors import Reason, error_for
 from ...limits import KIB, MIB
-from ...status import from_status
 from .._core.calls import AttemptFailed, Event, ResponseReceived
 from .._core.routing import KnownNode, Metadata
 from .channels import METHODS, now_s

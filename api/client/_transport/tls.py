@@ -9,10 +9,10 @@ from typing import Self, TypeAlias
 
 import grpc
 
-from ...arguments import wrong_type
-from ...channels import ChannelTls
+from ..._internal.arguments import wrong_type
+from ..._internal.host.files import read_pem
+from ..._internal.wire.channels import ChannelTls
 from ...errors import InvalidRequest, Reason, RingholdError, error_for
-from ...files import read_pem
 
 FilePath: TypeAlias = str | os.PathLike[str]
 Contents: TypeAlias = tuple[bytes | None, bytes | None, bytes | None]

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from math import inf
 
-from ...arguments import wrong_type
+from ..._internal.arguments import wrong_type
 from ...errors import AccessDenied, Reason
 from .._core.access import check_token, credentials
 from .._core.calls import ATTEMPT_S_MIN, AttemptFailed, Event, SendRequest

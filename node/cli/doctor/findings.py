@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple
 from rich.console import RenderableType
 from rich.table import Table
 
-from ....api.addresses import parse_address
+from ....api._internal.wire.addresses import parse_address
 from ....api.cli.output import OutputFormat, OutputView, count_text, show, stacked, styled, tab_separated
 
 EXIT_CODES = {"ok": 0, "warning": 1, "failure": 2}

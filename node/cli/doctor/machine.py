@@ -12,8 +12,8 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from .... import __version__
-from ....api import system
-from ....api.addresses import parse_address
+from ....api._internal.host import system
+from ....api._internal.wire.addresses import parse_address
 from ....api.cli.errors import CommandFailed
 from ....api.cli.output import size_text
 from ...config import NodeConfig

@@ -6,8 +6,8 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple, TypeAlias
 
+from ....api._internal.wire.merge import NodeMatches
 from ....api.errors import Overloaded, Reason
-from ....api.merge import NodeMatches
 from ....ring.topology import group_of_partition
 from ...replication.groups import Groups
 from ...replication.pending import NotLeader

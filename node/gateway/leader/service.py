@@ -5,9 +5,9 @@ from collections.abc import Coroutine, Sequence
 from math import inf
 from typing import Any
 
-from ....api.commands import MUTATIONS_PER_COMMAND_MAX
+from ....api._internal.indexes.index_definitions import FIELDS_MAX, PATH_BYTES_MAX
+from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ....api.errors import RingholdError
-from ....api.index_definitions import FIELDS_MAX, PATH_BYTES_MAX
 from ....api.limits import MIB, Limits
 from ....api.proto.ringhold.internal.v1.peer_pb2 import (
     IndexCount,

@@ -8,9 +8,9 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
-from ....api import page_token
-from ....api.index_values import split_fields
-from ....api.page_token import GROUP_BYTES
+from ....api._internal.indexes.index_values import split_fields
+from ....api._internal.wire import page_token
+from ....api._internal.wire.page_token import GROUP_BYTES
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology
 from ...statemachine.queries import WHOLE_VALUE, QuerySpec, sum_indexes

@@ -14,9 +14,9 @@ from functools import lru_cache
 from math import ceil, exp, lgamma, log, log1p, log10, sqrt
 from typing import TypeAlias
 
+from ....api._internal.wire.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
 from ....api.errors import InvalidRequest
 from ....api.limits import Limits
-from ....api.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
 from ....api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryRequest, Reply, Request
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology, partition_of_group

@@ -3,12 +3,12 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from ....api import page_token
+from ....api._internal.access_rules import Permissions, Right
+from ....api._internal.wire import page_token
+from ....api._internal.wire.merge import Page
 from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
-from ....api.merge import Page
 from ....api.proto.ringhold.v1 import kv_pb2
-from ....ring.access import Permissions, Right
 from ....ring.topology import Topology, group_of_partition
 from ...runtime.event_loop import next_slice
 from ...statemachine.encoding import decode_row

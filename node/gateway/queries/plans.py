@@ -8,14 +8,14 @@ from dataclasses import replace
 from itertools import chain
 from typing import NamedTuple, TypeVar
 
+from ....api._internal.access_rules import Permissions, Right
+from ....api._internal.indexes.index_definitions import IndexDefinition, IndexField
+from ....api._internal.indexes.selections import SELECTION_LEVEL
+from ....api._internal.wire.page_token import check_intact
 from ....api.errors import InvalidRequest, Reason, RingholdError, error_for, format_key
-from ....api.index_definitions import IndexDefinition, IndexField
 from ....api.limits import MIB
-from ....api.page_token import check_intact
 from ....api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
 from ....api.proto.ringhold.v1 import kv_pb2
-from ....api.selections import SELECTION_LEVEL
-from ....ring.access import Permissions, Right
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
 from ...statemachine.assumed_indexes import CatalogDiffers, declared_in

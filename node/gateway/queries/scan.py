@@ -7,7 +7,7 @@ A scan is a query whose pairs are keys. Nodes are queried, and their answers mer
 from collections.abc import Sequence
 from typing import TypeAlias
 
-from ....api import page_token
+from ....api._internal.wire import page_token
 from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.v1 import kv_pb2

@@ -6,9 +6,9 @@ from itertools import product
 from math import prod
 from typing import TypeAlias
 
-from ....api.errors import InvalidRequest, Reason, format_key
-from ....api.index_definitions import FIELDS_MAX, IndexDefinition, IndexField, convert_text
-from ....api.index_values import (
+from ....api._internal.documents.json_forms import TypeName, parse_index_value
+from ....api._internal.indexes.index_definitions import FIELDS_MAX, IndexDefinition, IndexField, convert_text
+from ....api._internal.indexes.index_values import (
     COMPOUND,
     TYPED_START,
     IndexValueType,
@@ -16,8 +16,8 @@ from ....api.index_values import (
     join_fields,
     split_fields,
 )
-from ....api.json_forms import TypeName, parse_index_value
-from ....api.keys import prefix_end
+from ....api._internal.keys import prefix_end
+from ....api.errors import InvalidRequest, Reason, format_key
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from ...statemachine.projection import PATHS_MAX

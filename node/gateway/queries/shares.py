@@ -8,12 +8,12 @@ import asyncio
 from collections.abc import Sequence
 from typing import TypeVar
 
+from ....api._internal.access_rules import Permissions, Right
+from ....api._internal.indexes.selections import has_shares
+from ....api._internal.wire.merge import Match
+from ....api._internal.wire.stored_rows import STORED_FORMAT
 from ....api.errors import InvalidRequest, Reason, error_for
-from ....api.merge import Match
 from ....api.proto.ringhold.v1 import kv_pb2
-from ....api.selections import has_shares
-from ....api.stored_rows import STORED_FORMAT
-from ....ring.access import Permissions, Right
 from ....ring.topology import Topology, partition_of_group
 from ...statemachine.encoding import without_derived
 from ...statemachine.queries import QuerySpec

@@ -12,7 +12,7 @@ from typing import Annotated
 
 import msgspec
 
-from ....api.merge import Page
+from ....api._internal.wire.merge import Page
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.hashing import hashed_part
 from ...statemachine.queries import FILTERS_MAX, QuerySpec

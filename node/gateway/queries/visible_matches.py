@@ -8,8 +8,8 @@ that takes too long, the page ends early. See docs/operate/security.md.
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 
-from ....api.keys import prefix_end
-from ....api.merge import Match, Page, response_bytes, truncate_to_bytes
+from ....api._internal.keys import prefix_end
+from ....api._internal.wire.merge import Match, Page, response_bytes, truncate_to_bytes
 from ...runtime.clock import Clock
 from ...statemachine.queries import QuerySpec, has_key_prefix
 from ...storage.keyspace import END, Bounds, bounds_after, make_pair, split_pair

@@ -18,7 +18,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeAlias
 
-from ....api.commands import MUTATIONS_PER_COMMAND_MAX
+from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ....api.errors import InDoubt, InvalidRequest, Reason, RingholdError, error_for, in_doubt
 from ....api.proto.ringhold.internal.v1.peer_pb2 import ProposeRequest, Reply, Request
 from ...peers.exchange import RequestLost

@@ -3,7 +3,7 @@
 import random
 from dataclasses import dataclass
 
-from ....api.backoff import longest_pause_s
+from ....api._internal.backoff import longest_pause_s
 from ....api.errors import InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, in_doubt
 from ....ring.topology import SYSTEM_GROUP, partition_of_group
 from ...peers.exchange import RequestLost

@@ -1,12 +1,12 @@
 """Checks a transaction, converts it to operations of the log, and builds its response, like etcd's Txn."""
 
-from ....api.commands import MUTATIONS_PER_COMMAND_MAX
+from ....api._internal.access_rules import Permissions
+from ....api._internal.documents.relations import check_relation
+from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ....api._internal.wire.status import to_operation_error
 from ....api.errors import InvalidRequest, Reason, error_for, format_key
 from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.v1 import kv_pb2
-from ....api.relations import check_relation
-from ....api.status import to_operation_error
-from ....ring.access import Permissions
 from ....ring.hashing import partition_of
 from ...statemachine.encoding import Outcome
 from ...statemachine.operations import CHECK, CHECK_VALUE, COMPARE_FIELD, COMPARE_NUMBER, READ, encode_operation

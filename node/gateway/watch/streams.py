@@ -9,10 +9,10 @@ from collections import Counter, deque
 from collections.abc import Callable, Mapping
 from math import ceil
 
+from ....api._internal.wire.status import to_operation_error
 from ....api.errors import Compacted, Overloaded, Reason, RingholdError, Unavailable
 from ....api.limits import MIB, Limits
 from ....api.proto.ringhold.v1 import kv_pb2
-from ....api.status import to_operation_error
 from ....ring.topology import Topology
 from ...runtime.event_loop import next_slice
 from ..gathering import GatheringRoom

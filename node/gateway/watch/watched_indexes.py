@@ -7,8 +7,8 @@ which is never used again, so none of them continues a watch that has missed a c
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 
+from ....api._internal.indexes.index_definitions import IndexDefinition
 from ....api.errors import TRANSIENT_ERRORS, Conflict, InvalidRequest, Reason, RingholdError, error_for, format_key
-from ....api.index_definitions import IndexDefinition
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology

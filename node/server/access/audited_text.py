@@ -5,7 +5,7 @@ from typing import Any
 from google.protobuf.message import Message
 from google.protobuf.text_format import MessageToString
 
-from ....api.index_definitions import PREFIX_BYTES_MAX
+from ....api._internal.indexes.index_definitions import PREFIX_BYTES_MAX
 from ....api.limits import KIB
 from ....api.proto.ringhold.v1 import auth_pb2, cluster_pb2
 
@@ -20,7 +20,7 @@ ITEMS_MAX = 16
 def audited_text(request: Message) -> str:
     """The fields of a request, without the hashes of tokens.
 
-    Changes of the cluster and of its rules are shown whole, because server/request_limits.py has checked their size.
+    Changes of the cluster and of its rules are shown whole, because request_limits.py has checked their size.
     """
     if isinstance(request, auth_pb2.ChangeAccessRequest):
         shown = auth_pb2.ChangeAccessRequest.FromString(request.SerializeToString())

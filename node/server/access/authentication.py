@@ -4,8 +4,8 @@ from collections.abc import Callable, Mapping
 from hashlib import sha256
 from time import time
 
+from ....api._internal.access_rules import TOKEN_ID_CHARACTERS, AccessRules, Permissions
 from ....api.errors import Reason, RingholdError, error_for
-from ....ring.access import TOKEN_ID_CHARACTERS, AccessRules, Permissions
 from .caller import Caller
 
 SCHEME = "bearer "

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from ....ring.access import AccessRules, Permissions
+from ....api._internal.access_rules import AccessRules, Permissions
 from ...tls.subject import Subject
 
 

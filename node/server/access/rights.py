@@ -2,17 +2,17 @@
 
 Rights are checked where a request enters the cluster. Nodes trust the requests that other nodes forward, except for
 changes of the cluster and of its rules (rebalance/authors.py).
-The lists of a request have passed server/request_limits.py.
+The lists of a request have passed server/admission/request_limits.py.
 """
 
 from collections.abc import Callable, Mapping, MutableSequence
 from dataclasses import KW_ONLY, dataclass
 from typing import Any, TypeAlias
 
+from ....api._internal.access_rules import Permissions, Right
+from ....api._internal.wire.transactions import keys_of_transaction
 from ....api.errors import Reason, RingholdError, error_for, format_key
 from ....api.proto.ringhold.v1 import indexes_pb2, kv_pb2, turns_pb2
-from ....api.transactions import keys_of_transaction
-from ....ring.access import Permissions, Right
 from ...gateway.delete_matches import affected_prefixes
 from ...gateway.queries.scan import RangeRequest, selected_keys
 from ...storage.keyspace import keys_with_prefix

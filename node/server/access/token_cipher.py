@@ -10,11 +10,11 @@ from contextlib import suppress
 from copy import copy
 from typing import TYPE_CHECKING, Any
 
+from ....api._internal.access_rules import Permissions, Right
+from ....api._internal.wire.page_token import check_intact, invalid_token
 from ....api.errors import InvalidRequest
-from ....api.page_token import check_intact, invalid_token
 from ....api.proto.ringhold.v1.kv_pb2 import GetByIndexRequest
 from ....gossip.cluster_secrets import ClusterSecrets, prove
-from ....ring.access import Permissions, Right
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESSIV

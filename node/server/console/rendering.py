@@ -9,10 +9,10 @@ from typing import Final
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
+from ....api._internal.escaping import escaped
 from ....api.cli.index_values import index_value_text
 from ....api.cli.output import count_text, size_text
 from ....api.cli.views import access, changes, cluster, indexes, moves
-from ....api.escaping import escaped
 from ....api.limits import KIB
 from ...runtime.event_loop import next_slice
 from .texts import key_text, pieces, summary

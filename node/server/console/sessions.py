@@ -13,8 +13,8 @@ from contextlib import suppress
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 
+from ....api._internal.documents.json_forms import token_text
 from ....api.errors import Reason, error_for
-from ....api.json_forms import token_text
 from ....gossip.cluster_secrets import ClusterSecrets, prove
 
 SESSION_MS_MAX = 12 * 3_600 * 1_000

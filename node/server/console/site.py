@@ -6,12 +6,12 @@ from typing import Final
 from aiohttp import web
 
 from ....api.errors import Reason, error_for
+from ..admission.unread_answers import SMALL_ANSWER_BYTES_MAX
 from ..rest.api import CONSOLE_PREFIX
 from ..rest.browsers import PROTECTIVE_HEADERS
 from ..rest.call import http_caller
 from ..rest.problems import problem_json
 from ..rest.values import raw_bytes
-from ..unread_answers import SMALL_ANSWER_BYTES_MAX
 from .context import ConsoleContext
 from .forms import SMALL_FORM_BYTES_MAX, decode_form, record_form_bytes_max
 from .pages import access, activity, cluster, indexes, records, sign_in, watches

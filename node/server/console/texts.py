@@ -9,9 +9,9 @@ from enum import StrEnum
 
 import msgspec
 
+from ....api._internal.documents.json_forms import parse_bytes
+from ....api._internal.escaping import UNSAFE, escape_of, escaped
 from ....api.cli.words import ESCAPE, QUOTED, bytes_of_escape, quoted_word
-from ....api.escaping import UNSAFE, escape_of, escaped
-from ....api.json_forms import parse_bytes
 from ....api.limits import KIB
 
 SUMMARY_CHARACTERS_MAX = 160

@@ -5,19 +5,28 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import cast
 
-from ....api import frames
+from ....api._internal.wire import frames
+from ....api._internal.wire.frames import (
+    ERROR,
+    HEAD,
+    REQUEST,
+    RESPONSE,
+    FrameReader,
+    InvalidFrame,
+    NodeHello,
+    encode_frame,
+)
+from ....api._internal.wire.status import shortened, to_status
 from ....api.errors import Reason, RingholdError, error_for
-from ....api.frames import ERROR, HEAD, REQUEST, RESPONSE, FrameReader, InvalidFrame, NodeHello, encode_frame
 from ....api.limits import KIB
-from ....api.status import shortened, to_status
 from ...runtime.eager_task import EagerTask
 from ...tls.credentials import uris_in
 from ...tls.subject import Subject
 from ..access.caller import Caller, peer_address
+from ..admission.unchecked_bytes import UncheckedBytes
+from ..admission.unread_answers import SMALL_ANSWER_BYTES_MAX
 from ..dispatcher import Dispatcher
 from ..methods import Method
-from ..unchecked_bytes import UncheckedBytes
-from ..unread_answers import SMALL_ANSWER_BYTES_MAX
 from .outbox import Outbox
 
 COST_PER_TURN_MAX = 64

@@ -4,11 +4,11 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from ....api.frames import NodeHello
+from ....api._internal.wire.frames import NodeHello
 from ....api.limits import Limits
 from ...memory_budget import MemoryBudget
+from ..admission.unchecked_bytes import UncheckedBytes
 from ..dispatcher import Dispatcher
-from ..unchecked_bytes import UncheckedBytes
 from .connection import DirectConnection, DirectService
 
 CHECK_INTERVAL_S = 5.0

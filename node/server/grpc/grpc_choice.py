@@ -10,7 +10,7 @@ from functools import cache
 
 import grpc
 
-from ....api.channels import Options
+from ....api._internal.wire.channels import Options
 from ...logs import get_logger
 from .reception import Reception
 

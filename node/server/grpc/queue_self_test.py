@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from ....api.channels import ChannelTls, open_async_channel
+from ....api._internal.wire.channels import ChannelTls, open_async_channel
 from ...runtime.event_loop import NodeEventLoop
 from ...tls.creation import new_certificate
 from ...tls.credentials import current_time

@@ -13,9 +13,9 @@ from typing import Any, NoReturn, TypeAlias
 
 import grpc
 
+from ....api._internal.wire.status import to_grpc_status
 from ....api.errors import Overloaded, RingholdError
 from ....api.limits import Limits
-from ....api.status import to_grpc_status
 from ...memory_budget import MemoryBudget, resident_bytes
 from ...peers.peer_methods import SERVICE as PEER_SERVICE
 from ...peers.unauthenticated_callers import host_of

@@ -11,13 +11,13 @@ from typing import Any, NoReturn
 
 import grpc
 
+from ....api._internal.wire.status import to_grpc_status
 from ....api.errors import Reason, RingholdError, error_for
-from ....api.status import to_grpc_status
 from ...tls.node_tls import subject_of_caller
 from ..access.caller import Caller
+from ..admission.unread_answers import CALL_BYTES, SMALL_ANSWER_BYTES_MAX
 from ..dispatcher import Dispatcher
 from ..methods import Method
-from ..unread_answers import CALL_BYTES, SMALL_ANSWER_BYTES_MAX
 from .reception import CallerCheck, ClientMethod
 
 OVERLOADED_STATUSES_MAX = 64

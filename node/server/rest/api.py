@@ -9,13 +9,13 @@ from dataclasses import dataclass
 import msgspec
 from aiohttp import web
 
-from ....api.durations import parse_duration
+from ....api._internal.durations import parse_duration
 from ....api.errors import CLUSTER_ID_KEY, Reason, RingholdError, error_for
 from ....api.limits import Limits, too_large
-from ..call_counters import NO_METHOD
+from ..admission.unread_answers import SMALL_ANSWER_BYTES_MAX
 from ..dispatcher import Dispatcher
 from ..methods import METHODS, Method
-from ..unread_answers import SMALL_ANSWER_BYTES_MAX
+from ..metrics.call_counters import NO_METHOD
 from .browsers import PROTECTIVE_HEADERS, BrowserPolicy
 from .call import JSON_TYPE, RestCall, Route
 from .events import retry_response

@@ -5,13 +5,13 @@ from typing import Annotated, Any, Final, Literal, TypeAlias
 
 from msgspec import UNSET, Meta, Raw, UnsetType, field
 
-from ....api.commands import MUTATIONS_PER_COMMAND_MAX
+from ....api._internal.documents.json_forms import json_bytes, parse_bytes
+from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ....api._internal.wire.status import from_operation_error
+from ....api._internal.wire.transactions import OPERATOR_SIGNS, Operator
 from ....api.errors import InvalidRequest, Reason
-from ....api.json_forms import json_bytes, parse_bytes
 from ....api.limits import KIB
 from ....api.proto.ringhold.v1 import kv_pb2
-from ....api.status import from_operation_error
-from ....api.transactions import OPERATOR_SIGNS, Operator
 from ...runtime.event_loop import next_slice
 from .call import RestCall, Route
 from .models import INT64_MAX, AnswerModel, Bytes, RequestModel, Written, in_slices, keyed_record_json

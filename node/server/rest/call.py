@@ -16,9 +16,9 @@ from ....api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
 from ...tls.credentials import uris_in
 from ...tls.subject import Subject
 from ..access.caller import Caller, peer_address
+from ..admission.unread_answers import SMALL_ANSWER_BYTES_MAX
 from ..dispatcher import Dispatcher, Release
 from ..methods import KV, Method
-from ..unread_answers import SMALL_ANSWER_BYTES_MAX
 from .models import AnswerModel
 from .problems import malformed
 

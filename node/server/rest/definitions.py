@@ -7,8 +7,8 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from ....api.index_definitions import FIELDS_MAX
-from ....api.json_forms import json_bytes, parse_bytes
+from ....api._internal.documents.json_forms import json_bytes, parse_bytes
+from ....api._internal.indexes.index_definitions import FIELDS_MAX
 from ....api.proto.ringhold.v1 import indexes_pb2
 from ..methods import INDEXES
 from . import models

@@ -8,7 +8,7 @@ from typing import Annotated, Any, Literal, TypeAlias, TypeVar
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from ....api import json_forms
+from ....api._internal.documents import json_forms
 from ....api.proto.ringhold.v1 import kv_pb2
 from ...runtime.event_loop import next_slice
 

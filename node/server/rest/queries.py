@@ -7,12 +7,19 @@ from typing import Annotated, Any, Final, TypeAlias
 
 from msgspec import UNSET, Meta, UnsetType, field
 
+from ....api._internal.documents.json_forms import (
+    found_value_json,
+    index_value_json,
+    json_bytes,
+    parse_bytes,
+    parse_token,
+    token_text,
+)
+from ....api._internal.indexes.index_definitions import FIELDS_MAX
+from ....api._internal.indexes.index_values import IndexValue, encode_index_range, encode_index_value
+from ....api._internal.indexes.selections import require_select, selects_whole_index
 from ....api.errors import TRANSIENT_ERRORS, InvalidRequest, Reason, error_for
-from ....api.index_definitions import FIELDS_MAX
-from ....api.index_values import IndexValue, encode_index_range, encode_index_value
-from ....api.json_forms import found_value_json, index_value_json, json_bytes, parse_bytes, parse_token, token_text
 from ....api.proto.ringhold.v1 import kv_pb2
-from ....api.selections import require_select, selects_whole_index
 from ...statemachine.queries import FILTERS_MAX, RANGES_MAX
 from . import models
 from .call import RestCall, Route

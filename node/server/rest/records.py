@@ -10,12 +10,12 @@ from urllib.parse import quote
 from aiohttp import HttpVersion11, web
 from msgspec import UNSET, Meta, Raw, UnsetType, field
 
-from ....api.durations import DURATION, NEVER, parse_ttl
+from ....api._internal.documents.json_forms import TypeName, json_bytes, parse_bytes, typed_text
+from ....api._internal.documents.merge_patch import SUMS_MAX
+from ....api._internal.durations import DURATION, NEVER, parse_ttl
+from ....api._internal.indexes.index_values import IndexValue, encode_index_value
 from ....api.errors import InvalidRequest, Reason, error_for
-from ....api.index_values import IndexValue, encode_index_value
-from ....api.json_forms import TypeName, json_bytes, parse_bytes, typed_text
 from ....api.limits import KIB, TTL_MS_MAX, Limits
-from ....api.merge_patch import SUMS_MAX
 from ....api.proto.ringhold.v1 import kv_pb2
 from . import models
 from .call import RestCall, Route

@@ -6,9 +6,9 @@ from urllib.parse import unquote_to_bytes
 
 import msgspec
 
+from ....api._internal.documents.json_forms import TypeName, parse_bytes, parse_index_value
+from ....api._internal.indexes.index_values import IndexValue
 from ....api.errors import InvalidRequest, Reason
-from ....api.index_values import IndexValue
-from ....api.json_forms import TypeName, parse_bytes, parse_index_value
 from ....api.proto.ringhold.v1 import kv_pb2
 from .models import WrittenIndexValue
 from .problems import malformed

@@ -13,12 +13,12 @@ from support.small_cluster import small_cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.node.memory_budget import MemoryBudget
+from ringhold.node.server.admission.unchecked_bytes import UncheckedBytes
 from ringhold.node.server.console.rendering import Templates
 from ringhold.node.server.console.sessions import form_proof, session_cookie
 from ringhold.node.server.console.site import ROUTES, ConsoleSite
 from ringhold.node.server.console.texts import editable_value, edited_value, key_text, shown_value, typed_key
 from ringhold.node.server.http_connections import HttpConnection
-from ringhold.node.server.unchecked_bytes import UncheckedBytes
 
 SERVED = [route for route in ROUTES if route[1] not in ("", "ring", "activity")]
 """The others need the reports of other nodes, and take no input but a number."""

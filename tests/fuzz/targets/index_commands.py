@@ -6,8 +6,8 @@ from fuzz.choices import Choices
 from fuzz.targets.commands import operation
 from support.record_group import GROUP, START_MS, Group
 
+from ringhold.api._internal.slicing import finished
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, IndexCommand
-from ringhold.api.slicing import finished
 from ringhold.node.indexes.builder import next_step
 from ringhold.node.statemachine.catalog import encode_index_command, load_catalog, next_unfinished
 from ringhold.node.statemachine.contract import UnknownCommand

@@ -5,9 +5,9 @@ from contextlib import suppress
 
 from fuzz.choices import Choices
 
+from ringhold.api._internal.indexes.index_definitions import IndexDefinition
+from ringhold.api._internal.indexes.index_derivation import ENTRIES_MAX, VALUE_BYTES_MAX, Deriver, NotIndexable
 from ringhold.api.errors import InvalidRequest
-from ringhold.api.index_definitions import IndexDefinition
-from ringhold.api.index_derivation import ENTRIES_MAX, VALUE_BYTES_MAX, Deriver, NotIndexable
 from ringhold.node.statemachine.encoding import encode_derived, is_valid_derived
 
 FIELDS = ("a", "b", "b.c", "n:number", "t:datetime", "d:date", "u:uuid", "a:number")

@@ -10,15 +10,15 @@ from support.client_core import set_request
 from support.small_cluster import SmallCluster, small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api import page_token
+from ringhold.api._internal.indexes.index_definitions import IndexDefinition
+from ringhold.api._internal.indexes.index_values import encode_index_value
+from ringhold.api._internal.indexes.selections import selects_whole_index
+from ringhold.api._internal.slicing import finished
+from ringhold.api._internal.wire import page_token
 from ringhold.api.errors import InvalidRequest, RingholdError
-from ringhold.api.index_definitions import IndexDefinition
-from ringhold.api.index_values import encode_index_value
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.api.selections import selects_whole_index
-from ringhold.api.slicing import finished
 from ringhold.node.gateway.queries.selections import equal_values, selected_ranges
 from ringhold.node.statemachine.encoding import StoredRecord, decode_row
 from ringhold.node.statemachine.projection import chosen_by, project_row

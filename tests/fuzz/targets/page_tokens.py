@@ -5,10 +5,10 @@ from contextlib import suppress
 from fuzz.choices import Choices
 from xxhash import xxh3_64_digest, xxh32_digest
 
-from ringhold.api import page_token
+from ringhold.api._internal.documents.json_forms import token_text
+from ringhold.api._internal.wire import page_token
 from ringhold.api.client._core import pages
 from ringhold.api.errors import InvalidRequest
-from ringhold.api.json_forms import token_text
 from ringhold.node.gateway.queries.counts import decode_count_position
 from ringhold.node.storage.keyspace import bounds_after, make_pair, prefix_bounds, split_pair
 

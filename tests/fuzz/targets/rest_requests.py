@@ -14,10 +14,10 @@ from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.limits import Limits
 from ringhold.node.memory_budget import MemoryBudget
+from ringhold.node.server.admission.unchecked_bytes import UncheckedBytes
 from ringhold.node.server.http_connections import HttpConnection
 from ringhold.node.server.rest.parsing import ParameterParser
 from ringhold.node.server.rest.routes import ROUTES
-from ringhold.node.server.unchecked_bytes import UncheckedBytes
 
 PARAMETERS = {route: ParameterParser(route).parameters for route in ROUTES}
 TEXTS = (

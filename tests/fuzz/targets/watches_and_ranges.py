@@ -9,11 +9,11 @@ from fuzz.choices import Choices
 from support.small_cluster import small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api import page_token
+from ringhold.api._internal.wire import page_token
+from ringhold.api._internal.wire.watch_token import WatchToken, decode_watch_token
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.api.watch_token import WatchToken, decode_watch_token
 from ringhold.node.peers.exchange import Respond
 from ringhold.node.statemachine.encoding import StoredRecord
 from ringhold.node.storage.keyspace import keys_with_prefix

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ringhold.api.addresses import InvalidAddress, parse_address
+from ringhold.api._internal.wire.addresses import InvalidAddress, parse_address
 
 
 def test_addresses() -> None:

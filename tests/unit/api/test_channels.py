@@ -14,7 +14,7 @@ from support.polling import poll_until
 from support.relay import relay_to
 
 from ringhold import AsyncClient, Client, RingholdError
-from ringhold.api.channels import Options, keepalive, open_async_channel
+from ringhold.api._internal.wire.channels import Options, keepalive, open_async_channel
 from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._transport.channels import channel_options
 from ringhold.api.limits import Limits

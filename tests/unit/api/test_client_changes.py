@@ -28,7 +28,7 @@ from ringhold import (
     Unavailable,
     UncordonNode,
 )
-from ringhold.api.changes import OPERATIONS_MAX, check_change
+from ringhold.api._internal.wire.changes import OPERATIONS_MAX, check_change
 from ringhold.api.client._core.calls import AttemptFailed, Fail, Finish, ResponseReceived, Sleep, SleepEnded
 from ringhold.api.errors import error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2

@@ -15,7 +15,7 @@ from support.polling import poll_until
 from support.relay import relay_to
 
 from ringhold import AsyncClient, Client, ClientConfig, Get, InDoubt, Tls
-from ringhold.api import frames
+from ringhold.api._internal.wire import frames
 from ringhold.api.client._core.routing import KnownNode
 from ringhold.api.client._transport.direct_socket import open_direct
 from ringhold.api.client._transport.tls import make_context

@@ -11,7 +11,7 @@ from uuid import UUID
 import pytest
 
 from ringhold import InvalidRequest, decode_index_value, encode_index_value
-from ringhold.api.index_values import encode_index_range
+from ringhold.api._internal.indexes.index_values import encode_index_range
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "reference" / "index-values.md"
 PARSERS: Mapping[str, Callable[[str], Any]] = {

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from ringhold.api.commands import MUTATIONS_PER_COMMAND_MAX
+from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import CLASS_BY_REASON
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2

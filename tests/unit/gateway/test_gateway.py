@@ -4,7 +4,7 @@ import pytest
 from support.small_cluster import NOT_SENT, REQUEST_LOST, SmallCluster, small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api.commands import MUTATIONS_PER_COMMAND_MAX
+from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import InDoubt, InvalidRequest, KeyNotFound, Overloaded, RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request

@@ -3,7 +3,7 @@
 import pytest
 from xxhash import xxh3_64_digest
 
-from ringhold.api import page_token
+from ringhold.api._internal.wire import page_token
 from ringhold.api.errors import InvalidRequest
 from ringhold.node.storage.keyspace import Bounds, equals_bounds, make_pair, prefix_bounds, range_bounds
 

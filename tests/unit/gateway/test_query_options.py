@@ -14,9 +14,10 @@ from support.small_cluster import small_cluster
 from support.virtual_time import virtual_time
 
 from ringhold import AnyOf, Between, InvalidRequest, KeyNotFound, RingholdError, StartsWith
-from ringhold.api import page_token
+from ringhold.api._internal.access_rules import Permissions, Right
+from ringhold.api._internal.indexes.index_values import UntypedText
+from ringhold.api._internal.wire import page_token
 from ringhold.api.client._core.wire import options_request, query_request, with_fields
-from ringhold.api.index_values import UntypedText
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.v1 import kv_pb2
@@ -24,7 +25,6 @@ from ringhold.node.gateway.delete_matches import PendingKeys
 from ringhold.node.gateway.queries.coverage import Coverage
 from ringhold.node.gateway.routing.failures import to_failure
 from ringhold.node.statemachine.queries import FILTERS_MAX
-from ringhold.ring.access import Permissions, Right
 
 
 @pytest.mark.parametrize(

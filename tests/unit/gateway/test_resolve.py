@@ -7,7 +7,7 @@ import pytest
 from support.small_cluster import NOT_SENT, REPLY_LOST, REQUEST_LOST, SmallCluster, small_cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api.commands import MUTATIONS_PER_COMMAND_MAX
+from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import InDoubt, InvalidRequest, Overloaded, Unavailable
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.outcomes import check_answered

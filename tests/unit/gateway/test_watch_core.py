@@ -7,10 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.ring_nodes import node_record
 
+from ringhold.api._internal.wire.watch_token import decode_watch_token
 from ringhold.api.errors import Compacted, Incomplete, InvalidRequest
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
-from ringhold.api.watch_token import decode_watch_token
 from ringhold.node.gateway.watch.core.positions import (
     CACHED_BYTES_MAX,
     PAGE_BYTES_MAX,

@@ -11,12 +11,12 @@ from support.damage import flip_bit
 from support.small_cluster import PARTITIONS, REQUEST_LOST, SmallCluster, small_cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
+from ringhold.api._internal.wire.watch_token import decode_watch_token
 from ringhold.api.errors import Compacted, ConditionNotMet, Incomplete, InvalidRequest, Overloaded
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.kv_pb2 import CHANGE_KIND_DELETE, CHANGE_KIND_EXPIRE, CHANGE_KIND_SET, SetRequest
-from ringhold.api.watch_token import decode_watch_token
 from ringhold.node.gateway.leader import local_history
 from ringhold.node.gateway.watch.streams import WatchStream
 from ringhold.node.statemachine import history

@@ -19,8 +19,8 @@ from ringhold.node.storage import keyspace
 from ringhold.node.storage.engine import Engine, WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.opening import ENGINES, open_engine
-from ringhold.node.storage.rocksdb import RocksdbEngine
-from ringhold.node.storage.rocksdb_options import RocksdbConfig
+from ringhold.node.storage.rocksdb.engine import RocksdbEngine
+from ringhold.node.storage.rocksdb.options import RocksdbConfig
 
 KIB = 1024
 MIB = 1024 * KIB

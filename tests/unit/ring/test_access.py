@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from support.ring_nodes import node_records
 
-from ringhold.ring.access import (
+from ringhold.api._internal.access_rules import (
     ACCESS_BYTES_MAX,
     AccessOperation,
     AccessRules,

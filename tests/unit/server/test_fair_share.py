@@ -13,7 +13,7 @@ from support.raw_http2 import UnreadingClient
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.server.fair_share import FairShare
+from ringhold.node.server.admission.fair_share import FairShare
 
 REQUEST = kv_pb2.GetRequest(key=b"k").SerializeToString()
 GREEDY = "127.0.0.2"

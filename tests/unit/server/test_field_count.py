@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.server.field_count import check_field_count, has_more_fields
+from ringhold.node.server.admission.field_count import check_field_count, has_more_fields
 from ringhold.node.server.methods import KV, METHODS
 
 EMPTY_ENTRIES = kv_pb2.SetRequest.FromString(b"\x1a\x00" * 100_000)

@@ -8,8 +8,8 @@ from support.scrapes import samples_of
 from support.simulated_cluster import Cluster, cluster, put
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.node.server.call_counters import NO_METHOD, CallCounters
-from ringhold.node.server.unread_answers import UnreadAnswers
+from ringhold.node.server.admission.unread_answers import UnreadAnswers
+from ringhold.node.server.metrics.call_counters import NO_METHOD, CallCounters
 
 GET = "ringhold.v1.KV/Get"
 NOTICED_S = 4.0

@@ -7,8 +7,8 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.histogram import Histogram
-from ringhold.node.server.metric_families import Family, counter, gauge, histogram
-from ringhold.node.server.metrics_page import METRICS_SHARE_MAX, SLICE_CHARACTERS, MetricsPage
+from ringhold.node.server.metrics.metric_families import Family, counter, gauge, histogram
+from ringhold.node.server.metrics.metrics_page import METRICS_SHARE_MAX, SLICE_CHARACTERS, MetricsPage
 
 COST_S = 0.01
 

@@ -15,7 +15,7 @@ from support.virtual_time import end_tasks
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.server.admission import TINY_BYTES_MAX, Lane
+from ringhold.node.server.admission.admission import TINY_BYTES_MAX, Lane
 from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.methods import CLUSTER, KV, METHODS
 

@@ -10,10 +10,10 @@ import pytest
 from support.call_server import SERVICE, call_server
 from support.polling import poll_until
 
+from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.errors import RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.api.status import from_rpc_error
 from ringhold.node.config import GrpcImplementation
 
 LIMITS = Limits(requests_in_flight_max=500)

@@ -8,11 +8,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.record_group import GROUP, START_MS, Group
 
-from ringhold.api.index_definitions import IndexDefinition
-from ringhold.api.index_derivation import DEPTH_MAX, ELEMENTS_MAX, Deriver, NotIndexable, is_too_deep
-from ringhold.api.index_values import encode_index_value
+from ringhold.api._internal.indexes.index_definitions import IndexDefinition
+from ringhold.api._internal.indexes.index_derivation import DEPTH_MAX, ELEMENTS_MAX, Deriver, NotIndexable, is_too_deep
+from ringhold.api._internal.indexes.index_values import encode_index_value
+from ringhold.api._internal.slicing import finished
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, IndexCommand
-from ringhold.api.slicing import finished
 from ringhold.node.indexes.builder import next_step
 from ringhold.node.statemachine import records
 from ringhold.node.statemachine.catalog import READY, encode_index_command, load_catalog

@@ -3,7 +3,7 @@
 import pytest
 from support.rows import DictEngine, apply, command_of, query, set_of
 
-from ringhold.api.merge import MATCH_OVERHEAD_BYTES
+from ringhold.api._internal.wire.merge import MATCH_OVERHEAD_BYTES
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as records
 from ringhold.node.statemachine.queries import QuerySpec, RowsDamaged, query_in_slices
 from ringhold.node.statemachine.records import RecordStateMachine

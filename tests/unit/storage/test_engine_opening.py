@@ -20,7 +20,7 @@ def test_unknown_engine(tmp_path: Path) -> None:
 def test_missing_library(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Without rocksdict the error names the extra to install."""
     monkeypatch.setitem(sys.modules, "rocksdict", None)
-    monkeypatch.delitem(sys.modules, "ringhold.node.storage.rocksdb", raising=False)
+    monkeypatch.delitem(sys.modules, "ringhold.node.storage.rocksdb.engine", raising=False)
     with pytest.raises(EngineUnavailable, match=r"pip install 'ringhold\[rocksdb\]'"):
         open_engine("rocksdb", tmp_path / "engine")
 

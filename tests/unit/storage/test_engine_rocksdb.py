@@ -13,9 +13,9 @@ from support.releases import FORMAT_2
 
 from ringhold.node.storage.engine import EngineDamaged, EngineFailed, EngineFull, ViewClosed, WriteBatch
 from ringhold.node.storage.failure import StickyFailure
-from ringhold.node.storage.rocksdb import FILES, RocksdbEngine
-from ringhold.node.storage.rocksdb_errors import EngineCallGuard
-from ringhold.node.storage.rocksdb_options import MIB, RocksdbConfig
+from ringhold.node.storage.rocksdb.engine import FILES, RocksdbEngine
+from ringhold.node.storage.rocksdb.errors import EngineCallGuard
+from ringhold.node.storage.rocksdb.options import MIB, RocksdbConfig
 
 
 def test_view_survives_flush_and_compaction(tmp_path: Path) -> None:
@@ -211,7 +211,7 @@ def test_reopened_engine_has_the_options_of_a_new_one(tmp_path):
 OF_THE_RELEASE = """
 import pathlib, sys
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.rocksdb import RocksdbEngine
+from ringhold.node.storage.rocksdb.engine import RocksdbEngine
 engine = RocksdbEngine(pathlib.Path(sys.argv[1]))
 print(engine.scan(b"", b"z", limit=9))
 engine.write(WriteBatch({b"b": b"release"}))

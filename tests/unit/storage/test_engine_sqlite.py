@@ -13,10 +13,10 @@ from support.engine_writer import log_restarts
 
 from ringhold.node.storage.engine import EngineFailed, ViewClosed, WriteBatch
 from ringhold.node.storage.folder_lock import FolderError
-from ringhold.node.storage.sqlite import SqliteEngine
-from ringhold.node.storage.sqlite_connections import SqliteWriter
-from ringhold.node.storage.sqlite_settings import PAGE_BYTES, SqliteConfig
-from ringhold.node.storage.sqlite_tables import statements_of
+from ringhold.node.storage.sqlite.connections import SqliteWriter
+from ringhold.node.storage.sqlite.engine import SqliteEngine
+from ringhold.node.storage.sqlite.settings import PAGE_BYTES, SqliteConfig
+from ringhold.node.storage.sqlite.tables import statements_of
 
 KIB = 1024
 MIB = 1024 * KIB

@@ -11,10 +11,10 @@ from support.nodes import wait_until
 
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.storage.engine import EngineDamaged, WriteBatch
-from ringhold.node.storage.rocksdb import FILES, RocksdbEngine
-from ringhold.node.storage.rocksdb_garbage import Sampler
-from ringhold.node.storage.rocksdb_options import MIB, RocksdbConfig
-from ringhold.node.storage.rocksdb_room import SPARE_BYTES
+from ringhold.node.storage.rocksdb.engine import FILES, RocksdbEngine
+from ringhold.node.storage.rocksdb.garbage import Sampler
+from ringhold.node.storage.rocksdb.options import MIB, RocksdbConfig
+from ringhold.node.storage.rocksdb.room import SPARE_BYTES
 
 pytestmark = pytest.mark.long
 

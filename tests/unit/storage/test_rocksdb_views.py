@@ -6,11 +6,11 @@ from random import Random
 
 import pytest
 
-from ringhold.node.storage import rocksdb_options
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.rocksdb import RocksdbEngine
-from ringhold.node.storage.rocksdb_options import RocksdbConfig
-from ringhold.node.storage.rocksdb_views import BOUND_BYTES, SKIPPED_MAX
+from ringhold.node.storage.rocksdb import options as rocksdb_options
+from ringhold.node.storage.rocksdb.engine import RocksdbEngine
+from ringhold.node.storage.rocksdb.options import RocksdbConfig
+from ringhold.node.storage.rocksdb.views import BOUND_BYTES, SKIPPED_MAX
 
 OWN = [(b"m%d" % number, b"v") for number in range(3)]
 TOMBSTONES = 2_000

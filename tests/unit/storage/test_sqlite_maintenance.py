@@ -21,8 +21,8 @@ from support.engine_writer import (
 from support.releases import FORMAT_2
 
 from ringhold.node.storage.engine import EngineDamaged, EngineFailed, WriteBatch
-from ringhold.node.storage.sqlite import SqliteEngine
-from ringhold.node.storage.sqlite_settings import KIB, MIB, SqliteConfig
+from ringhold.node.storage.sqlite.engine import SqliteEngine
+from ringhold.node.storage.sqlite.settings import KIB, MIB, SqliteConfig
 
 SMALL = SqliteConfig(checkpoint_bytes=256 * KIB, step_bytes=16 * KIB)
 LARGE_ROWS = {b"large-%02d" % number: Random(number).randbytes(100 * KIB) for number in range(40)}

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from ringhold.node.storage.engine import EngineFailed, WriteBatch
-from ringhold.node.storage.sqlite import SqliteEngine
-from ringhold.node.storage.sqlite_settings import configure
+from ringhold.node.storage.sqlite.engine import SqliteEngine
+from ringhold.node.storage.sqlite.settings import configure
 
 OTHER_DEFAULTS = "page_size=16384 synchronous=0 secure_delete=1 mmap_size=1000000 wal_autocheckpoint=9"
 EXPECTED = {

@@ -10,7 +10,7 @@ from pathlib import Path
 from support.engine_writer import all_rows, log_restarts
 
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.sqlite import SqliteEngine
+from ringhold.node.storage.sqlite.engine import SqliteEngine
 
 FCNTL_FILE_POINTER = 7
 Methods = ctypes.c_void_p * 19

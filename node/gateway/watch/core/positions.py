@@ -11,10 +11,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, cast
 
+from .....api._internal.wire.watch_token import WatchToken
 from .....api.errors import Compacted, Reason
 from .....api.limits import KIB, MIB
 from .....api.proto.ringhold.v1 import kv_pb2
-from .....api.watch_token import WatchToken
 from .....ring.topology import partition_of_group
 from ....statemachine.history import StoredChange
 from ...records import fill_record

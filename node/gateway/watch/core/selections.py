@@ -6,13 +6,13 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import Literal, NamedTuple
 
+from .....api._internal.indexes.index_values import COMPOUND, FIELD_END
+from .....api._internal.indexes.selections import SELECTION_LEVEL
+from .....api._internal.wire.page_token import query_checksum
+from .....api._internal.wire.watch_token import decode_watch_token, token_bytes
 from .....api.errors import InvalidRequest, Reason
-from .....api.index_values import COMPOUND, FIELD_END
 from .....api.limits import Limits
-from .....api.page_token import query_checksum
 from .....api.proto.ringhold.v1 import kv_pb2
-from .....api.selections import SELECTION_LEVEL
-from .....api.watch_token import decode_watch_token, token_bytes
 from .....ring.hashing import partition_of
 from .....ring.topology import Topology, group_of_partition, partition_of_group
 from ....statemachine.history import StoredChange

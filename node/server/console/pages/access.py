@@ -4,12 +4,20 @@ from typing import Final
 
 from aiohttp import web
 
+from .....api._internal.access_rules import (
+    AccessOperation,
+    DeleteRole,
+    DeleteUser,
+    InvalidAccessRules,
+    RevokeToken,
+    Role,
+    User,
+)
+from .....api._internal.durations import parse_ttl
 from .....api.cli.commands.access import parse_grants
 from .....api.client._core.access import access_list_of, change_access_request, new_token, token_operation
-from .....api.durations import parse_ttl
 from .....api.errors import Reason, error_for
 from .....api.proto.ringhold.v1 import auth_pb2
-from .....ring.access import AccessOperation, DeleteRole, DeleteUser, InvalidAccessRules, RevokeToken, Role, User
 from ...access.authentication import token_id
 from ...rest.problems import malformed
 from ..visit import PageRoute, RenderedPage, Visit, link, page

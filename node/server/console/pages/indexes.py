@@ -5,15 +5,15 @@ from typing import Final
 
 from aiohttp import web
 
+from .....api._internal.documents.json_forms import TypeName, parse_token, token_text
+from .....api._internal.indexes.index_values import IndexValue, UntypedText
+from .....api._internal.indexes.selections import require_select
 from .....api.cli.errors import UsageError
 from .....api.cli.index_values import conditions_of, leading_values
 from .....api.client._core.declared_indexes import create_request, declared_index_of
 from .....api.client._core.wire import query_request
 from .....api.errors import Reason, Unsupported
-from .....api.index_values import IndexValue, UntypedText
-from .....api.json_forms import TypeName, parse_token, token_text
 from .....api.proto.ringhold.v1 import indexes_pb2, kv_pb2
-from .....api.selections import require_select
 from ...rest.problems import malformed
 from ...rest.values import typed_value
 from ..visit import PageRoute, RenderedPage, Visit, link, page

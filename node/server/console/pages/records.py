@@ -8,9 +8,9 @@ from typing import Final
 
 from aiohttp import web
 
-from .....api.durations import parse_ttl
+from .....api._internal.documents.json_forms import parse_token, token_text
+from .....api._internal.durations import parse_ttl
 from .....api.errors import ConditionNotMet, KeyNotFound, Reason, Unsupported, error_for
-from .....api.json_forms import parse_token, token_text
 from .....api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ...rest.problems import malformed
 from ..texts import Notation, editable_value, edited_value, key_text, shown_value

@@ -1,0 +1,186 @@
+"""Validation of the arguments of client methods.
+
+A wrong type raises TypeError, an invalid value raises InvalidRequest, and both messages name the argument. They are
+raised before anything is sent. Nothing is converted silently: `timeout="5"` is an error.
+"""
+
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+from datetime import timedelta
+from enum import Enum, auto
+from math import ceil, isnan
+from typing import Any, TypeAlias, TypeVar
+
+from ..errors import InvalidRequest, Reason
+from ..limits import TTL_MS_MAX
+from .wire.addresses import InvalidAddress, parse_address
+
+Text: TypeAlias = bytes | str
+Duration: TypeAlias = float | timedelta
+"""A number is in seconds."""
+
+Given = TypeVar("Given")
+
+PORT_DEFAULT = 50_051
+SCHEME = re.compile(r"^[A-Za-z][A-Za-z0-9+.-]*:/+")
+ANCHOR_MAX = 2**64 - 1
+
+
+class NoDefault(Enum):
+    """Marks an argument that was not given. Any other value, also None, can be a default."""
+
+    NO_DEFAULT = auto()
+
+
+def wrong_type(name: str, wanted: str, value: object) -> TypeError:
+    """The error for an argument that has the wrong type.
+
+    >>> wrong_type("timeout", "a number of seconds", "5")
+    TypeError('timeout must be a number of seconds, not str')
+    """
+    return TypeError(f"{name} must be {wanted}, not {type(value).__name__}")
+
+
+def to_bytes(name: str, text: Text) -> bytes:
+    """Returns bytes unchanged and encodes str as UTF-8.
+
+    >>> to_bytes("key", "Köln")
+    b'K\\xc3\\xb6ln'
+    """
+    if isinstance(text, bytes):
+        return text
+    if isinstance(text, str):
+        try:
+            return text.encode()
+        except UnicodeEncodeError:
+            raise InvalidRequest(
+                Reason.ARGUMENT_INVALID, f"{name} has a lone surrogate, which UTF-8 can't hold"
+            ) from None
+    raise wrong_type(name, "bytes or str", text)
+
+
+def check_seconds(name: str, value: Duration) -> float:
+    """Returns a duration in seconds. It may be negative: then the caller's own deadline has already passed."""
+    if isinstance(value, timedelta):
+        return value.total_seconds()
+    if not isinstance(value, int | float) or isinstance(value, bool):
+        raise wrong_type(name, "a number of seconds", value)
+    if isnan(value):
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, f"{name} is not a number")
+    return value
+
+
+def to_ttl_ms(ttl: Duration) -> int:
+    """Milliseconds, rounded up.
+
+    >>> to_ttl_ms(1.5), to_ttl_ms(2.007), to_ttl_ms(timedelta(microseconds=1))
+    (1500, 2007, 1)
+    """
+    seconds = check_seconds("ttl", ttl)
+    if not 0 < seconds * 1000 <= TTL_MS_MAX:
+        raise InvalidRequest(
+            Reason.TTL_INVALID, f"ttl is {seconds} s, it must be above 0 and at most 100 years, or None"
+        )
+    return max(1, ceil(round(seconds * 1000, 2)))  # as floats, 2.007 * 1000 is more than 2007
+
+
+def selector(name: str, given: object, *others: object) -> Any:
+    """An argument that narrows an operation, None if it was left out. `others` are its alternatives.
+
+    A None that was passed is mostly a value that is missing in the program, such as the user of a request. It must not
+    select the records of all users, so it is accepted only next to an alternative.
+    """
+    if given is None and all(each is None for each in others):
+        raise TypeError(f"{name} must not be None: to select without it, leave the argument out")
+    return None if isinstance(given, NoDefault) else given
+
+
+def check_updated(value: Given) -> Given:
+    """The result of the function of `update`. One that changes its argument in place must not store a null."""
+    if value is None:
+        raise TypeError("the function of update must return the new value, not None")
+    return value
+
+
+def check_keys(keys: Iterable[Text]) -> Iterable[Text]:
+    if isinstance(keys, str | bytes) or not isinstance(keys, Iterable):
+        raise wrong_type("keys", "a list of keys", keys)
+    return keys
+
+
+def check_int(name: str, value: int) -> int:
+    if not isinstance(value, int) or isinstance(value, bool):
+        raise wrong_type(name, "an int", value)
+    return value
+
+
+def check_bool(name: str, value: bool) -> bool:
+    if not isinstance(value, bool):
+        raise wrong_type(name, "True or False", value)
+    return value
+
+
+def check_str(name: str, value: str) -> str:
+    if not isinstance(value, str):
+        raise wrong_type(name, "a str", value)
+    return value
+
+
+def check_index_name(value: str) -> str:
+    """Checks that the name of an index is a str that UTF-8 can encode."""
+    if not isinstance(value, str) or not value.isascii():
+        to_bytes("the name of an index", check_str("the name of an index", value))
+    return value
+
+
+def check_request_id(request_id: bytes | None) -> bytes:
+    """Returns empty bytes if no request_id was given."""
+    if not isinstance(request_id, bytes | None):
+        raise wrong_type("request_id", "bytes", request_id)
+    return request_id or b""
+
+
+def check_anchor(anchor: int | None) -> int:
+    """Returns 0 if no anchor was given."""
+    if anchor is None:
+        return 0
+    if not 0 <= check_int("anchor", anchor) <= ANCHOR_MAX:
+        raise InvalidRequest(Reason.ANCHOR_INVALID, f"anchor must be from 0 to {ANCHOR_MAX}, not {anchor}")
+    return anchor
+
+
+def parse_endpoints(endpoints: object) -> tuple[str, ...]:
+    """Parses a list of addresses, or one str with addresses separated by commas. Strips spaces.
+
+    >>> parse_endpoints("10.0.0.1:50051, [::1]:50051")
+    ('10.0.0.1:50051', '[::1]:50051')
+    """
+    if isinstance(endpoints, bytes) or not isinstance(endpoints, Iterable):
+        raise wrong_type("endpoints", 'a str or a list of them, like ["10.0.0.1:50051"]', endpoints)
+    addresses = endpoints.split(",") if isinstance(endpoints, str) else list(endpoints)
+    if not addresses:
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, "a client needs the addresses of one or more nodes, as host:port")
+    for address in addresses:
+        if not isinstance(address, str):
+            raise wrong_type("an endpoint", 'a str like "10.0.0.1:50051"', address)
+        try:
+            parse_address(address.strip())
+        except InvalidAddress as error:
+            raise InvalidRequest(Reason.ARGUMENT_INVALID, f"{error}{_suggestion(address.strip())}") from None
+    return tuple(address.strip() for address in addresses)
+
+
+def _suggestion(wrong: str) -> str:
+    """Text that suggests the address that was probably meant. Empty if there is none.
+
+    >>> _suggestion("http://host/path"), _suggestion("::1")
+    (", such as 'host:50051'", ", such as '[::1]:50051'")
+    """
+    text = SCHEME.sub("", wrong).partition("/")[0]
+    host, _, port = text.rpartition(":")
+    for address in (text, f"{text}:{PORT_DEFAULT}", f"[{text}]:{PORT_DEFAULT}", f"[{host}]:{port}"):
+        with suppress(InvalidAddress):
+            parse_address(address)
+            return f", such as {address!r}"
+    return ""

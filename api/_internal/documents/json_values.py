@@ -1,0 +1,31 @@
+"""Writes the objects of a program as JSON, for the codec "json" and for patches."""
+
+import json
+from datetime import date, time
+from typing import Any
+
+import msgspec
+
+from ..arguments import to_bytes, wrong_type
+
+
+def encode_json(value: object) -> bytes:
+    """Raises TypeError for an object that has no JSON form, and ValueError for a float that has none."""
+    text = json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=to_json_types)
+    return to_bytes("value", text)
+
+
+def to_json_types(value: object) -> Any:
+    """The form of a value that `json` does not know. Numbers of type Decimal are strings, which keeps their digits."""
+    if isinstance(value, bytes | bytearray | memoryview):  # probably JSON already, which must not become base64
+        raise wrong_type("a value in JSON", "a str", value)
+    return msgspec.to_builtins(value, str_keys=True, enc_hook=dumped_model)
+
+
+def dumped_model(value: Any) -> Any:
+    """The form of a value that msgspec does not know. pydantic is not imported: it is no dependency of the client."""
+    if isinstance(value, date | time):  # a subclass, as pandas and pendulum have them
+        return value.isoformat()
+    if isinstance(value, type) or not hasattr(value, "model_dump"):
+        raise TypeError(f"an object of type {type(value).__name__} can't be encoded: convert it, or use a Codec")
+    return value.model_dump(mode="json", by_alias=True)

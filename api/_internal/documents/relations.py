@@ -1,0 +1,86 @@
+"""Compares a number, or a field of a JSON object, with the operand of a `Relation` of kv.proto."""
+
+import operator
+from collections.abc import Callable, Mapping
+from decimal import Decimal
+from typing import Any
+
+import msgspec
+
+from ...errors import InvalidRequest, Reason, format_key
+from ...limits import KIB
+from ...proto.ringhold.v1 import kv_pb2
+from .merge_patch import NUMBER_CHARACTERS_MAX, NUMBER_LIMITS, PATH_LIMITS, exact_number, is_valid_path
+
+OPERAND_BYTES_MAX = 4 * KIB
+
+ORDERS: Mapping[int, Callable[[Any, Any], bool]] = {
+    kv_pb2.OPERATOR_LESS: operator.lt,
+    kv_pb2.OPERATOR_LESS_OR_EQUAL: operator.le,
+    kv_pb2.OPERATOR_GREATER: operator.gt,
+    kv_pb2.OPERATOR_GREATER_OR_EQUAL: operator.ge,
+}
+OPERATORS = {**ORDERS, kv_pb2.OPERATOR_EQUAL: operator.eq, kv_pb2.OPERATOR_NOT_EQUAL: operator.ne}
+
+_CONSTANTS = (b"true", b"false", b"null")
+_decode_text = msgspec.json.Decoder(str).decode
+
+
+def check_relation(field: str, relation: int, operand: bytes) -> None:
+    """Raises InvalidRequest unless the operand is JSON text that this operator can compare with the field."""
+    if relation not in OPERATORS:
+        raise _invalid("a relation needs one of the operators <, <=, >, >=, == and !=")
+    if field and not is_valid_path(field):
+        raise _invalid(f"{format_key(field.encode())} is not a path like total or items.count, of {PATH_LIMITS}")
+    if not field and _number(operand) is None:
+        raise _invalid(f"a whole value is compared with a number of at most {NUMBER_LIMITS}; for text, name a field")
+    if len(operand) > OPERAND_BYTES_MAX:
+        raise _invalid(f"the operand of a relation has at most {OPERAND_BYTES_MAX} bytes")
+    if operand in _CONSTANTS and relation in ORDERS:
+        raise _invalid("true, false and null have no order: compare them with == or !=")
+    if operand not in _CONSTANTS and _number(operand) is None and _text(operand) is None:
+        raise _invalid(
+            f"a field is compared with a JSON text, true, false, null or a number of at most {NUMBER_LIMITS}"
+        )
+
+
+def number_relates(value: bytes, relation: int, operand: bytes) -> bool:
+    """Whether both are numbers in this relation. Replicas call it, so its results must never change.
+
+    >>> number_relates(b"10", kv_pb2.OPERATOR_GREATER, b"9.5"), number_relates(b"x", kv_pb2.OPERATOR_NOT_EQUAL, b"1")
+    (True, False)
+    """
+    left, right = _number(value), _number(operand)
+    return left is not None and right is not None and relation in OPERATORS and OPERATORS[relation](left, right)
+
+
+def field_relates(field: bytes | None, relation: int, operand: bytes) -> bool:
+    """Whether the JSON text of a field, None if it is missing, relates to an operand that has passed `check_relation`.
+
+    A field of any type differs from null.
+
+    >>> field_relates(b'"b"', kv_pb2.OPERATOR_GREATER, b'"a"'), field_relates(b'"1"', kv_pb2.OPERATOR_NOT_EQUAL, b"2")
+    (True, False)
+    """
+    if field is None:
+        return False
+    if operand in _CONSTANTS:
+        return (operand == b"null" or field in _CONSTANTS[:2]) and OPERATORS[relation](field, operand)
+    if (right := _text(operand)) is None:
+        return number_relates(field, relation, operand)
+    return (left := _text(field)) is not None and OPERATORS[relation](left, right)
+
+
+def _number(text: bytes) -> Decimal | None:
+    return exact_number(text.decode()) if len(text) <= NUMBER_CHARACTERS_MAX and text.isascii() else None
+
+
+def _text(text: bytes) -> str | None:
+    try:
+        return _decode_text(text)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return None
+
+
+def _invalid(message: str) -> InvalidRequest:
+    return InvalidRequest(Reason.CONDITION_INVALID, message)

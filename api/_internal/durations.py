@@ -1,0 +1,31 @@
+"""Parses durations such as 500ms, 2s and 1h30m, which etcdctl and kubectl write in the same way."""
+
+import re
+from datetime import timedelta
+
+from ..errors import InvalidRequest, Reason
+
+UNITS = {"ms": "milliseconds", "s": "seconds", "m": "minutes", "h": "hours", "d": "days"}
+PART = r"([0-9]{1,8}(?:\.[0-9]{1,6})?)(ms|[smhd])"
+DURATION = f"(?:{PART}){{1,{len(UNITS)}}}"
+NEVER = "never"
+
+
+def parse_duration(text: str) -> timedelta:
+    """A duration above 0. Raises InvalidRequest.
+
+    >>> [parse_duration(text).total_seconds() for text in ("500ms", "1.5s", "1h30m", "90d")]
+    [0.5, 1.5, 5400.0, 7776000.0]
+    """
+    parts = re.findall(PART, text) if re.fullmatch(DURATION, text) else []
+    duration = sum((timedelta(**{UNITS[unit]: float(number)}) for number, unit in parts), timedelta())
+    if not duration:
+        raise InvalidRequest(
+            Reason.ARGUMENT_INVALID, f"{text!r} is not a time above 0 such as 500ms, 2s, 5m, 1h or 90d"
+        )
+    return duration
+
+
+def parse_ttl(text: str) -> timedelta | None:
+    """A duration, or None for `never`. Raises InvalidRequest."""
+    return None if text == NEVER else parse_duration(text)

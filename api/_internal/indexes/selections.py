@@ -1,0 +1,42 @@
+"""What clients and gateways both need to know about the selection of an index query."""
+
+from ...proto.ringhold.v1 import kv_pb2
+from .index_values import TYPED_START
+
+SELECTION_LEVEL = 2
+"""The feature level of `select`, and of declared indexes."""
+
+
+def require_select(query: kv_pb2.GetByIndexRequest) -> None:
+    """Moves the match into `select`, which a node of an earlier release refuses instead of ignoring the options."""
+    match query.WhichOneof("match"):
+        case "equals":
+            field = kv_pb2.FieldSelection(any_of={"values": [{"value": query.equals}]})
+        case "prefix":
+            field = kv_pb2.FieldSelection(prefix=query.prefix)
+        case "range":
+            field = kv_pb2.FieldSelection(range=query.range)
+        case _:
+            return
+    query.select.fields.append(field)
+
+
+def selects_whole_index(query: kv_pb2.GetByIndexRequest) -> bool:
+    """Whether the match has all values or all texts, as it does when its bounds are missing or empty."""
+    if query.HasField("select") and not query.select.fields:
+        return True
+    first = query.select.fields[0] if query.select.fields else query
+    if first.HasField("range"):
+        return not first.range.start and (not first.range.HasField("end") or first.range.end == TYPED_START)
+    return first.HasField("prefix") and not first.prefix
+
+
+def has_shares(request: kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest) -> bool:
+    """Whether the page can be merged from the shares of all leaders. Of a count only the first page can."""
+    if request.allow_partial or request.consistency == kv_pb2.CONSISTENCY_STALE:
+        return False
+    if request.count_only and request.page_token:
+        return False
+    if isinstance(request, kv_pb2.ScanRequest):
+        return not request.HasField("segment")
+    return not (request.hash_tag or request.count_by_value or request.explain)

@@ -1,0 +1,106 @@
+"""Validation of cluster changes that does not depend on the state of the cluster.
+
+The client validates a ChangeRequest before it sends it, and each node validates it again. See docs/reference/python.md.
+"""
+
+from collections.abc import Iterable
+
+from ....ring.node import NAME_CHARACTERS_MAX
+from ....ring.topology import NODES_MAX, REPLICATION_FACTOR_MAX
+from ...errors import InvalidRequest, Reason
+from ...proto.ringhold.v1.cluster_pb2 import ChangeRequest, ClusterOperation
+
+OPERATIONS_MAX = 1_000
+"""Operations in one ChangeRequest. Each one computes the placement of all partitions."""
+
+NODE_OPERATIONS = frozenset({"decommission", "recommission", "remove", "cordon", "uncordon"})
+"""The kinds of operations whose value is the name of a node."""
+
+EXCLUSIVE_OPERATIONS = (
+    frozenset({"decommission", "recommission", "remove"}),
+    frozenset({"remove", "cordon", "uncordon"}),
+)
+"""Sets of kinds of which one request may apply at most one to the same node."""
+
+
+def check_change(request: ChangeRequest) -> None:
+    """Raises InvalidRequest if an operation is invalid, or if two operations contradict each other."""
+    if not request.operations:
+        raise change_invalid("the change has no operations")
+    check_operation_count(len(request.operations))
+    for operation in request.operations:
+        _check_operation(operation, request.dry_run)
+        if operation.raise_feature_level and len(request.operations) > 1:
+            raise change_invalid("a change that raises the feature level has no other operations")
+    _check_compatible(request.operations)
+
+
+def check_operation_count(count: int) -> None:
+    """Raises InvalidRequest if a change of the cluster, or of access rules, has too many operations."""
+    if count > OPERATIONS_MAX:
+        raise change_invalid(f"a change has at most {OPERATIONS_MAX} operations, not {count}")
+
+
+def check_node_name(name: str) -> None:
+    """Raises InvalidRequest if no node can have this name."""
+    if not name:
+        raise change_invalid("the name of a node is missing")
+    if len(name) > NAME_CHARACTERS_MAX or not name.isprintable():
+        raise change_invalid(f"{name[:NAME_CHARACTERS_MAX]!a} is not a valid node name")
+
+
+def check_replication_factor(number: int) -> None:
+    """Raises InvalidRequest if the replication factor is out of range."""
+    if not 1 <= number <= REPLICATION_FACTOR_MAX:
+        raise change_invalid(f"the replication factor must be from 1 to {REPLICATION_FACTOR_MAX}, not {number}")
+
+
+def check_added_nodes(number: int) -> None:
+    """Raises InvalidRequest if a dry run can't add this number of nodes."""
+    if not 1 <= number <= NODES_MAX:
+        raise change_invalid(f"from 1 to {NODES_MAX} nodes can be added, not {number}")
+
+
+def change_invalid(message: str) -> InvalidRequest:
+    """The error of a change that is invalid in every cluster."""
+    return InvalidRequest(Reason.CHANGE_INVALID, message)
+
+
+def _check_operation(operation: ClusterOperation, dry_run: bool) -> None:
+    match operation.WhichOneof("kind"):
+        case None:
+            raise change_invalid("an operation is empty, or of a kind that this version does not know")
+        case "replication_factor":
+            check_replication_factor(operation.replication_factor)
+        case "add_nodes":
+            check_added_nodes(operation.add_nodes)
+            if not dry_run:
+                raise change_invalid("nodes can be added only in a dry run: a real node joins when it is started")
+        case "raise_feature_level":
+            if not operation.raise_feature_level:
+                raise change_invalid("raise_feature_level must be true: the level can't be lowered")
+        case kind:
+            check_node_name(getattr(operation, kind))
+
+
+def _check_compatible(operations: Iterable[ClusterOperation]) -> None:
+    kinds_by_node: dict[str, set[str]] = {}
+    replication_factors: set[int] = set()
+    additions = 0
+    for operation in operations:
+        kind = str(operation.WhichOneof("kind"))
+        if kind in NODE_OPERATIONS:
+            kinds_by_node.setdefault(getattr(operation, kind), set()).add(kind)
+        elif kind == "add_nodes":
+            additions += 1
+        elif kind == "replication_factor":
+            replication_factors.add(operation.replication_factor)
+    for name, kinds in kinds_by_node.items():
+        for exclusive in EXCLUSIVE_OPERATIONS:
+            if len(kinds & exclusive) > 1:
+                raise change_invalid(f"conflicting operations for {name}: {' and '.join(sorted(kinds & exclusive))}")
+    if len(replication_factors) > 1:
+        given = " and ".join(map(str, sorted(replication_factors)))
+        raise change_invalid(f"conflicting replication factors: {given}")
+    if additions > 1:
+        raise change_invalid("a change has at most one operation that adds nodes")

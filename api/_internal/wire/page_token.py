@@ -1,0 +1,79 @@
+"""Page tokens: where the next page of an index query or a scan starts. Nodes keep no state between pages.
+
+    format (1 byte) | checksum of the query (8 bytes) | position | xxh3_64 of all before (8 bytes, big-endian)
+
+The position is the last pair of the page (node/storage/keyspace.py). That of a count is the next group (4 bytes), and
+the last pair that was counted there, if there is one.
+
+The checksums detect damage and mistakes, not forgery. That is sufficient: a forged token can only change where a page
+starts within the bounds of the query.
+"""
+
+from collections.abc import Sequence
+from itertools import chain
+from struct import pack
+
+from xxhash import xxh3_64_digest
+
+from ...errors import InvalidRequest, Reason
+from .merge import VALUE_END, Page
+
+FORMAT = 1
+HEADER_BYTES = 9
+CHECKSUM_BYTES = 8
+GROUP_BYTES = 4
+
+
+def query_checksum(index: str, match_kind: str, *bounds: Sequence[bytes], descending: bool) -> bytes:
+    """8 bytes that identify a query, so that a token is not used for another one: xxh3_64 of the length-prefixed parts.
+
+    `match_kind` is the name of the field that is set: equals, prefix or range. Scans have no index. `bounds` are
+    those of the query and of its further conditions.
+    """
+    parts = (index.encode(), match_kind.encode(), *chain(*bounds), b"\x01" if descending else b"\x00")
+    return xxh3_64_digest(b"".join(pack(">I", len(part)) + part for part in parts))
+
+
+def encode(position: bytes, checksum: bytes) -> bytes:
+    """Return the token that follows a page which ends at `position`; `checksum` is that of the query."""
+    token = bytes([FORMAT]) + checksum + position
+    return token + xxh3_64_digest(token)
+
+
+def after_page(page: Page, checksum: bytes) -> bytes:
+    """The token of the next page; empty if this is the last one."""
+    return encode(page.resume, checksum) if page.more and page.resume is not None else b""
+
+
+def count_position(group: int, last: bytes) -> bytes:
+    """The position of a count that continues in a group: after the pair `last`, or at its start if that is empty."""
+    return group.to_bytes(GROUP_BYTES, "big") + last
+
+
+def check_intact(token: bytes) -> None:
+    """Raises InvalidRequest if the token is damaged, whichever query it belongs to."""
+    decode_position(token, token[1:HEADER_BYTES])
+
+
+def decode_position(token: bytes, checksum: bytes) -> bytes:
+    """Return the end of the previous page. Raises InvalidRequest if the token is damaged or of another query."""
+    body, end = token[:-CHECKSUM_BYTES], token[-CHECKSUM_BYTES:]
+    if len(body) <= HEADER_BYTES or end != xxh3_64_digest(body):
+        raise invalid_token("the page token is damaged")
+    if body[0] != FORMAT:
+        raise invalid_token(f"the page token has the unknown format {body[0]}")
+    if body[1:HEADER_BYTES] != checksum:
+        raise invalid_token("the page token belongs to another query: use the same index, bounds and order")
+    return body[HEADER_BYTES:]
+
+
+def decode(token: bytes, checksum: bytes) -> bytes:
+    """Return the last pair of the previous page of an index query. Raises InvalidRequest like `decode_position`."""
+    pair = decode_position(token, checksum)
+    if VALUE_END not in pair:
+        raise invalid_token("the page token is damaged")
+    return pair
+
+
+def invalid_token(message: str) -> InvalidRequest:
+    return InvalidRequest(Reason.BAD_PAGE_TOKEN, message)

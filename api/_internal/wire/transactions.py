@@ -1,0 +1,24 @@
+"""The keys of a transaction and the signs of its comparisons, which both clients and nodes need."""
+
+from collections.abc import Mapping
+from typing import Literal, TypeAlias
+
+from ...proto.ringhold.v1 import kv_pb2
+
+Operator: TypeAlias = Literal["<", "<=", ">", ">=", "==", "!="]
+
+OPERATOR_SIGNS: Mapping[str, kv_pb2.Operator] = {
+    "<": kv_pb2.OPERATOR_LESS,
+    "<=": kv_pb2.OPERATOR_LESS_OR_EQUAL,
+    ">": kv_pb2.OPERATOR_GREATER,
+    ">=": kv_pb2.OPERATOR_GREATER_OR_EQUAL,
+    "==": kv_pb2.OPERATOR_EQUAL,
+    "!=": kv_pb2.OPERATOR_NOT_EQUAL,
+}
+
+
+def keys_of_transaction(request: kv_pb2.TransactRequest) -> list[bytes]:
+    """All keys, those of mutations first. The first one stands for the transaction, in its InDoubt and in Resolve."""
+    operations = sorted((*request.then, *request.otherwise), key=lambda each: each.HasField("get"))
+    keys = [getattr(each, kind).key for each in operations if (kind := each.WhichOneof("kind"))]
+    return [*keys, *(comparison.key for comparison in request.when)]

@@ -1,0 +1,248 @@
+"""Decides which requests of clients run now, which wait, and which are refused (P13). See docs/internals/network.md.
+
+A node that starts every request makes all of them slow, until none meets its deadline. So each kind of request has a
+lane, which runs only as many as the node completes quickly. The others wait unparsed, or are refused at once if they
+would wait for too long.
+"""
+
+import asyncio
+import heapq
+from collections.abc import Callable
+from dataclasses import dataclass
+from itertools import count
+from math import sqrt
+from typing import Final
+
+from ....api.errors import Overloaded, Reason
+from ....api.limits import KIB
+from ...runtime.clock import Clock
+from .concurrency_limit import INTERVAL_S, ConcurrencyLimit
+
+BYTES_PER_COST = 256
+"""A request costs 1, and 1 more for this many bytes, which take about as long as a request without any."""
+
+WAIT_S_PER_ROOT = 0.25
+WAIT_S_MAX = 1.0
+"""A request may expect to wait for `WAIT_S_PER_ROOT` times the root of its timeout, at most for this long. Clients
+double the timeout of a refused request, which so gets in before new ones. Higher: fewer bursts are refused, and the
+node needs longer to recover."""
+
+TINY_BYTES_MAX = 512
+TINY_WRITES_WAITING = 512
+"""So many writes of this size may wait however slow the machine is. If that many callers were refused at random, some
+would be unlucky until their deadlines."""
+
+WAITED_SHARE_MAX = 0.5
+"""A request that has waited for this share of its timeout is refused, because it would hardly finish in time."""
+
+RETRY_AFTER_S_MIN = 0.05
+RETRY_AFTER_S_MAX = 0.15
+
+SMALL_BYTES_MAX = 16 * KIB
+LARGE_SHARE_MAX = 0.75
+"""Larger requests leave the rest of the bytes in flight to small ones."""
+
+CALM_INTERVALS = 10
+"""After so many intervals without need for a limit, a lane stops measuring."""
+
+LIMITS_BY_LANE: Final = {"writes": (128, 256), "batches": (128, 256), "queries": (4, 16)}
+"""The lowest and the initial limit of each lane, as costs."""
+
+
+@dataclass(slots=True)
+class RequestBytes:
+    """The size of the requests that run or wait in all lanes. It exceeds `limit` by at most one request."""
+
+    limit: int
+    used: int = 0
+
+
+@dataclass(slots=True)
+class CallerQueue:
+    """The requests of one caller that wait in a lane. `next_turn` is the place of its next one."""
+
+    next_turn: int
+    cost: int = 0
+    size: int = 0
+    tiny_count: int = 0
+
+
+@dataclass(slots=True, eq=False)
+class WaitingRequest:
+    """`turn_has_come` returns when the request runs, and raises Overloaded if it is refused."""
+
+    caller: str
+    size: int
+    expires_at: float
+    turn_has_come: "asyncio.Future[None]"
+
+
+class Lane:
+    """Admits one kind of request. Each one for which `try_start` or `wait` has succeeded must `finish`.
+
+    Callers take turns by cost (start-time fair queueing: Goyal, Vin and Cheng, 1996). `idle_s` is the time for which
+    the event loop has had nothing to do so far.
+    """
+
+    def __init__(self, *, name: str, request_bytes: RequestBytes, clock: Clock, idle_s: Callable[[], float]) -> None:
+        self.name = name
+        self.concurrency = ConcurrencyLimit(*LIMITS_BY_LANE[name])
+        self.running_cost = 0
+        self.waiting: dict[WaitingRequest, None] = {}
+        self.waited_s = 0.0
+        """The sum for all requests so far."""
+        self.refused = dict.fromkeys(("wait", "bytes", "deadline"), 0)
+        self._bytes = request_bytes
+        self._large_bytes_max = request_bytes.limit * LARGE_SHARE_MAX
+        self._clock = clock
+        self._idle_s = idle_s
+        self._waiting_cost = 0
+        self._callers: dict[str, CallerQueue] = {}
+        self._turns: list[tuple[int, int, WaitingRequest]] = []
+        """A heap. It may have requests that no longer wait."""
+        self._turn = 0
+        self._arrivals = count()
+        self._is_measuring = False
+        self._was_full = False
+        self._calm_intervals = 0
+
+    def try_start(self, size: int) -> bool:
+        """Start a request of `size` bytes, if that needs no decision between callers."""
+        if self.running_cost >= self.concurrency.limit or self.waiting or self._bytes.used >= self._large_bytes_max:
+            return False
+        self.running_cost += 1 + size // BYTES_PER_COST
+        self._bytes.used += size
+        return True
+
+    async def wait(self, size: int, caller: str, timeout_s: float) -> None:
+        """Return when the request runs. Raises Overloaded, and almost always at once."""
+        self._was_full = True
+        queue, now = self._callers.get(caller) or CallerQueue(self._turn), self._clock.now()
+        self._check_wait(size, queue, timeout_s)
+        future = asyncio.get_running_loop().create_future()
+        request = WaitingRequest(caller, size, now + WAITED_SHARE_MAX * timeout_s, future)
+        self._add(request, queue)
+        try:
+            await future
+        except asyncio.CancelledError:
+            if request in self.waiting:
+                self._remove(request)
+            elif not future.cancelled() and future.exception() is None:  # its turn came at the same moment
+                self.finish(size, self._clock.now())
+            raise
+        finally:
+            self.waited_s += self._clock.now() - now
+
+    def check_unreceived(self, caller: str, timeout_s: float) -> None:
+        """Raises Overloaded if a request that has not been received would have to wait for too long.
+
+        Its size is unknown. So a caller for which a tiny write waits is not refused, while another such write may wait.
+        """
+        queue = self._callers.get(caller)
+        if queue is not None and not (queue.tiny_count and self._has_room_for_tiny()):
+            self._check_delay(1, queue, timeout_s)
+
+    def finish(self, size: int, started_at: float) -> None:
+        cost = 1 + size // BYTES_PER_COST
+        self.running_cost -= cost
+        self._bytes.used -= size
+        if self._is_measuring:
+            self.concurrency.record(cost, self._clock.now() - started_at)
+            self._start_next()
+
+    def _check_wait(self, size: int, queue: CallerQueue, timeout_s: float) -> None:
+        """Raises Overloaded if a request may not wait."""
+        if self._bytes.used + queue.size >= (self._large_bytes_max if size > SMALL_BYTES_MAX else self._bytes.limit):
+            raise self._refusal("bytes", f"{self._bytes.used} bytes of requests are in flight", RETRY_AFTER_S_MIN)
+        if size > TINY_BYTES_MAX or not self._has_room_for_tiny():
+            self._check_delay(1 + size // BYTES_PER_COST, queue, timeout_s)
+
+    def _has_room_for_tiny(self) -> bool:
+        return self.name == "writes" and len(self.waiting) < TINY_WRITES_WAITING
+
+    def _check_delay(self, cost: int, queue: CallerQueue, timeout_s: float) -> None:
+        """Raises Overloaded. While its caller's others wait, each caller gets as many turns."""
+        others = len(self._callers) - bool(queue.cost)
+        wait_s = self.concurrency.drain_s(min(self._waiting_cost, queue.cost + others * (queue.cost + cost)))
+        if wait_s > min(WAIT_S_MAX, WAIT_S_PER_ROOT * sqrt(max(0.0, timeout_s))):
+            raise self._refusal("wait", f"{self.name} wait for {wait_s:.1f} s", wait_s)
+
+    def _add(self, request: WaitingRequest, queue: CallerQueue) -> None:
+        turn, cost = max(self._turn, queue.next_turn), 1 + request.size // BYTES_PER_COST
+        heapq.heappush(self._turns, (turn, next(self._arrivals), request))
+        self._callers[request.caller] = queue
+        self.waiting[request] = None
+        queue.next_turn = turn + cost
+        queue.cost += cost
+        queue.size += request.size
+        queue.tiny_count += request.size <= TINY_BYTES_MAX
+        self._waiting_cost += cost
+        self._bytes.used += request.size
+        if not self._is_measuring:
+            self._is_measuring = True
+            self._measure_interval()
+        self._start_next()
+
+    def _remove(self, request: WaitingRequest) -> None:
+        queue, cost = self._callers[request.caller], 1 + request.size // BYTES_PER_COST
+        del self.waiting[request]
+        queue.cost -= cost
+        queue.size -= request.size
+        queue.tiny_count -= request.size <= TINY_BYTES_MAX
+        self._waiting_cost -= cost
+        self._bytes.used -= request.size
+        if not queue.cost:
+            del self._callers[request.caller]
+
+    def _start_next(self) -> None:
+        while self._turns and self.running_cost < self.concurrency.limit:
+            self._turn, _, request = heapq.heappop(self._turns)
+            if request.turn_has_come.done():  # its caller has gone, or it has expired
+                continue
+            if request.expires_at <= self._clock.now():  # the intervals of a busy node end late
+                self._expire(request)
+                continue
+            self._remove(request)
+            self.running_cost += 1 + request.size // BYTES_PER_COST
+            self._bytes.used += request.size
+            request.turn_has_come.set_result(None)
+
+    def _expire(self, request: WaitingRequest) -> None:
+        self._remove(request)
+        reason = "the request has waited for half of its timeout"
+        request.turn_has_come.set_exception(self._refusal("deadline", reason, RETRY_AFTER_S_MAX))
+
+    def _measure_interval(self) -> None:
+        asyncio.get_running_loop().call_later(INTERVAL_S, self._end_interval, self._clock.now(), self._idle_s())
+
+    def _end_interval(self, began_at: float, idle_before_s: float) -> None:
+        now = self._clock.now()
+        self.concurrency.end_interval(now - began_at, self._idle_s() - idle_before_s, was_full=self._was_full)
+        for request in [each for each in self.waiting if each.expires_at <= now and not each.turn_has_come.done()]:
+            self._expire(request)
+        self._start_next()
+        is_calm = not self._was_full and self.running_cost < self.concurrency.initial
+        self._calm_intervals = self._calm_intervals + 1 if is_calm else 0
+        self._was_full = bool(self.waiting)
+        if self._calm_intervals < CALM_INTERVALS:
+            self._measure_interval()
+        else:
+            self._is_measuring, self._calm_intervals = False, 0
+            self.concurrency = ConcurrencyLimit(*LIMITS_BY_LANE[self.name])
+
+    def _refusal(self, cause: str, reason: str, retry_after_s: float) -> Overloaded:
+        self.refused[cause] += 1
+        retry_after_ms = int(1000 * min(RETRY_AFTER_S_MAX, max(RETRY_AFTER_S_MIN, retry_after_s)))
+        return Overloaded(
+            Reason.OVERLOADED, f"this node is overloaded: {reason}", {"retry_after_ms": str(retry_after_ms)}
+        )
+
+
+class Admission:
+    """The lanes of a node, which share `bytes_max`."""
+
+    def __init__(self, *, bytes_max: int, clock: Clock, idle_s: Callable[[], float]) -> None:
+        self.bytes = RequestBytes(bytes_max)
+        self.lanes = {
+            name: Lane(name=name, request_bytes=self.bytes, clock=clock, idle_s=idle_s) for name in LIMITS_BY_LANE
+        }

@@ -1,0 +1,139 @@
+"""Records slow requests, and samples keys and callers. The dispatcher calls it for few requests, which keeps it cheap.
+
+See docs/operate/diagnose.md.
+"""
+
+from collections.abc import Sequence
+from math import inf
+from typing import Any, NamedTuple
+
+from ....api.proto.ringhold.v1 import kv_pb2
+from ....api.proto.ringhold.v1.cluster_pb2 import RequestStages, SlowRequest
+from ...node import RunningNode
+from ...peers.exchange import RequestServer
+from ...peers.unauthenticated_callers import host_of
+from ..access.caller import Caller
+from ..methods import BACKUPS, TURNS, Method
+
+KEY_BYTES_MAX = 256
+
+SAMPLES_PER_S = 100
+GAP_MAX = 256
+"""A quiet node samples every request. A busy one aims at SAMPLES_PER_S, but samples at least one in GAP_MAX."""
+
+OPERATIONS_PER_SAMPLE_MAX = 4
+"""Of a batch or a transaction."""
+
+GOLDEN_RATIO = (5**0.5 - 1) / 2
+"""Its multiples are spread evenly without a period. With equal gaps, a client that cycles through its keys would seem
+to use only some of them."""
+
+NOTED_SHARE = 0.1
+"""A read or command is divided into stages if it takes this share of the threshold."""
+
+SLOW_ON_PURPOSE = frozenset({f"{BACKUPS}/ReadInstant", f"{TURNS}/TakeTurn"})
+"""The pages of one backup, or the waits for one contended key, would displace all other slow requests."""
+
+
+class EndedRequest(NamedTuple):
+    """`message` is None if the request was refused before it was parsed. `reason` is "OK" for success."""
+
+    method: Method
+    message: Any
+    caller: Caller
+    deadline: float
+    reason: str
+    began_at: float
+    queue_s: float
+    duration_s: float
+
+
+class RequestObserver:
+    """Fills the `ActivityLog` of a node."""
+
+    def __init__(self, node: RunningNode) -> None:
+        slow_s = node.settings.slow_request_s
+        self._log = node.administration.activity_log
+        self._journeys = node.gateway.router.journeys
+        self._clock = node.gateway.router.clock
+        self._name_of = node.topology_store.node_name
+        self._slow_s = slow_s or inf
+        self.ended_from_s = self._slow_s
+        """The dispatcher calls `end` for requests that took at least this long."""
+        self._mean_gap = self._gap = 1
+        self._sampled_at = -inf
+        self._phase = 0.0
+        self.peer_server: RequestServer = node.peer_service
+        """What must serve the requests of other nodes."""
+        if slow_s:
+            self._journeys.start(NOTED_SHARE * slow_s)
+
+    def begin(self, method: Method, message: Any, caller: Caller, _deadline: float, _began_at: float) -> int:
+        """Sample a request. Returns which of the following ones is next, counted from 1."""
+        now = self._clock.now()
+        since_s, self._sampled_at = now - self._sampled_at, now
+        wanted = int(self._gap / (since_s * SAMPLES_PER_S)) if since_s > 0 else GAP_MAX
+        self._phase = (self._phase + GOLDEN_RATIO) % 1
+        if not method.is_for_operators:
+            weight = self._mean_gap if since_s < 1 else 1  # after a pause, the requests in the gap were others
+            self._count(method, message, caller, weight, now)
+        self._mean_gap = max(1, min(wanted, 2 * self._mean_gap, GAP_MAX))
+        self._gap = (self._mean_gap + 1) // 2 + int(self._phase * (self._mean_gap | 1))
+        return self._gap
+
+    def _count(self, method: Method, message: Any, caller: Caller, weight: int, now: float) -> None:
+        operations = operations_in(message)
+        self._log.callers.add(shown_name(caller), len(operations) or 1, weight, now)
+        if key := getattr(message, "key", None):
+            self._log.keys.add((key[:KEY_BYTES_MAX], method.mutates), 1, weight, now)
+        step = -(-len(operations) // OPERATIONS_PER_SAMPLE_MAX) or 1
+        for at in range(int(self._phase * step), len(operations), step):
+            if kind := operations[at].WhichOneof("kind"):
+                key = getattr(operations[at], kind).key[:KEY_BYTES_MAX]
+                self._log.keys.add((key, kind != "get"), 1, weight * step, now)
+
+    def end(self, ended: EndedRequest) -> None:
+        self._record_if_slow(ended, *self._stages_of(ended))
+
+    def _stages_of(self, ended: EndedRequest) -> tuple[RequestStages, str]:
+        """With the name of the leader, if it is known."""
+        stages, leader = RequestStages(queue_s=ended.queue_s), ""
+        rest_s = ended.duration_s - ended.queue_s
+        if (journey := self._journeys.take(ended.deadline)) is not None:
+            stages.forward_s, leader = journey.forward_s, self._name_of(journey.leader)
+            stages.append_s, stages.sync_s, stages.apply_s = journey.stages
+            rest_s -= journey.forward_s + sum(journey.stages)
+        stages.other_s = max(0.0, rest_s)
+        return stages, leader
+
+    def _record_if_slow(self, ended: EndedRequest, stages: RequestStages, leader: str) -> None:
+        """The requests of operators wait for nodes that are down, and would hide those of programs."""
+        is_expected = ended.method.is_for_operators or ended.method.name in SLOW_ON_PURPOSE
+        if ended.duration_s >= self._slow_s and not is_expected:
+            slow = SlowRequest(
+                method=ended.method.name.partition("/")[2],
+                caller=shown_name(ended.caller),
+                key=first_key(ended.message),
+                reason=ended.reason,
+                duration_s=ended.duration_s,
+                stages=stages,
+                leader=leader,
+            )
+            self._log.add_slow(slow, ended.began_at + ended.duration_s)
+
+
+def operations_in(message: Any) -> Sequence[kv_pb2.Operation]:
+    if isinstance(message, kv_pb2.BatchRequest):
+        return message.operations
+    return message.then if isinstance(message, kv_pb2.TransactRequest) else ()
+
+
+def first_key(message: Any) -> bytes:
+    """Empty if the request has none."""
+    if (operations := operations_in(message)) and (kind := operations[0].WhichOneof("kind")):
+        message = getattr(operations[0], kind)
+    return bytes(getattr(message, "key", b"")[:KEY_BYTES_MAX])
+
+
+def shown_name(caller: Caller) -> str:
+    return host_of(caller.address()) if caller.permissions is None else caller.permissions.user

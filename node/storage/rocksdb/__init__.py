@@ -1,0 +1,1 @@
+"""The engine for production, on RocksDB through rocksdict."""

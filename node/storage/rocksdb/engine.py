@@ -1,0 +1,252 @@
+"""The production engine: RocksDB through rocksdict, with its own write-ahead log (WAL) and bounded memory.
+
+`write` appends to the WAL without a sync. `sync` calls `flush_wal(True)` in a thread, which releases the GIL. Recovery
+restores a prefix of the batches and stops at the first gap. See docs/internals/storage.md.
+
+This engine flushes the memtable itself, for the following reason. When a memtable is full, RocksDB starts a new WAL
+file and leaves the old one unsynced. If a power loss truncates the old file between two records, recovery does not
+notice the gap and continues with the new file (github.com/facebook/rocksdb/issues/12488). The memtable must therefore
+never fill up. A sync that finds it large enough takes the write lock, syncs the rest of the WAL and flushes the
+memtable, so that a new WAL file only follows a synced one. A caller that writes without syncing waits for this at twice
+the size. Whatever else makes RocksDB flush (a checkpoint, a manual compaction, closing) follows the same rule.
+"""
+
+import asyncio
+import errno
+import shutil
+import threading
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+
+from rocksdict import Checkpoint
+from rocksdict import WriteBatch as NativeBatch
+
+from ....api._internal.host.durability import make_folder, sync_file, sync_folder
+from ....api._internal.host.system import complete_syncs
+from ...runtime.clock import BootClock
+from ..engine import EngineDamaged, EngineFailed, EngineStats, Row, WriteBatch
+from ..failure import StickyFailure
+from ..folder_lock import FolderLock
+from ..sync_thread import SyncThread
+from .errors import EngineCallGuard, ErrorTranslator, ExpectedStatus
+from .garbage import GarbageEstimate, newest_options_number
+from .options import RocksdbConfig, open_database
+from .reclaiming import Reclaimer
+from .room import CompactionRoom, number_of
+from .views import RocksdbView, scan_forward
+
+LOCK_FILE = "engine.lock"
+FILES = "rows.rocksdb"
+GARBAGE_FILE = "garbage-estimate"
+
+
+class RocksdbEngine:
+    """An Engine in the folder `path`, which it locks. Raises FolderError, or EngineFailed if the files are unusable."""
+
+    def __init__(self, path: Path, config: RocksdbConfig | None = None) -> None:
+        self._folder = path
+        self._failure = StickyFailure()
+        self._guard = EngineCallGuard(path, self._failure)
+        self._config = config or RocksdbConfig()
+        self._views: dict[RocksdbView, None] = {}  # oldest first
+        self._write_lock = threading.Lock()  # held while a batch is written and counted, and while the WAL is rotated
+        self._syncs = SyncThread(self._flush, self._failure)
+        self._background = ThreadPoolExecutor(1, thread_name_prefix="engine-files")  # for `maintain` and `checkpoint`
+        with ExitStack() as opened:
+            opened.callback(FolderLock(path, LOCK_FILE).release)
+            if not (path / FILES / "CURRENT").exists() and any((path / FILES).glob("*.sst")):
+                # RocksDB would create an empty database and delete the tables.
+                raise EngineDamaged(f"the storage engine in {path} is damaged: {FILES}/CURRENT is missing")
+            with self._guard:
+                last_opening = newest_options_number(path / FILES)
+                # Compactions would start at once, before the room for them is checked.
+                is_suspended = shutil.disk_usage(path).free < 2 * self.stats().disk_bytes
+                self._database = open_database(path / FILES, self._config, is_suspended=is_suspended)
+                opened.callback(self._close_database)
+                self._garbage = GarbageEstimate(
+                    database=self._database, path=path / GARBAGE_FILE, last_opening=last_opening
+                )
+                opened.callback(self._garbage.close)
+                sync_folder(path)
+                self._room = CompactionRoom(database=self._database, config=self._config, is_suspended=is_suspended)
+                self._check_room()
+            self._reclaimer = Reclaimer(
+                database=self._database,
+                config=self._config,
+                garbage=self._garbage,
+                room=self._room,
+                write_lock=self._write_lock,
+                clock=BootClock(),
+            )
+            opened.callback(self._stop_background_work)
+            opened.callback(self._syncs.close)
+            self._opened = opened.pop_all()
+
+    def get(self, key: bytes) -> bytes | None:
+        with self._guard:
+            value: bytes | None = self._database.get(key)
+            return value
+
+    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        with self._guard:
+            values = self._database.get(list(keys))
+        assert isinstance(values, list), "a list of keys gives a list of values"
+        return values
+
+    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
+        with self._guard:
+            if not reverse:
+                return scan_forward(self._database, start, end, limit, bytes_max)
+            view = RocksdbView(database=self._database, guard=self._guard, views=self._views)
+        with closing(view):
+            return view.scan(start, end, limit=limit, reverse=True, bytes_max=bytes_max)
+
+    def write(self, batch: WriteBatch) -> None:
+        with self._write_lock, self._guard:
+            if batch:
+                if self._memtable_bytes() >= 2 * self._config.write_buffer_bytes:
+                    self._rotate_log()
+                native = _native(batch)
+                self._garbage.count(batch)
+                self._reclaimer.written_bytes += native.size_in_bytes()
+                self._database.write(native)
+                self._syncs.written += 1
+
+    async def sync(self) -> None:
+        await self._syncs.sync()
+
+    def try_sync(self, wait_s: float) -> bool:
+        return self._syncs.try_sync(wait_s)
+
+    def snapshot(self) -> RocksdbView:
+        with self._guard:
+            if len(self._views) >= self._config.views_max:
+                next(iter(self._views)).close()
+            return RocksdbView(database=self._database, guard=self._guard, views=self._views)
+
+    async def checkpoint(self, path: Path) -> None:
+        self._failure.check()
+        await asyncio.get_running_loop().run_in_executor(self._background, self._copy, path)
+
+    def stats(self) -> EngineStats:
+        disk_bytes = 0
+        for file in (self._folder / FILES).glob("*"):
+            with suppress(FileNotFoundError):  # a compaction has just deleted it
+                disk_bytes += file.stat().st_size
+        return EngineStats(disk_bytes, self._syncs.written, self._syncs.synced)
+
+    def reusable_bytes(self) -> int:
+        """Always 0: compaction returns the space of deleted rows to the device."""
+        return 0
+
+    def compaction_backlog(self) -> float:
+        """The number of files that are not compacted yet, in relation to the number at which RocksDB delays writes."""
+        with self._guard:
+            if self._room.is_suspended:
+                return 0.0  # RocksDB delays nothing then, and deletes must get through
+            if self._database.property_int_value("rocksdb.actual-delayed-write-rate"):
+                return 1.0
+            files = number_of(self._database, "num-files-at-level0")
+        return min(1.0, files / (self._config.unsorted_files_max // 2))
+
+    def allow_format(self, version: int) -> None:
+        """All formats have the same layout."""
+
+    async def maintain(self) -> bool:
+        with self._guard:
+            self._garbage.renew_samples()
+            if self._room.needs_switch():
+                with self._write_lock:
+                    self._check_room()
+            if not self._reclaimer.is_due():
+                return False
+        return await asyncio.get_running_loop().run_in_executor(self._background, self._reclaim)
+
+    def close(self) -> None:
+        with self._opened:  # releases the resources in reverse order, even if the sync fails
+            for view in list(self._views):
+                view.close()  # an open iterator would keep the database open
+            if self._failure.first is None:
+                self._syncs.sync_now()
+        self._failure.record(EngineFailed(f"the storage engine in {self._folder} is closed"))
+
+    def _stop_background_work(self) -> None:
+        """Abort the compactions, which can take minutes, and wait for the thread that may have asked for one."""
+        self._reclaimer.is_stopped = True
+        try:
+            if self._failure.first is None:
+                with self._write_lock, self._guard:
+                    self._database.flush()  # no flush is possible afterwards, and the next start would replay the WAL
+        finally:
+            self._database.cancel_all_background(False)
+            self._background.shutdown()
+
+    def _close_database(self) -> None:
+        """After a failure the database stays open until the process ends: closing would sync and fail again."""
+        if self._failure.first is None:
+            # rocksdict closes the database, and then reports that its own, needless flush was refused.
+            with self._guard, ExpectedStatus("Shutdown in progress"):
+                self._database.close()
+
+    def _reclaim(self) -> bool:
+        """Runs in the background thread."""
+        with self._guard:
+            return self._reclaimer.step()
+
+    def _flush(self) -> None:
+        """Runs in the sync thread."""
+        with self._guard:
+            self._database.flush_wal(True)
+            if self._room.is_flush_due(self._memtable_bytes()):
+                with self._write_lock:
+                    self._rotate_log()
+            complete_syncs(self._folder)  # rocksdict for macOS is built without F_FULLFSYNC
+
+    def _rotate_log(self) -> None:
+        """Sync the WAL and start a new WAL file by flushing the memtable in the background. Requires the write lock."""
+        self._database.flush_wal(True)
+        self._check_room()  # a flush is what starts compactions
+        self._database.flush(wait=False)
+
+    def _check_room(self) -> None:
+        """Requires the write lock."""
+        if self._room.needs_switch():
+            self._room.switch()
+            self._garbage.note_options()
+
+    def _memtable_bytes(self) -> int:
+        size = self._database.property_int_value("rocksdb.cur-size-active-mem-table")
+        assert size is not None, "every RocksDB has this property"
+        return size
+
+    def _copy(self, path: Path) -> None:
+        """Create hard links to the immutable files. Writes wait."""
+        make_folder(path.parent)
+        path.mkdir()
+        copy = path / FILES
+        with self._write_lock:
+            if self._reclaimer.is_stopped:
+                raise EngineFailed(f"the storage engine in {self._folder} is closed")
+            with self._guard:
+                self._database.flush_wal(True)
+                self._database.flush()  # the checkpoint would do this with the GIL held
+            with ErrorTranslator(lambda error: OSError(errno.EIO, f"the copy failed: {error}", str(copy))):
+                Checkpoint(self._database).create_checkpoint(str(copy))
+        for file in copy.iterdir():
+            sync_file(file)
+        for folder in (copy, path, path.parent):
+            sync_folder(folder)
+
+
+def _native(batch: WriteBatch) -> NativeBatch:
+    native = NativeBatch(raw_mode=True)
+    for start, end in batch.range_deletes:
+        native.delete_range(start, end)
+    for key, value in batch.changes.items():
+        if value is None:
+            native.delete(key)
+        else:
+            native.put(key, value)
+    return native

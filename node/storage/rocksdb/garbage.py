@@ -1,0 +1,140 @@
+"""Estimates how many bytes of deleted and overwritten rows the files of RocksDB hold.
+
+RocksDB counts tombstones, but does not know the size of what they hide: a thousand of them may stand for a kilobyte
+each, or for a megabyte. So the engine looks up a sample of the rows that it is about to replace. The estimate ignores
+compression and RocksDB's own compactions, and is therefore too high rather than too low. It is kept in a file, see
+docs/internals/storage.md.
+"""
+
+import os
+import struct
+from collections.abc import Iterable
+from itertools import islice
+from pathlib import Path
+from typing import Generic, TypeVar
+
+from rocksdict import Rdict
+
+from ....api._internal.host.system import sync
+from ..engine import WriteBatch
+from .options import MIB
+from .views import scan_forward
+
+Change = TypeVar("Change")
+
+RECORD = struct.Struct(">QQ")
+"""The number of RocksDB's newest OPTIONS file, and the estimate."""
+
+UNSAVED_BYTES_MAX = MIB // 4
+EXACT_KEYS = 256
+EXACT_RANGES = 4
+RANGE_ROWS_MAX = 1024
+RANGE_BYTES_MAX = 4 * MIB
+"""A deleted range is measured up to these limits. A larger one counts with all tables that it touches."""
+
+
+class Sampler(Generic[Change]):
+    """Picks each of the first `exact` changes, every second of the next `exact`, then every third, and so on.
+
+    So a few changes are measured exactly, and the cost of many grows with the logarithm of their number.
+
+    >>> Sampler(2).pick("abcdefghi", 9)
+    [('a', 1), ('b', 1), ('c', 2), ('e', 3), ('h', 4)]
+    """
+
+    def __init__(self, exact: int) -> None:
+        self._exact = exact
+        self._seen = 0
+        self._next = 0
+
+    def pick(self, changes: Iterable[Change], count: int) -> list[tuple[Change, int]]:
+        """Those of `count` changes that belong to the sample, each with the number of changes that it stands for."""
+        position = self._seen
+        self._seen += count
+        picked = []
+        rest = iter(changes)
+        while self._next < self._seen:
+            weight = 1 + self._next // self._exact
+            picked.append((next(islice(rest, self._next - position, None)), weight))
+            position = self._next + 1
+            self._next += weight
+        return picked
+
+
+class GarbageEstimate:
+    """`bytes` is the estimate. Methods that change it require the engine's write lock. They raise OSError.
+
+    `last_opening` is `newest_options_number` before the database was opened. If the file does not name it, a program
+    that keeps no estimate and may write no Bloom filters has used the database. Then all its tables count as garbage.
+    """
+
+    def __init__(self, *, database: Rdict, path: Path, last_opening: int) -> None:
+        self._database = database
+        stored = path.read_bytes() if path.exists() else b""
+        opening, estimate = RECORD.unpack(stored) if len(stored) == RECORD.size else (None, 0)
+        self.bytes: int = estimate if opening == last_opening else self._table_bytes(b"", None)
+        self.renew_samples()
+        self._file = os.open(path, os.O_WRONLY | os.O_CREAT, 0o644)
+        try:
+            self.note_options()
+            sync(self._file)
+        except OSError:
+            os.close(self._file)
+            raise
+
+    def note_options(self) -> None:
+        """Record that the newest OPTIONS file is one of this process."""
+        self._opening = newest_options_number(Path(self._database.path()))
+        self._save()
+
+    def renew_samples(self) -> None:
+        """Measure the next changes exactly again."""
+        self._keys: Sampler[bytes] = Sampler(EXACT_KEYS)
+        self._ranges: Sampler[tuple[bytes, bytes]] = Sampler(EXACT_RANGES)
+
+    def count(self, batch: WriteBatch) -> None:
+        """Add the rows that a batch will replace. Call it before the batch is written."""
+        for key, weight in self._keys.pick(batch.changes, len(batch.changes)):
+            if (value := self._database.get(key)) is not None:
+                self.bytes += weight * (len(key) + len(value))
+        if batch.range_deletes:
+            for (start, end), weight in self._ranges.pick(batch.range_deletes, len(batch.range_deletes)):
+                self.bytes += weight * self._range_bytes(start, end)
+        if self.bytes - self._saved_bytes > UNSAVED_BYTES_MAX:
+            self._save()
+
+    def subtract(self, removed_bytes: int) -> None:
+        self.bytes -= removed_bytes
+        self._save()
+
+    def close(self) -> None:
+        os.close(self._file)
+
+    def _save(self) -> None:
+        """In place, which needs no free space, and without a sync: a wrong estimate does no harm to the rows."""
+        os.pwrite(self._file, RECORD.pack(self._opening, min(self.bytes, 2**62)), 0)
+        self._saved_bytes = self.bytes
+
+    def _range_bytes(self, start: bytes, end: bytes) -> int:
+        count = size = 0
+        rest, limit = start, 4
+        while count < RANGE_ROWS_MAX and size < RANGE_BYTES_MAX:
+            rows = scan_forward(self._database, rest, end, limit)
+            count += len(rows)
+            size += sum(len(key) + len(value) for key, value in rows)
+            if len(rows) < limit:
+                return size
+            rest, limit = rows[-1][0] + b"\x00", min(2 * limit, 1 + RANGE_BYTES_MAX * count // (size + 1))
+        return size + self._table_bytes(rest, end)
+
+    def _table_bytes(self, start: bytes, end: bytes | None) -> int:
+        """The size of the tables that may have keys in a range."""
+        tables = self._database.live_files()
+        return sum(
+            table["size"] for table in tables if start <= table["end_key"] and (end is None or table["start_key"] < end)
+        )
+
+
+def newest_options_number(folder: Path) -> int:
+    """Identifies the last opening of a database, because each writes a file OPTIONS-N with a higher N. 0 if none."""
+    return max((int(file.name.removeprefix("OPTIONS-")) for file in folder.glob("OPTIONS-*[0-9]")), default=0)

@@ -1,0 +1,61 @@
+"""Suspends RocksDB's own compactions while the device has no room for them.
+
+A compaction writes its tables before it deletes the old ones, and RocksDB does not look at the free space first. On a
+nearly full device it would use up the disk reserve, and the next write to the WAL would stop the node.
+"""
+
+import shutil
+
+from rocksdict import Rdict
+
+from .options import MIB, RocksdbConfig
+
+SPARE_BYTES = 2 * MIB
+"""A compaction leaves this much of the device free, for the WAL."""
+
+MEMTABLE_BYTES_MIN = 3 * MIB // 2
+"""A memtable grows in blocks of 1 MiB. With less, every sync would write a table."""
+
+
+def number_of(database: Rdict, name: str) -> int:
+    """A property of RocksDB."""
+    number = database.property_value(f"rocksdb.{name}")
+    assert number is not None, "every RocksDB has this property"
+    return int(number)
+
+
+class CompactionRoom:
+    """Its methods take microseconds, unless they suspend or resume. They raise the errors of rocksdict, and OSError."""
+
+    def __init__(self, *, database: Rdict, config: RocksdbConfig, is_suspended: bool) -> None:
+        self._database = database
+        self._config = config
+        self.is_suspended = is_suspended
+
+    def free_bytes(self) -> int:
+        """What a compaction may write."""
+        return shutil.disk_usage(self._database.path()).free - SPARE_BYTES
+
+    def is_enough(self) -> bool:
+        """Whether any compaction fits, even if it finds nothing to drop, and a flush next to it."""
+        database, config = self._database, self._config
+        unsorted = number_of(database, "num-files-at-level0") * config.write_buffer_bytes
+        largest = unsorted + config.compaction_bytes + config.table_bytes
+        tables = min(largest, number_of(database, "live-sst-files-size"))
+        return tables + 2 * number_of(database, "cur-size-all-mem-tables") <= self.free_bytes()
+
+    def is_flush_due(self, memtable_bytes: int) -> bool:
+        """The table is written before the WAL is deleted, so a flush comes early, and waits if it does not fit."""
+        if memtable_bytes < min(self._config.write_buffer_bytes, MEMTABLE_BYTES_MIN):
+            return False
+        free = self.free_bytes()
+        fits = memtable_bytes <= max(MEMTABLE_BYTES_MIN + MIB, free)
+        return fits and memtable_bytes >= min(self._config.write_buffer_bytes, free // 4)
+
+    def needs_switch(self) -> bool:
+        return self.is_enough() == self.is_suspended
+
+    def switch(self) -> None:
+        """Suspend or resume. RocksDB writes a new OPTIONS file for it."""
+        self.is_suspended = not self.is_suspended
+        self._database.set_options({"disable_auto_compactions": str(self.is_suspended).lower()})

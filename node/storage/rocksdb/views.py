@@ -1,0 +1,225 @@
+"""Scans and views of the RocksDB engine, which do not walk over the tombstones outside of their range.
+
+An iterator skips tombstones one by one until it finds a row or reaches its bound, with the GIL held. rocksdict makes
+bounds hard to use (docs/internals/storage.md):
+
+* The iterators of its snapshots see the current state, so a view must keep the iterators that it was created with.
+* An iterator gets its upper bound when it is created, before a view knows its ranges. See `BoundedCursor`.
+* There is no lower bound: `set_iterate_lower_bound` sets the upper one. See `RocksdbView._backward`.
+"""
+
+import ctypes
+import sys
+from bisect import bisect_left
+from collections.abc import Sequence
+from itertools import islice
+from operator import itemgetter
+
+from rocksdict import Rdict, RdictIter, ReadOptions
+
+from ..engine import KeyRange, Row, ViewClosed
+from .errors import EngineCallGuard, ExpectedStatus
+
+BOUND_BYTES = 8 * 1024
+"""More than the longest key of a node. Longer keys are read without a bound."""
+
+NO_BOUND = b"\xff" * BOUND_BYTES
+BOUND_POINTER = ctypes.POINTER(ctypes.c_char * BOUND_BYTES)
+BOUND_END = bytes(16)
+"""Follows a key in a bound, so that the rest of an earlier bound has next to no effect."""
+
+SKIPPED_MAX = 64
+"""An iterator without a bound gives up after this many tombstones in a row. Lowering it: more reads need a second seek,
+and backward scans then walk over the tombstones at the start of their own range."""
+
+_first = itemgetter(0)
+
+
+class Values:
+    """The values that a scan has read. For `bytes_max` see `Reader.scan`."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self.read: list[bytes] = []
+        self.bytes_left = bytes_max or sys.maxsize
+
+
+def scan_forward(database: Rdict, start: bytes, end: bytes, limit: int, bytes_max: int = 0) -> list[Row]:
+    """Scan the current state."""
+    options = ReadOptions()
+    options.set_iterate_upper_bound(end)  # RocksDB keeps only a pointer: `end` must outlive the iterator
+    values = Values(bytes_max)
+    keys = _forward(database.iter(options), start, end, limit, values)
+    return list(zip(keys, values.read, strict=True))
+
+
+class BoundedCursor:
+    """An iterator whose upper bound can be moved between seeks.
+
+    RocksDB allows this: it reads the bound through a pointer. rocksdict passes the address of a `bytes` object, so the
+    cursor has one of its own and overwrites it. If rocksdict made a copy instead, the cursor would have no bound, and
+    still be correct: callers compare each key with their range.
+    """
+
+    def __init__(self, database: Rdict) -> None:
+        self._bound = b"\xff" * BOUND_BYTES  # a new object, which nothing else may see
+        self._writable = BOUND_POINTER.from_buffer_copy(ctypes.c_char_p(self._bound)).contents
+        options = _view_options()
+        options.set_iterate_upper_bound(self._bound)
+        self._rows = database.iter(options)
+
+    def up_to(self, last: bytes) -> RdictIter:
+        """The iterator, with a bound just behind `last`. Seek next, and keep it no longer than the cursor."""
+        bound = last + BOUND_END
+        self._writable.raw = bound if len(bound) <= BOUND_BYTES else NO_BOUND
+        return self._rows
+
+
+class RocksdbView:
+    """Two iterators, which see the state at their creation: one with a bound, and an *impatient* one without."""
+
+    def __init__(self, *, database: Rdict, guard: EngineCallGuard, views: "dict[RocksdbView, None]") -> None:
+        self._database = database
+        self._sequence = database.latest_sequence_number()
+        """Taken before the iterators. While it is the latest one, the database still is as they see it."""
+        options = _view_options()
+        options.set_max_skippable_internal_keys(SKIPPED_MAX)
+        self._iterators: tuple[BoundedCursor, RdictIter] | None = BoundedCursor(database), database.iter(options)
+        self._guard = guard
+        self._views = views
+        views[self] = None
+
+    def get(self, key: bytes) -> bytes | None:
+        return self.get_many((key,))[0]
+
+    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        cursor, impatient = self._open_iterators()
+        found: list[bytes | None] = []
+        with self._guard:
+            if self._is_current():  # a lookup uses the bloom filters, and a seek must visit every level
+                values = self._database.get(list(keys))
+                assert isinstance(values, list), "a list of keys gives a list of values"
+                if self._is_current():  # another thread may write
+                    return values
+            for key in keys:
+                rows = impatient  # most keys exist, and need no bound
+                rows.seek(key)
+                if (next_key := rows.key()) is None:
+                    rows = cursor.up_to(key)
+                    rows.seek(key)
+                    next_key = rows.key()
+                    rows.status()
+                found.append(rows.value() if next_key == key else None)
+        return found
+
+    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
+        cursor, _ = self._open_iterators()
+        values = Values(bytes_max)
+        with self._guard:
+            if reverse:
+                keys = self._backward(start, end, limit, values)
+            else:
+                keys = _forward(cursor.up_to(end), start, end, limit, values)
+        return list(zip(keys, values.read, strict=True))
+
+    def scan_keys(self, ranges: Sequence[KeyRange], *, limit: int, reverse: bool = False) -> list[list[bytes]]:
+        cursor, _ = self._open_iterators()
+        with self._guard:
+            if reverse:
+                return [self._backward(start, end, limit, None) for start, end in ranges]
+            return [_forward_keys(cursor.up_to(end), start, end, limit) for start, end in ranges]
+
+    def close(self) -> None:
+        self._iterators = None
+        self._views.pop(self, None)
+
+    def _is_current(self) -> bool:
+        return self._database.latest_sequence_number() == self._sequence
+
+    def _open_iterators(self) -> tuple[BoundedCursor, RdictIter]:
+        if self._iterators is None:
+            raise ViewClosed("the view is closed")
+        return self._iterators
+
+    def _backward(self, start: bytes, end: bytes, limit: int, values: Values | None) -> list[bytes]:
+        """Like `_forward`, from the end of the range.
+
+        The impatient iterator gives up in a long run of tombstones, and does not tell where. The scan then looks for
+        the first row of the range, forwards, and continues down to that row and no further.
+        """
+        cursor, impatient = self._open_iterators()
+        keys = _down_to(impatient, start, end, limit, values)
+        if len(keys) == limit or impatient.valid():
+            return keys
+        with ExpectedStatus("Result incomplete"):
+            impatient.status()
+            return keys
+        end = keys[-1] if keys else end
+        rows = cursor.up_to(end)
+        if first := _forward_keys(rows, start, end, 1):
+            keys += _down_to(rows, first[0], end, limit - len(keys), values)
+            rows.status()
+        return keys
+
+
+def _view_options() -> ReadOptions:
+    options = ReadOptions()
+    options.set_background_purge_on_iterator_cleanup(True)  # or `close` deletes the tables that only the view has kept
+    return options
+
+
+def _forward(rows: RdictIter, start: bytes, end: bytes, limit: int, values: Values) -> list[bytes]:
+    """Return the first keys of a range, and append their values to `values`.
+
+    Row by row, because `items()` of rocksdict ends silently on an error, like a complete result.
+    """
+    keys: list[bytes] = []
+    if start >= end or limit <= 0:
+        return keys
+    rows.seek(start)
+    while (key := rows.key()) is not None and key < end:
+        keys.append(key)
+        values.read.append(value := rows.value())
+        values.bytes_left -= len(value)
+        limit -= 1
+        if not limit or values.bytes_left <= 0:
+            return keys
+        rows.next()
+    rows.status()
+    return keys
+
+
+def _forward_keys(rows: RdictIter, start: bytes, end: bytes, limit: int) -> list[bytes]:
+    """`_forward` without values. The loop runs in C: `zip` takes a key and then a step, until there is no key."""
+    if start >= end or limit <= 0:
+        return []
+    rows.seek(start)
+    keys = list(map(_first, islice(zip(iter(rows.key, None), iter(rows.next, 0), strict=False), limit - 1)))
+    if (last := rows.key()) is None:
+        rows.status()
+    else:
+        keys.append(last)
+    if keys and keys[-1] >= end:  # the bound is not exact
+        del keys[bisect_left(keys, end) :]
+    return keys
+
+
+def _down_to(rows: RdictIter, start: bytes, end: bytes, limit: int, values: Values | None) -> list[bytes]:
+    """Like `_forward`, from the end. Never steps past a row with the key `start`. The caller checks the status."""
+    keys: list[bytes] = []
+    if start >= end or limit <= 0:
+        return keys
+    rows.seek_for_prev(end)
+    if rows.key() == end:
+        rows.prev()
+    while (key := rows.key()) is not None and key >= start:
+        keys.append(key)
+        if values is not None:
+            values.read.append(value := rows.value())
+            values.bytes_left -= len(value)
+            if values.bytes_left <= 0:
+                return keys
+        limit -= 1
+        if not limit or key == start:
+            break
+        rows.prev()
+    return keys

@@ -1,0 +1,188 @@
+"""The embedded engine: an ordered map in one SQLite file, designed for use on the event loop's thread.
+
+`write` commits to the write-ahead log without a sync. Syncs and checkpoints (wal.py) and the steps of `maintain`
+(maintenance.py) run in threads. See docs/internals/storage.md.
+"""
+
+import asyncio
+import errno
+import sqlite3
+import threading
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+
+from ....api._internal.host.durability import make_folder, sync_file, sync_folder
+from ..engine import EngineFailed, EngineStats, Row, WriteBatch
+from ..failure import StickyFailure, engine_failure
+from ..folder_lock import FolderLock
+from ..sync_thread import SyncThread
+from .file import SqliteFile, SqliteView
+from .maintenance import Maintenance
+from .rewrite import FIRST_FILE, Rewrite, delete_other_files, valid_file
+from .settings import PAGE_BYTES, SqliteConfig, connect
+from .tables import changed_pages
+
+LOCK_FILE = "engine.lock"
+
+LARGE_VALUES_FORMAT = 3
+"""The first format of the data directory whose readers know the table `large` and rewritten files."""
+
+
+class SqliteEngine:
+    """An Engine in the folder `path`, which it locks. Raises FolderError, or EngineFailed if the file is unusable."""
+
+    def __init__(self, path: Path, config: SqliteConfig | None = None) -> None:
+        self._folder = path
+        self._config = config or SqliteConfig()
+        self._replaced: SqliteFile | None = None  # after a rewrite, until its last view is closed
+        self._flush_lock = threading.Lock()
+        self._syncs = SyncThread(self._flush, StickyFailure())  # each file has its own failure
+        with ExitStack() as opened:
+            opened.callback(FolderLock(path, LOCK_FILE).release)
+            try:
+                self._file = SqliteFile(valid_file(path), self._config)
+                opened.callback(lambda: self._file.close())  # noqa: PLW0108 - a rewrite changes `_file`
+                delete_other_files(self._file.path)
+            except (sqlite3.Error, OSError) as error:
+                raise engine_failure(error, path) from error
+            self._maintenance = Maintenance(self._file, self._config)
+            opened.callback(self._close_other_files)
+            opened.callback(self._syncs.close)
+            self._background = opened.enter_context(ThreadPoolExecutor(1, thread_name_prefix="engine-maintenance"))
+            self._opened = opened.pop_all()
+
+    def get(self, key: bytes) -> bytes | None:
+        return self._file.reader.get(key)
+
+    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        return self._file.reader.get_many(keys)
+
+    def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
+        return self._file.reader.scan(start, end, limit, reverse, bytes_max)
+
+    def write(self, batch: WriteBatch) -> None:
+        self._file.failure.check()
+        if not batch:
+            return
+        pages = changed_pages(batch)
+        self._file.make_room(pages)
+        with self._maintenance.lock:
+            self._file.commit(batch, pages)
+            self._syncs.written += 1
+            if self._maintenance.rewrite is not None:
+                self._maintenance.rewrite.mirror(batch)
+
+    async def sync(self) -> None:
+        self._file.failure.check()
+        await self._syncs.sync()
+
+    def try_sync(self, wait_s: float) -> bool:
+        self._file.failure.check()
+        return self._syncs.try_sync(wait_s)
+
+    def snapshot(self) -> SqliteView:
+        return self._file.snapshot()
+
+    async def checkpoint(self, path: Path) -> None:
+        self._file.failure.check()
+        await asyncio.to_thread(copy_file, self._file.path, path)
+
+    def stats(self) -> EngineStats:
+        return EngineStats(self._bytes_of("*"), self._syncs.written, self._syncs.synced)
+
+    def compaction_backlog(self) -> float:
+        """Always 0: SQLite has no compactions."""
+        return 0.0
+
+    def reusable_bytes(self) -> int:
+        """The free pages of the file, and the second file of a rewrite, which is given up if space becomes short."""
+        rewrite = self._maintenance.rewrite
+        other = self._replaced if rewrite is None else rewrite.target
+        other_bytes = 0 if other is None else self._bytes_of(f"{other.path.name}*")
+        return self._file.reader.pragma("freelist_count") * PAGE_BYTES + other_bytes
+
+    def allow_format(self, version: int) -> None:
+        if version >= LARGE_VALUES_FORMAT:
+            self._file.separates_large_values = True
+
+    async def maintain(self) -> bool:
+        self._file.failure.check()
+        if self._replaced is not None:
+            if self._replaced.views and not self._maintenance.is_space_short():
+                return False
+            self._replaced.close_views()
+            return await self._in_background(self._delete_replaced)
+        has_more = await self._in_background(self._maintenance.step)
+        rewrite = self._maintenance.rewrite
+        if rewrite is not None and rewrite.has_all_rows and rewrite.target.failure.first is None:
+            self._change_file(rewrite)
+        return has_more
+
+    def close(self) -> None:
+        with self._opened:  # releases the resources in reverse order, even if the sync fails
+            if self._file.failure.first is None:
+                self._syncs.sync_now()
+
+    def _flush(self) -> None:
+        with self._flush_lock:
+            self._file.sync()
+
+    async def _in_background(self, step: Callable[[], bool]) -> bool:
+        def run() -> bool:
+            with self._file.recording_failure():
+                return step()
+
+        return await asyncio.get_running_loop().run_in_executor(self._background, run)
+
+    def _change_file(self, rewrite: Rewrite) -> None:
+        """Continue with the new file. A sync that is running covers only batches that both files have."""
+        self._file.failure.check()
+        try:
+            rewrite.finish()  # first, because a sync of the new file counts only if it covers this commit
+        except EngineFailed as failure:
+            self._file.failure.record(failure)
+            raise
+        self._replaced, self._file = self._file, rewrite.target
+        self._maintenance = Maintenance(self._file, self._config)
+
+    def _delete_replaced(self) -> bool:
+        assert self._replaced is not None
+        self._flush()  # makes the new file durable, after a sync of the old one has ended
+        self._replaced.close_for_deletion()
+        delete_other_files(self._file.path)
+        self._replaced = None
+        return True
+
+    def _close_other_files(self) -> None:
+        """The next start deletes them."""
+        if self._maintenance.rewrite is not None:
+            self._maintenance.rewrite.target.close_for_deletion()
+        if self._replaced is not None:
+            self._replaced.close()
+
+    def _bytes_of(self, pattern: str) -> int:
+        size = 0
+        for path in self._folder.glob(pattern):
+            with suppress(FileNotFoundError):  # deleted by the maintenance meanwhile
+                size += path.stat().st_size
+        return size
+
+
+def copy_file(path: Path, folder: Path) -> None:
+    """Write a durable copy of the database, as of one moment, into a new folder. Blocks; raises OSError.
+
+    The WAL can't be restarted during the copy and grows with every write.
+    """
+    make_folder(folder.parent)
+    folder.mkdir()
+    copy = folder / FIRST_FILE
+    try:
+        with closing(connect(path, "ro")) as source, closing(connect(copy, "rwc")) as target:
+            source.backup(target)
+    except sqlite3.Error as error:
+        raise OSError(errno.EIO, f"the copy failed: {error}", str(copy)) from error
+    sync_file(copy)
+    sync_folder(folder)
+    sync_folder(folder.parent)
