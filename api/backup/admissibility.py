@@ -34,7 +34,9 @@ class Admissibility:
         self._declared_names = {each.name for each in declared}
         self._unique_names = {each.name for each in declared if each.unique}
         self._seen = SeenValues()
-        self._deriver = Deriver(IndexDefinition.parse(each.name, each.prefix, each.fields) for each in declared)
+        self._deriver = Deriver(
+            IndexDefinition.parse(each.name, each.prefix, each.fields, rules=each.rules) for each in declared
+        )
         self._key = self._value = self._entries = self._entry_name = self._entry_value = self._size = self._ttl = 0
         self._largest: dict[str, tuple[ArchivedRecord, int]] = {}
 

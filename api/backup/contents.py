@@ -13,7 +13,7 @@ import msgspec
 
 from ...ring.hashing import check_partition_count
 from .._internal.access_rules import AccessRules
-from .._internal.indexes.index_definitions import IndexDefinition
+from .._internal.indexes.index_definitions import FIRST_RULES, IndexDefinition
 from .errors import BackupDamaged
 
 BACKUP_ID = re.compile(r"[0-9]{8}-[0-9]{6}-[0-9]{3}-[0-9a-f]{8}")
@@ -86,9 +86,10 @@ class ArchivedIndex(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omi
     prefix: bytes
     fields: tuple[str, ...]
     unique: bool = False
+    rules: int = FIRST_RULES
 
     def __post_init__(self) -> None:
-        IndexDefinition.parse(self.name, self.prefix, self.fields, self.unique)
+        IndexDefinition.parse(self.name, self.prefix, self.fields, self.unique, self.rules)
 
 
 class BackupInventory(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from .._internal.access_rules import AccessRules
+from .._internal.indexes.index_definitions import FIRST_RULES
 from .._internal.wire.access import operation_of
 from ..client import Client
 from ..errors import Reason, RingholdError
@@ -207,7 +208,8 @@ def first_inventory(manifest: BackupManifest, begun: BeginInstantResponse) -> Ba
     return BackupInventory(
         manifest=manifest,
         indexes=tuple(
-            ArchivedIndex(each.name, each.prefix, tuple(each.fields), each.unique) for each in begun.definitions
+            ArchivedIndex(each.name, each.prefix, tuple(each.fields), each.unique, each.rules or FIRST_RULES)
+            for each in begun.definitions
         ),
         access=AccessRules().changed(map(operation_of, ChangeAccessRequest.FromString(begun.access).operations)),
         segments=tuple(BackupSegment(clock_ms=each.log_time_ms, revision=each.revision) for each in begun.partitions),

@@ -8,7 +8,7 @@ import msgspec
 
 from .._internal.access_rules import ADMIN_ROLE, AccessOperation, AccessRules, Right
 from .._internal.arguments import Text, to_bytes
-from .._internal.indexes.index_definitions import DEFINITIONS_MAX
+from .._internal.indexes.index_definitions import DEFINITIONS_MAX, FIRST_RULES, LATEST_RULES_LEVEL
 from ..client import Client
 from ..errors import KeyNotFound
 from .admissibility import Admissibility
@@ -147,10 +147,18 @@ def saved_position(client: Client, prefix: bytes, options: RestoreOptions) -> Re
 
 
 def missing_indexes(client: Client, indexes: list[ArchivedIndex]) -> list[str]:
+    if any(each.rules > FIRST_RULES for each in indexes) and client.admin.status().feature_level < LATEST_RULES_LEVEL:
+        raise RestoreRefused(
+            f"the indexes of the backup need feature level {LATEST_RULES_LEVEL}: run `ringhold cluster upgrade`"
+        )
     present = {each.name: each for each in client.index_definitions()}
     for index in indexes:
         other = present.get(index.name)
-        if other is not None and ArchivedIndex(other.name, other.prefix, other.fields, other.unique) != index:
+        if other is None:
+            continue
+        # Later rules will do: a program may have declared its indexes before an old backup is restored.
+        is_alike = (other.prefix, other.fields, other.unique) == (index.prefix, index.fields, index.unique)
+        if not is_alike or other.rules < index.rules:
             raise RestoreRefused(
                 f"the cluster has another index {index.name} than the backup: remove it with `ringhold index drop`"
             )

@@ -131,7 +131,10 @@ class BackupRestorer:
             raise
 
     def _create(self, index: ArchivedIndex, *, wait: bool) -> None:
-        self._client.create_index(index.name, prefix=index.prefix, fields=index.fields, unique=index.unique, wait=wait)
+        rules = index.rules if index.name in self._position.new_indexes else None  # the cluster's own may be later
+        self._client.create_index(
+            index.name, prefix=index.prefix, fields=index.fields, unique=index.unique, rules=rules, wait=wait
+        )
 
     def _segments(self) -> Iterator[int]:
         position, count = self._position, len(self._plan.chain.inventory.segments)

@@ -170,7 +170,9 @@ class BackupLeader:
             raise after_damage(self._replica_set, SYSTEM_GROUP, error) from error
         for entry in entries:
             if not entry.is_dropped:
-                part.definitions.add(name=entry.name, prefix=entry.prefix, fields=entry.fields, unique=entry.is_unique)
+                part.definitions.add(
+                    name=entry.name, prefix=entry.prefix, fields=entry.fields, unique=entry.is_unique, rules=entry.rules
+                )
         return machine.topology.access
 
     def _describe_partition(self, group: int, instant_id: bytes, part: BeginInstantResponse) -> None:

@@ -3,7 +3,6 @@
 from collections.abc import Iterator, Sequence
 
 from ...api._internal.access_rules import Permissions, Right, permissions_of
-from ...api._internal.indexes.index_definitions import IndexDefinition
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for, format_key
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupCatalog
@@ -14,11 +13,12 @@ from ..gateway.routing.router import Router
 from ..gateway.submitter import Submitter
 from ..gateway.transactions.coordinator import Coordinator
 from ..replication.replication import Replication
-from ..statemachine.catalog import BUILDING, DROPPING, NAME_TAKEN, definition_of, has_failed
+from ..statemachine.catalog import BUILDING, DROPPING, NAME_TAKEN, definition_of, entry_of, has_failed, rules_of
 from .builder import IndexBuilder
 from .catalogs import Catalogs
 from .claim_collector import ClaimCollector
 from .coordinator import CatalogCoordinator
+from .requested import asks_for, new_definition, parse_requested
 from .rights import check_drop, check_new_index, may_see
 
 FAILURES_SHOWN_MAX = 10
@@ -49,7 +49,7 @@ class IndexService:
         self, request: pb2.CreateIndexRequest, deadline: float, author: Author | None = None
     ) -> pb2.CreateIndexResponse:
         sent = request.definition
-        wanted = IndexDefinition.parse(name := sent.name, sent.prefix, sent.fields, sent.unique)
+        name = parse_requested(sent).name
         self.catalogs.check_enabled()
         coordinator, may_retry, user = self.coordinator, True, self._permissions(author)
         while True:
@@ -57,20 +57,19 @@ class IndexService:
             entry = next((each for each in catalog.entries if each.name == name), None)
             if entry is None:
                 check_new_index(user, sent.prefix, catalog)
+                wanted = new_definition(sent, self._context.topology_store.topology.feature_level)
                 if keys := await self.catalogs.keys_with_entries(coordinator.partitions, name, deadline):
                     if (await coordinator.reconcile(deadline))[0] != catalog:
                         continue  # they may be those of the same index, which another caller has just created
                     raise name_taken(name, keys, user)
-                entry = CatalogEntry(
-                    id=catalog.version + 1, name=name, prefix=sent.prefix, fields=sent.fields, is_unique=sent.unique
-                )
+                entry = entry_of(wanted, catalog.version + 1)
                 if await coordinator.replace(catalog, [*catalog.entries, entry], deadline):
                     self._context.log("index_created", index=name)
                     may_retry = False
                 continue
             if entry.is_dropped:
                 raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} is still being dropped: try again later")
-            if definition_of(entry) != wanted:
+            if not asks_for(sent, definition_of(entry)):
                 raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} has another definition: drop it first")
             index = describe(entry, copies, user)
             if not may_retry or index.state != pb2.INDEX_STATE_FAILED:
@@ -179,7 +178,7 @@ def describe(
     parts = [index for copy in copies for index in copy.indexes if index.entry.id == entry.id]
     described = pb2.DeclaredIndex(
         definition=pb2.IndexDefinition(
-            name=entry.name, prefix=entry.prefix, fields=entry.fields, unique=entry.is_unique
+            name=entry.name, prefix=entry.prefix, fields=entry.fields, unique=entry.is_unique, rules=rules_of(entry)
         )
     )
     if entry.is_dropped:

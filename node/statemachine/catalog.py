@@ -9,7 +9,7 @@ from functools import lru_cache
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.indexes.index_definitions import DEFINITIONS_MAX, IndexDefinition
+from ...api._internal.indexes.index_definitions import DEFINITIONS_MAX, FIRST_RULES, IndexDefinition
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupCatalog, IndexCommand, LocalIndex
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Reader
@@ -37,7 +37,23 @@ _parse_definition = lru_cache(maxsize=4 * DEFINITIONS_MAX)(IndexDefinition.parse
 
 def definition_of(entry: CatalogEntry) -> IndexDefinition:
     """Raises InvalidRequest, but not for an entry of a catalog that was checked."""
-    return _parse_definition(entry.name, entry.prefix, tuple(entry.fields), entry.is_unique)
+    return _parse_definition(entry.name, entry.prefix, tuple(entry.fields), entry.is_unique, rules_of(entry))
+
+
+def rules_of(entry: CatalogEntry) -> int:
+    return entry.rules or FIRST_RULES
+
+
+def entry_of(definition: IndexDefinition, index_id: int) -> CatalogEntry:
+    """The inverse of `definition_of`."""
+    return CatalogEntry(
+        id=index_id,
+        name=definition.name,
+        prefix=definition.prefix,
+        fields=map(str, definition.fields),
+        is_unique=definition.unique,
+        rules=0 if definition.rules == FIRST_RULES else definition.rules,
+    )
 
 
 def definitions_in(catalog: GroupCatalog, states: Container[int]) -> list[IndexDefinition]:

@@ -23,6 +23,12 @@ PATH_BYTES_MAX = 256
 PATH_NAMES_MAX = 16
 NUMBER_CHARACTERS_MAX = 1_024
 
+FIRST_RULES = 1
+LATEST_RULES = 2
+"""The versions of the rules of derivation. A definition keeps its version, or its stored entries would be wrong."""
+LATEST_RULES_LEVEL = 3
+"""The feature level from which all nodes know the latest rules."""
+
 _PATH_NAME = re.compile(r'[^\x00-\x1f"\\:\ud800-\udfff]+')
 _DATE = r"[0-9]{4}-[0-9]{2}-[0-9]{2}"
 _HOUR = r"(?:[01][0-9]|2[0-3]):[0-5][0-9]"
@@ -104,13 +110,14 @@ class IndexField:
 class IndexDefinition:
     """An index on fields of the JSON records whose keys start with `prefix`. Raises InvalidRequest.
 
-    If it is `unique`, no two records have the same entry.
+    If it is `unique`, no two records have the same entry. `rules` is the version of the rules that derive its entries.
     """
 
     name: str
     prefix: bytes
     fields: tuple[IndexField, ...]
     unique: bool = False
+    rules: int = LATEST_RULES
 
     def __post_init__(self) -> None:
         if not 0 < len(self.name.encode(errors="replace")) <= NAME_BYTES_MAX or re.search("[\ud800-\udfff]", self.name):
@@ -121,12 +128,30 @@ class IndexDefinition:
             raise _invalid(f"an index has 1 to {FIELDS_MAX} fields")
         if len(set(self.fields)) < len(self.fields):
             raise _invalid(f"index {format_key(self.name.encode())} has a field twice")
+        if not FIRST_RULES <= self.rules <= LATEST_RULES:
+            raise _invalid(f"this release knows the rules {FIRST_RULES} to {LATEST_RULES} of indexes")
 
     @classmethod
-    def parse(cls, name: str, prefix: bytes, fields: Iterable[str], unique: bool = False) -> Self:
+    def parse(
+        cls, name: str, prefix: bytes, fields: Iterable[str], unique: bool = False, rules: int = LATEST_RULES
+    ) -> Self:
         """Creates a definition from fields such as "customer" and "created:datetime"."""
         texts = [text for _, text in zip(range(FIELDS_MAX + 1), fields, strict=False)]
-        return cls(name, prefix, tuple(map(IndexField.parse, texts)), unique)
+        return cls(name, prefix, tuple(map(IndexField.parse, texts)), unique, rules)
+
+
+def why_outdated(definition: IndexDefinition) -> list[str]:
+    """How the answers of an index can differ from those under the latest rules. Each phrase continues "the index ...".
+
+    The list is empty if the index has these rules. Whether an answer does differ depends on the records.
+    """
+    if definition.rules == LATEST_RULES:
+        return []
+    reasons = ["misses records with NaN, Infinity, a lone surrogate or a byte order mark"]
+    parents = [field.path.partition(".")[0] for field in definition.fields]
+    if len(set(parents)) < len(parents):
+        reasons.append("combines the fields of different objects in one array")
+    return reasons
 
 
 def _invalid(message: str) -> InvalidRequest:

@@ -16,6 +16,7 @@ def definition_json(index: "DeclaredIndex") -> Json:
         "name": index.name,
         "prefix": index.prefix,
         "fields": index.fields,
+        "rules": index.rules,
         "unique": index.unique,
         "state": index.state,
         "records_done": index.records_done,

@@ -135,13 +135,16 @@ class AsyncView(Generic[Decoded]):
         fields: Iterable[str],
         prefix: Text = b"",
         unique: bool = False,
+        rules: int | None = None,
         wait: bool = True,
         timeout: Duration | None = None,
     ) -> DeclaredIndex:
         """Declares an index on the records of the view under `prefix`. Its name is that of the whole cluster."""
         whole = self.key(prefix)
         return self._index(
-            await self.client.create_index(name, fields=fields, prefix=whole, unique=unique, wait=wait, timeout=timeout)
+            await self.client.create_index(
+                name, fields=fields, prefix=whole, unique=unique, rules=rules, wait=wait, timeout=timeout
+            )
         )
 
     async def drop_index(self, name: str, *, wait: bool = True, timeout: Duration | None = None) -> bool:

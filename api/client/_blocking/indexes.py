@@ -32,6 +32,7 @@ class IndexMethods(PatchMethods):
         fields: Iterable[str],
         prefix: Text = b"",
         unique: bool = False,
+        rules: int | None = None,
         wait: bool = True,
         timeout: Duration | None = None,
     ) -> DeclaredIndex:
@@ -40,9 +41,10 @@ class IndexMethods(PatchMethods):
         If it is `unique`, a write that would give two records the same entry raises DuplicateValue.
         With `wait` it returns when existing records are indexed, and raises Conflict if some can't be. The same
         definition can be created again, which repeats a failed build. Raises ChangeRefused if the name is in use.
+        `rules` is the version of the rules of derivation: by default that of the existing index, or else the latest.
         """
         check_bool("wait", wait)
-        request = create_request(name, prefix, fields, unique)
+        request = create_request(name, prefix, fields, unique, rules)
         response = self._run(self._core.repeatable_change(request, timeout))
         index: DeclaredIndex | None = declared_index_of(response.index)
         pauses = iter(PAUSES_S)

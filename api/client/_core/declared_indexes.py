@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from ..._internal.arguments import Text, check_bool, to_bytes, wrong_type
-from ..._internal.indexes.index_definitions import IndexDefinition, IndexField
+from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, IndexDefinition, IndexField
 from ...errors import Conflict, Reason, format_key
 from ...proto.ringhold.v1 import indexes_pb2
 
@@ -34,7 +34,7 @@ class DeclaredIndex:
     first records that the build could not index, with the reasons, as far as the user may read them. For the
     duplicates among them, `other_keys` has the record with the same value, if the user may read that too.
     The numbers leave out what the user may not read, so during a build `records_total` is 0 unless it may read
-    all keys.
+    all keys. `rules` is the version of the rules by which its entries are derived.
     """
 
     name: str
@@ -47,6 +47,7 @@ class DeclaredIndex:
     failures: Mapping[bytes, str]
     unique: bool = False
     other_keys: Mapping[bytes, bytes] = field(default_factory=dict)
+    rules: int = FIRST_RULES
 
 
 def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:
@@ -57,8 +58,9 @@ def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:
     failures = {each.key: each.reason for each in message.failures}
     other_keys = {each.key: each.other_key for each in message.failures if each.other_key}
     fields = tuple(definition.fields)
+    rules = definition.rules or FIRST_RULES
     return DeclaredIndex(
-        definition.name, definition.prefix, fields, state, *counts, failures, definition.unique, other_keys
+        definition.name, definition.prefix, fields, state, *counts, failures, definition.unique, other_keys, rules
     )
 
 
@@ -69,18 +71,22 @@ def checked_name(name: str) -> str:
 
 
 def create_request(
-    name: str, prefix: Text, fields: Iterable[str], unique: bool = False
+    name: str, prefix: Text, fields: Iterable[str], unique: bool = False, rules: int | None = None
 ) -> indexes_pb2.CreateIndexRequest:
     """Raises InvalidRequest and TypeError."""
     check_bool("unique", unique)
+    if rules is not None and type(rules) is not int:
+        raise wrong_type("rules", "an int", rules)
     if not isinstance(fields, Iterable):
         raise wrong_type("fields", "a list of str", fields)
     texts = [fields] if isinstance(fields, str) else list(fields)
     for text in texts:
         if not isinstance(text, str):
             raise wrong_type("a field", "a str", text)
-    checked = IndexDefinition.parse(checked_name(name), to_bytes("prefix", prefix), texts)
-    definition = indexes_pb2.IndexDefinition(name=name, prefix=checked.prefix, fields=texts, unique=unique)
+    checked = IndexDefinition.parse(
+        checked_name(name), to_bytes("prefix", prefix), texts, unique, LATEST_RULES if rules is None else rules
+    )
+    definition = indexes_pb2.IndexDefinition(name=name, prefix=checked.prefix, fields=texts, unique=unique, rules=rules)
     return indexes_pb2.CreateIndexRequest(definition=definition)
 
 

@@ -8,7 +8,7 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from ....api._internal.documents.json_forms import json_bytes, parse_bytes
-from ....api._internal.indexes.index_definitions import FIELDS_MAX
+from ....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, LATEST_RULES
 from ....api.proto.ringhold.v1 import indexes_pb2
 from ..methods import INDEXES
 from . import models
@@ -30,12 +30,14 @@ class DefinitionJson(models.RequestModel, kw_only=True):
     """An index on `fields` of the JSON records whose keys start with `prefix`.
 
     A field is a dotted path, which may end with `:datetime`, `:date`, `:uuid` or `:number`. If the index is
-    `unique`, a write that would give two records the same entry fails with `DUPLICATE_VALUE`.
+    `unique`, a write that would give two records the same entry fails with `DUPLICATE_VALUE`. `rules` is the version of
+    the rules of derivation; by default that of the existing index, or else the latest.
     """
 
     fields: Annotated[list[str], Meta(min_length=1, max_length=FIELDS_MAX)]
     prefix: models.Bytes = ""
     unique: bool = False
+    rules: Annotated[int, Meta(ge=FIRST_RULES, le=LATEST_RULES)] | None = None
 
 
 class IndexFailureJson(models.AnswerModel, kw_only=True):
@@ -53,6 +55,7 @@ class DeclaredIndexJson(models.AnswerModel, kw_only=True):
     prefix: models.Written
     fields: list[str]
     unique: bool
+    rules: int
     state: Annotated[str, Meta(extra_json_schema={"enum": list(STATE_NAMES.values())})]
     records_done: int
     records_total: int
@@ -79,6 +82,7 @@ def declared_index_json(index: indexes_pb2.DeclaredIndex) -> DeclaredIndexJson:
         prefix=json_bytes(index.definition.prefix),
         fields=list(index.definition.fields),
         unique=index.definition.unique,
+        rules=index.definition.rules,
         state=STATE_NAMES[index.state],
         records_done=index.records_done,
         records_total=index.records_total,
@@ -102,7 +106,11 @@ async def create_index(call: RestCall, given: DefinitionParameters) -> DeclaredI
     """
     body = decode_json(call.body, DefinitionJson, "the body")
     wanted = indexes_pb2.IndexDefinition(
-        name=index_name(given.name), prefix=parse_bytes(body.prefix), fields=body.fields, unique=body.unique
+        name=index_name(given.name),
+        prefix=parse_bytes(body.prefix),
+        fields=body.fields,
+        unique=body.unique,
+        rules=body.rules,
     )
     return declared_index_json((await call.run(indexes_pb2.CreateIndexRequest(definition=wanted))).index)
 

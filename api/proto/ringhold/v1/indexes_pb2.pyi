@@ -22,16 +22,18 @@ INDEX_STATE_DROPPING: IndexState
 INDEX_STATE_UNKNOWN: IndexState
 
 class IndexDefinition(_message.Message):
-    __slots__ = ("name", "prefix", "fields", "unique")
+    __slots__ = ("name", "prefix", "fields", "unique", "rules")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
     UNIQUE_FIELD_NUMBER: _ClassVar[int]
+    RULES_FIELD_NUMBER: _ClassVar[int]
     name: str
     prefix: bytes
     fields: _containers.RepeatedScalarFieldContainer[str]
     unique: bool
-    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., unique: bool = ...) -> None: ...
+    rules: int
+    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., unique: bool = ..., rules: _Optional[int] = ...) -> None: ...
 
 class IndexFailure(_message.Message):
     __slots__ = ("key", "reason", "other_key")

@@ -378,7 +378,7 @@ class Catalog(_message.Message):
     def __init__(self, version: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[CatalogEntry, _Mapping]]] = ...) -> None: ...
 
 class CatalogEntry(_message.Message):
-    __slots__ = ("id", "name", "prefix", "fields", "attempt", "is_dropped", "is_unique", "has_failed")
+    __slots__ = ("id", "name", "prefix", "fields", "attempt", "is_dropped", "is_unique", "has_failed", "rules")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
@@ -387,6 +387,7 @@ class CatalogEntry(_message.Message):
     IS_DROPPED_FIELD_NUMBER: _ClassVar[int]
     IS_UNIQUE_FIELD_NUMBER: _ClassVar[int]
     HAS_FAILED_FIELD_NUMBER: _ClassVar[int]
+    RULES_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     prefix: bytes
@@ -395,7 +396,8 @@ class CatalogEntry(_message.Message):
     is_dropped: bool
     is_unique: bool
     has_failed: bool
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., attempt: _Optional[int] = ..., is_dropped: bool = ..., is_unique: bool = ..., has_failed: bool = ...) -> None: ...
+    rules: int
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., attempt: _Optional[int] = ..., is_dropped: bool = ..., is_unique: bool = ..., has_failed: bool = ..., rules: _Optional[int] = ...) -> None: ...
 
 class GroupCatalog(_message.Message):
     __slots__ = ("catalog", "indexes")
