@@ -42,7 +42,7 @@ def without_observation(function: Any) -> Any:
 
 def counted_functions() -> list[Callable[[bytes], Any]]:
     """Each makes the coroutine of a request: the node's and the client's, with and without observation."""
-    from ringhold.api.client._blocking.base_client import BaseClient
+    from ringhold import Client
     from ringhold.api.client._core.calls import Finish
     from ringhold.api.limits import Limits
     from ringhold.api.proto.ringhold.v1.kv_pb2 import GetResponse
@@ -84,7 +84,7 @@ def counted_functions() -> list[Callable[[bytes], Any]]:
     def serve(call: Any, request: bytes) -> None:
         next(call(dispatcher, method, request, caller, 1.0).__await__(), None)
 
-    run = BaseClient._run  # noqa: SLF001
+    run = Client._run  # noqa: SLF001
     return [
         *(partial(serve, call) for call in (Dispatcher.call, without_observation(Dispatcher.call))),
         *(partial(each, client) for each in (run, without_observation(run))),

@@ -28,18 +28,18 @@ GENERATED = ROOT / "api" / "proto"
 FUNCTION_LINES_MAX = 70
 PARAMETERS_MAX = 7
 ONE_PARAMETER_PER_CONDITION = {
-    "api/client/_async/base_client.py: count_matches",
-    "api/client/_async/base_client.py: find",
-    "api/client/_async/base_client.py: increment",
-    "api/client/_async/base_client.py: scan",
-    "api/client/_async/base_client.py: set",
-    "api/client/_async/patches.py: patch",
-    "api/client/_blocking/base_client.py: count_matches",
-    "api/client/_blocking/base_client.py: find",
-    "api/client/_blocking/base_client.py: increment",
-    "api/client/_blocking/base_client.py: scan",
-    "api/client/_blocking/base_client.py: set",
-    "api/client/_blocking/patches.py: patch",
+    "api/client/_async/client.py: count_matches",
+    "api/client/_async/client.py: find",
+    "api/client/_async/client.py: increment",
+    "api/client/_async/client.py: scan",
+    "api/client/_async/client.py: set",
+    "api/client/_async/client.py: patch",
+    "api/client/_blocking/client.py: count_matches",
+    "api/client/_blocking/client.py: find",
+    "api/client/_blocking/client.py: increment",
+    "api/client/_blocking/client.py: scan",
+    "api/client/_blocking/client.py: set",
+    "api/client/_blocking/client.py: patch",
     "api/cli/commands/bench.py: run_bench",
     "api/cli/commands/patches.py: patch_record",
     "api/cli/commands/queries.py: find_records",
@@ -49,8 +49,8 @@ ONE_PARAMETER_PER_CONDITION = {
 }
 """Queries and mutations, whose callers give any of the conditions by name. Typer makes an option of each parameter."""
 POSITIONAL_CONSTRUCTORS = {
-    "api/client/_async/base_client.py: AsyncBaseClient",
-    "api/client/_blocking/base_client.py: BaseClient",
+    "api/client/_async/client.py: AsyncClient",
+    "api/client/_blocking/client.py: Client",
     "api/client/_core/batch.py: BatchCall",
     "api/client/_core/calls.py: Call",
     "api/client/_core/calls.py: MutationCall",
@@ -262,11 +262,19 @@ def test_reasons_are_members_of_the_enum() -> None:
     assert written == []
 
 
+def client_types_in(tree: ast.Module) -> list[ast.stmt]:
+    """A client creates its views and recipes, and they hold it. So they may name its class, for type checkers only."""
+    branches = [each for each in tree.body if isinstance(each, ast.If) and ast.unparse(each.test) == "TYPE_CHECKING"]
+    allowed = {"from .client import AsyncClient", "from .client import Client"}
+    return [each for branch in branches for each in branch.body if ast.unparse(each) in allowed]
+
+
 def imports_of(module: str, tree: ast.Module, modules: Container[str]) -> set[str]:
     """Which `modules` are imported anywhere in one. A package is named with its `__init__`."""
     found = set()
+    exempt = client_types_in(tree) if module.startswith("ringhold.api.client.") else []
     for node in ast.walk(tree):
-        if isinstance(node, ast.ImportFrom):
+        if isinstance(node, ast.ImportFrom) and node not in exempt:
             base = ".".join([*(module.split(".")[: -node.level] if node.level else ()), *filter(None, [node.module])])
             for alias in node.names:
                 meanings = (f"{base}.{alias.name}", f"{base}.{alias.name}.__init__", base, f"{base}.__init__")

@@ -41,16 +41,18 @@ from ..errors import (
 )
 from . import deprecated
 from ._async.admin import AsyncAdmin
-from ._async.base_client import AsyncMatches, AsyncResults, AsyncTransaction
 from ._async.client import AsyncClient
+from ._async.iterators import AsyncMatches, AsyncResults
 from ._async.recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
+from ._async.transact import AsyncTransaction
 from ._async.view import AsyncView, AsyncViewTransaction
 from ._async.watch import AsyncWatch
 from ._blocking.admin import Admin
-from ._blocking.base_client import Matches, Results, Transaction
 from ._blocking.client import Client
+from ._blocking.iterators import Matches, Results
 from ._blocking.mapping import RecordMapping
 from ._blocking.recipes import Counter, Election, Lock, RateLimiter
+from ._blocking.transact import Transaction
 from ._blocking.view import View, ViewTransaction
 from ._blocking.watch import Watch
 from ._core.access import AccessChange, AccessList, AuthenticatedUser, TokenDescription

@@ -29,7 +29,7 @@ from .._core.cluster_operations import (
     UncordonNode,
 )
 from ..results import ClusterActivity, ClusterChange, ClusterStatus, ClusterTopology, Explanation
-from .base_client import AsyncRun
+from .run import AsyncRun
 
 if TYPE_CHECKING:
     from .backups import AsyncBackupCalls

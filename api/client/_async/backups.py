@@ -7,7 +7,7 @@ from ..._internal.arguments import Duration, check_seconds
 from ..._internal.wire.commands import REQUEST_ID_BYTES
 from ...proto.ringhold.v1 import backups_pb2 as pb2
 from .._core.client_core import ClientCore
-from .base_client import AsyncRun
+from .run import AsyncRun
 
 LEASE_S = 300.0
 

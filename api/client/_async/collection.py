@@ -33,12 +33,13 @@ from .._core.value_codecs import Codec, Model
 from .._transport.channels import now_s
 from ..operations import DeleteOptions, GetManyOptions, ReadOptions, SetOptions
 from ..results import Record
-from .base_client import AsyncResults, Result
-from .indexes import AsyncIndexMethods
+from .iterators import AsyncResults
 from .migrations import AsyncPageMigration
 from .probes import warn_of_missing_unique
+from .run import Result
 
 if TYPE_CHECKING:
+    from .client import AsyncClient
     from .transactions import AsyncTransactionScope
 
 Fallback = TypeVar("Fallback")
@@ -56,7 +57,7 @@ class AsyncCollection(Generic[Model]):
     def __init__(
         self,
         *,
-        client: AsyncIndexMethods,
+        client: "AsyncClient",
         model: type[Model],
         prefix: bytes,
         index_prefix: str,

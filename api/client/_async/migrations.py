@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from ..._internal.arguments import Duration, check_seconds, to_bytes
 from ...errors import ConditionNotMet, Reason, RingholdError, format_key
@@ -12,7 +13,9 @@ from .._core.models import ModelMismatch
 from .._transport.channels import now_s
 from ..operations import Set
 from ..results import Record
-from .base_client import AsyncBaseClient
+
+if TYPE_CHECKING:
+    from .client import AsyncClient
 
 REFUSALS = (Reason.DUPLICATE_VALUE, Reason.RECORD_NOT_INDEXABLE, Reason.VALUE_TOO_LARGE)
 """The errors that concern one record. Any other one ends the migration."""
@@ -21,9 +24,7 @@ REFUSALS = (Reason.DUPLICATE_VALUE, Reason.RECORD_NOT_INDEXABLE, Reason.VALUE_TO
 class AsyncPageMigration:
     """The migration of one page, which counts the `rewritten` records and collects the `problems`."""
 
-    def __init__(
-        self, *, client: AsyncBaseClient, prefix: bytes, migration: Migration, timeout: Duration | None
-    ) -> None:
+    def __init__(self, *, client: "AsyncClient", prefix: bytes, migration: Migration, timeout: Duration | None) -> None:
         self._client = client
         self._prefix = prefix
         self._migration = migration

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import Self
+from typing import TYPE_CHECKING, Self
 from weakref import WeakMethod
 
 from ..._internal.arguments import Duration, Text, check_int, check_seconds, to_bytes, to_ttl_ms
@@ -23,9 +23,11 @@ from ...errors import (
 from .._transport.channels import now_s
 from ..operations import Compare, Delete, Get, Increment, Set
 from ..results import Holder, Record
-from .base_client import AsyncBaseClient
 from .connections import AsyncRepeater, run_to_end
 from .waiter import AsyncWaiter
+
+if TYPE_CHECKING:
+    from .client import AsyncClient
 
 SAFE_SHARE = 0.8
 """A holder relies on this share of the TTL. Its clock may be 10 % slow and that of the leader 10 % fast (P7)."""
@@ -51,7 +53,7 @@ class AsyncLock:
     resource must refuse a token that is lower than one that it has seen, or be changed in a transaction with `guard`.
     """
 
-    def __init__(self, *, client: AsyncBaseClient, name: Text, ttl: Duration) -> None:
+    def __init__(self, *, client: "AsyncClient", name: Text, ttl: Duration) -> None:
         self.key = to_bytes("name", name)
         self.token = 0
         """The fencing token of the last acquisition. It is above those of all earlier holders."""
@@ -220,7 +222,7 @@ class AsyncCounter:
     It has no holder, so a client that pauses affects no other.
     """
 
-    def __init__(self, client: AsyncBaseClient, name: Text) -> None:
+    def __init__(self, client: "AsyncClient", name: Text) -> None:
         self.key = to_bytes("name", name)
         self._client = client
 
@@ -242,7 +244,7 @@ class AsyncRateLimiter:
     many permits. A client that pauses may use its permit in a later window.
     """
 
-    def __init__(self, *, client: AsyncBaseClient, name: Text, limit: int, per: Duration) -> None:
+    def __init__(self, *, client: "AsyncClient", name: Text, limit: int, per: Duration) -> None:
         if check_int("limit", limit) < 1:
             raise InvalidRequest(Reason.ARGUMENT_INVALID, f"limit is {limit}, it must be at least 1")
         self.key = to_bytes("name", name)

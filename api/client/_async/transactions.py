@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable
 from contextlib import closing
 from itertools import count
-from typing import Any, Generic, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, overload
 
 from ..._internal.arguments import Duration, NoDefault, Text, check_keys, check_seconds, wrong_type
 from ...errors import (
@@ -28,7 +28,9 @@ from .._core.value_codecs import Codec, Decoded
 from .._transport.channels import now_s
 from ..operations import Delete, Fields, Increment, Indexes, Set, Sums
 from ..results import Record
-from .base_client import AsyncBaseClient
+
+if TYPE_CHECKING:
+    from .client import AsyncClient
 
 Result = TypeVar("Result")
 Other = TypeVar("Other")
@@ -42,7 +44,7 @@ class AsyncKeySpace(Protocol[Decoded]):
     codec: Codec[Decoded]
 
     @property
-    def client(self) -> AsyncBaseClient: ...
+    def client(self) -> "AsyncClient": ...
 
     def key(self, key: Text) -> bytes: ...
 
@@ -241,7 +243,7 @@ def check_has_run(result: object) -> None:
         raise TypeError(f"the function of the transaction has returned a {type(result).__name__} instead of running")
 
 
-async def commit(client: AsyncBaseClient, reads: ReadSet, timeout: Duration | None) -> Records | None:
+async def commit(client: "AsyncClient", reads: ReadSet, timeout: Duration | None) -> Records | None:
     """Returns None if the comparisons held. Otherwise it returns the present records, or none."""
     if not reads.writes:
         return await validate(client, reads, timeout)
@@ -252,7 +254,7 @@ async def commit(client: AsyncBaseClient, reads: ReadSet, timeout: Duration | No
     return None if done.succeeded else {}
 
 
-async def validate(client: AsyncBaseClient, reads: ReadSet, timeout: Duration | None) -> Records | None:
+async def validate(client: "AsyncClient", reads: ReadSet, timeout: Duration | None) -> Records | None:
     """Returns None if all that was read is of one instant. Otherwise it returns the present records, or none."""
     if reads.is_of_one_instant:
         return None

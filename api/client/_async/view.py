@@ -46,12 +46,12 @@ from ..operations import (
     WatchOptions,
 )
 from ..results import Change, Match, QueryExplanation, Record, TransactionResult, ValueCount
-from .base_client import AsyncMatches, AsyncResults
-from .indexes import AsyncIndexMethods
+from .iterators import AsyncMatches, AsyncResults
 from .watch import AsyncWatch
 
 if TYPE_CHECKING:
     from .._core.model_writes import OnLoss
+    from .client import AsyncClient
     from .collection import AsyncCollection
     from .transactions import AsyncTransactionScope
 
@@ -64,7 +64,7 @@ class AsyncView(Generic[Decoded]):
     Keys in arguments and results are without the prefix. Errors have the whole key, which `resolve` needs.
     """
 
-    def __init__(self, *, client: AsyncIndexMethods, prefix: bytes, codec: Codec[Decoded]) -> None:
+    def __init__(self, *, client: "AsyncClient", prefix: bytes, codec: Codec[Decoded]) -> None:
         self.client = client
         self.prefix = prefix
         self.codec = codec

@@ -30,7 +30,7 @@ from .._core.cluster_operations import (
     UncordonNode,
 )
 from ..results import ClusterActivity, ClusterChange, ClusterStatus, ClusterTopology, Explanation
-from .base_client import Run
+from .run import Run
 
 if TYPE_CHECKING:
     from .backups import BackupCalls

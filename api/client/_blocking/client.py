@@ -1,26 +1,128 @@
 # Written by `make client` from _async/client.py: change that module instead.
-"""The client that programs create: the methods for records, with views, recipes and administration."""
+"""The client that programs create. See docs/reference/python.md."""
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, overload
+import json
+import random
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import cached_property
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar, Unpack, cast, overload
 
-from ..._internal.arguments import Duration, Text, to_bytes
+from ..._internal.arguments import (
+    Duration,
+    NoDefault,
+    Text,
+    check_bool,
+    check_int,
+    check_keys,
+    check_updated,
+    selector,
+    to_bytes,
+    wrong_type,
+)
+from ..._internal.indexes.index_values import CompoundValue, IndexValue, UntypedText, decode_index_value
+from ...errors import (
+    TRANSIENT_ERRORS,
+    ConditionNotMet,
+    Incomplete,
+    InDoubt,
+    KeyNotFound,
+    Reason,
+    RingholdError,
+)
+from ...proto.ringhold.v1.auth_pb2 import WhoAmIRequest
+from ...proto.ringhold.v1.indexes_pb2 import DropIndexRequest, ListDefinitionsRequest
+from ...proto.ringhold.v1.kv_pb2 import (
+    DeleteMatchesRequest,
+    ListIndexesRequest,
+    SetRequest,
+    WatchRequest,
+)
+from .._core import wire
+from .._core.access import AuthenticatedUser, authenticated_user_of
+from .._core.calls import AllEnded, Call, Fail, Finish, RunAll, SendRequest, SleepEnded
+from .._core.client_core import ClientCore, find_tracer
+from .._core.config import ClientConfig
+from .._core.conflicts import conflict_pauses
+from .._core.declared_indexes import (
+    MAY_BE_BUILDING,
+    DeclaredIndex,
+    DeclaredIndexState,
+    checked_name,
+    create_request,
+    declared_index_of,
+    not_built,
+)
+from .._core.pages import Pages
+from .._core.retry_groups import OperationResult
 from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model
+from .._transport.channels import now_s
+from .._transport.contexts import URL_SCHEME, environment_settings, url_settings
+from .._transport.tls import ClientTls, Tls
+from .._transport.tokens import TokenSupply
+from ..operations import (
+    Consistency,
+    Delete,
+    DeleteOptions,
+    Fields,
+    FindOptions,
+    Get,
+    Increment,
+    IncrementOptions,
+    Indexes,
+    IndexSelection,
+    MatchOptions,
+    Operation,
+    Patch,
+    PatchOptions,
+    ScanOptions,
+    SetOptions,
+    Sums,
+    Touch,
+    UpdateOptions,
+    Where,
+    fill_condition,
+    fill_set,
+)
+from ..results import (
+    IndexSize,
+    QueryExplanation,
+    Record,
+    Resolution,
+    ValueCount,
+    WithPrevious,
+)
 from .admin import Admin
-from .base_client import Result
+from .connections import BlockingConnections
 from .deprecated import OldAdminMethods
-from .indexes import IndexMethods
+from .iterators import Matches, Results
 from .mapping import RecordMapping
 from .recipes import Counter, Election, Lock, RateLimiter
+from .run import Result
+from .transact import Transaction
 from .view import View
+from .watch import PresentPage, Watch
 
 if TYPE_CHECKING:
+    from .._core.hints import Suspicions
     from .._core.model_writes import OnLoss
     from .collection import Collection
     from .transactions import TransactionScope
+    from .turns import Turn, Turns
+
+Default = TypeVar("Default")
+
+GETS_IN_BATCH_MAX = 500
+"""Nodes accept batches of 1,000 operations and 3 MiB. 500 keys of 4 KiB, which is the limit of a key, take 2 MiB."""
+
+PAUSES_S = (0.05, 0.1, 0.1, 0.2, 0.2, 0.5)
+PAUSE_S_MAX = 1.0
+"""The pauses of a call that waits for an index. They grow, because each list of the indexes asks all partitions."""
 
 
-class Client(IndexMethods, OldAdminMethods):
+class Client(OldAdminMethods):
     """A client for programs with threads. Threads can share one client, and should keep it while they run.
 
     `endpoints` are the gRPC addresses (host:port) of two or more nodes. The client learns the others from the cluster.
@@ -35,6 +137,44 @@ class Client(IndexMethods, OldAdminMethods):
     `tls` turns on TLS: a `Tls` names the files, True means the CAs of the system. `token` is needed if the cluster has
     users. It may be a function, which is called again after a minute and when a node refuses its token.
     """
+
+    def __init__(
+        self,
+        endpoints: Sequence[str] | str | None = None,
+        *,
+        tls: Tls | bool = False,
+        token: str | Callable[[], str] | None = None,
+        timeout: Duration = 10.0,
+        config: ClientConfig | None = None,
+    ) -> None:
+        if endpoints is None or (isinstance(endpoints, str) and endpoints.startswith(URL_SCHEME)):
+            settings = environment_settings() if endpoints is None else url_settings(endpoints)
+            endpoints, tls, token = settings.endpoints, tls or settings.tls or False, token or settings.token_source()
+        token, tokens = (None, TokenSupply(token)) if callable(token) else (token, None)
+        self._core = ClientCore(
+            endpoints=endpoints, token=token, timeout=timeout, config=config, rng=random.SystemRandom()
+        )
+        self._connections = BlockingConnections(
+            config=self._core.config, routing=self._core.routing, tls=ClientTls.load(tls), tokens=tokens
+        )
+        self._tracer = find_tracer()
+        self._turn_queue: dict[Turn, None] = {}
+
+    def __repr__(self) -> str:
+        return f"<Client of {', '.join(self._core.endpoints)}: {self._connections}>"
+
+    @property
+    def default_timeout_s(self) -> float:
+        """The deadline of a call without a `timeout` of its own."""
+        return self._core.call_timeout_s(None)
+
+    @property
+    def transaction_turns(self) -> "Turns":
+        """Not for programs: the turns of transactions, which the views of a client share."""
+        from .turns import Turns
+
+        # Not stored: a reference cycle would keep the connections of a dropped client until a garbage collection.
+        return Turns(queue=self._turn_queue, core=self._core, run=self._run)
 
     @property
     def admin(self) -> Admin:
@@ -52,6 +192,368 @@ class Client(IndexMethods, OldAdminMethods):
     def admin(self) -> None:
         vars(self).pop("admin", None)
 
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes all connections. Later calls raise ValueError. A forked process closes only its own."""
+        self._connections.close()
+
+    @overload
+    def get(
+        self, key: Text, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
+    ) -> Record: ...
+
+    @overload
+    def get(
+        self,
+        key: Text,
+        *,
+        default: Default,
+        consistency: Consistency = "linearizable",
+        timeout: Duration | None = None,
+    ) -> Record | Default: ...
+
+    def get(
+        self,
+        key: Text,
+        *,
+        default: Any = NoDefault.NO_DEFAULT,
+        consistency: Consistency = "linearizable",
+        timeout: Duration | None = None,
+    ) -> Any:
+        """Returns the record of `key`. If there is none, returns `default`, or raises KeyNotFound if it is not given.
+
+        The read includes every write that was acknowledged before the call. With consistency="stale" any replica may
+        answer, even if there is no leader. Then `stale` is true, and the answer includes every write that was
+        acknowledged at least `behind_ms` before the call; this holds for the record and for KeyNotFound.
+        """
+        try:
+            return self._run(self._core.get(key, timeout, consistency))
+        except KeyNotFound:
+            if default is NoDefault.NO_DEFAULT:
+                raise
+            return default
+
+    def exists(self, key: Text, *, consistency: Consistency = "linearizable", timeout: Duration | None = None) -> bool:
+        """Returns whether `key` has a record. The node sends the whole record, so this costs as much as `get`."""
+        return self.get(key, default=None, consistency=consistency, timeout=timeout) is not None
+
+    def get_many(
+        self,
+        keys: Iterable[Text],
+        *,
+        consistent: bool = False,
+        consistency: Consistency = "linearizable",
+        timeout: Duration | None = None,
+    ) -> list[Record | None]:
+        """Returns the record of each key, in the order of the keys. It is None if the key does not exist.
+
+        The keys are read in batches, each within `timeout`. Raises an error if one of the keys can't be read.
+        With `consistent` all records are of one instant, so they show all of a transaction or nothing of it. That is a
+        transaction itself: it reads at most 96 keys and 2 MiB.
+        """
+        whole_keys = [to_bytes("a key", key) for key in check_keys(keys)]
+        if check_bool("consistent", consistent) and (distinct := list(dict.fromkeys(whole_keys))):
+            done = self._run(self._core.get_together(distinct, consistency, timeout))
+            found = {each.key: each for each in done.results if isinstance(each, Record)}
+            return [found.get(key) for key in whole_keys]
+        all_gets = [Get(key, consistency) for key in whole_keys]
+        records: list[Record | None] = []
+        for first in range(0, len(all_gets), GETS_IN_BATCH_MAX):
+            gets = all_gets[first : first + GETS_IN_BATCH_MAX]
+            for get, result in zip(gets, self.batch(gets, timeout=timeout), strict=True):
+                match result:
+                    case KeyNotFound():
+                        records.append(None)
+                    case RingholdError(reason=Reason.ANSWER_TOO_LARGE):  # the response had no room for this record
+                        records.append(self.get(get.key, default=None, consistency=consistency, timeout=timeout))
+                    case RingholdError():
+                        raise result
+                    case Record():
+                        records.append(result)
+        return records
+
+    @overload
+    def set(
+        self,
+        key: Text,
+        value: Text,
+        indexes: Indexes | None = None,
+        *,
+        return_previous: Literal[False] = False,
+        **options: Unpack[SetOptions],
+    ) -> int: ...
+
+    @overload
+    def set(
+        self,
+        key: Text,
+        value: Text,
+        indexes: Indexes | None = None,
+        *,
+        return_previous: Literal[True],
+        **options: Unpack[SetOptions],
+    ) -> WithPrevious: ...
+
+    def set(
+        self,
+        key: Text,
+        value: Text,
+        indexes: Indexes | None = None,
+        *,
+        ttl: Duration | None = None,
+        keep_ttl: bool = False,
+        if_absent: bool = False,
+        if_present: bool = False,
+        if_version: int | None = None,
+        return_previous: bool = False,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        timeout: Duration | None = None,
+    ) -> int | WithPrevious:
+        """Creates the record of `key`, or replaces its value and all index entries. Returns the new version.
+
+        `indexes` maps the name of an index to one value or to several. With `if_absent`, `if_present` or `if_version`
+        nothing changes unless there is no record, there is one, or it has this version; then ConditionNotMet is raised,
+        which has the `current_version`.
+
+        The record expires after `ttl`, in seconds or as a timedelta. Without it, it does not, even if it had a TTL.
+        With `keep_ttl` a record that exists expires when it would have, and `ttl` is only for a new one.
+
+        With `return_previous` the result is a pair of the version and the record before, None if there was none.
+
+        Raises InDoubt if the outcome is unknown. Then either call `set` again with the `request_id` and `anchor` of the
+        error, which takes effect at most once, or call `resolve`.
+        """
+        request = SetRequest()  # without a `Set`: creating a frozen dataclass would add an eighth to the whole call
+        fill_set(request, key, value, indexes, ttl, keep_ttl)
+        fill_condition(request, if_absent, if_present, if_version)
+        return self._run(self._core.mutation_call(request, request_id, anchor, timeout, return_previous))
+
+    @overload
+    def delete(
+        self, key: Text, *, return_previous: Literal[False] = False, **options: Unpack[DeleteOptions]
+    ) -> int: ...
+
+    @overload
+    def delete(
+        self, key: Text, *, return_previous: Literal[True], **options: Unpack[DeleteOptions]
+    ) -> WithPrevious: ...
+
+    def delete(
+        self,
+        key: Text,
+        *,
+        if_present: bool = False,
+        if_version: int | None = None,
+        return_previous: bool = False,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        timeout: Duration | None = None,
+    ) -> int | WithPrevious:
+        """Removes `key`. Returns the version of the removal, or 0 if the key did not exist.
+
+        See `set` for the conditions, `return_previous` and InDoubt.
+        """
+        mutation = Delete(key, request_id, anchor, if_present=if_present, if_version=if_version)
+        return self._run(self._core.mutate(mutation, timeout, return_previous))
+
+    @overload
+    def increment(
+        self, key: Text, by: int = 1, *, return_previous: Literal[False] = False, **options: Unpack[IncrementOptions]
+    ) -> int: ...
+
+    @overload
+    def increment(
+        self, key: Text, by: int = 1, *, return_previous: Literal[True], **options: Unpack[IncrementOptions]
+    ) -> WithPrevious: ...
+
+    def increment(
+        self,
+        key: Text,
+        by: int = 1,
+        *,
+        ttl: Duration | None = None,
+        if_absent: bool = False,
+        if_present: bool = False,
+        if_version: int | None = None,
+        return_previous: bool = False,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        timeout: Duration | None = None,
+    ) -> int | WithPrevious:
+        """Adds `by`, which may be negative, to the number in the record of `key`. Returns the new number.
+
+        The value is the number in decimal digits. A key without a record counts from 0, and expires after `ttl`. A
+        record that exists keeps its index entries and its TTL. Raises Conflict if the value is not a number, or if the
+        sum does not fit into 64 bits. See `set` for the conditions, `return_previous` and InDoubt.
+        """
+        mutation = Increment(
+            key, by, request_id, anchor, ttl=ttl, if_absent=if_absent, if_present=if_present, if_version=if_version
+        )
+        return self._run(self._core.mutate(mutation, timeout, return_previous))
+
+    @overload
+    def update(
+        self,
+        key: Text,
+        function: Callable[[bytes], Text],
+        *,
+        indexes: Indexes | Callable[[bytes], Indexes] | None = None,
+        **options: Unpack[UpdateOptions],
+    ) -> bytes: ...
+
+    @overload
+    def update(
+        self,
+        key: Text,
+        function: Callable[[bytes | Default], Text],
+        *,
+        default: Default,
+        indexes: Indexes | Callable[[bytes], Indexes] | None = None,
+        **options: Unpack[UpdateOptions],
+    ) -> bytes: ...
+
+    def update(
+        self,
+        key: Text,
+        function: Callable[[Any], Text],
+        *,
+        default: Any = NoDefault.NO_DEFAULT,
+        indexes: Indexes | Callable[[bytes], Indexes] | None = None,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
+    ) -> bytes:
+        """Replaces the value of `key` by `function(value)`, without losing a change of others. Returns the new value.
+
+        The record keeps its TTL. It keeps its index entries, unless `indexes` has others, or is a function that makes
+        them of the new value. If there is no record, `function` gets `default`, and the new one expires after `ttl`.
+        Without `default` that raises KeyNotFound.
+
+        If somebody else changes the record first, `function` is called again. ConditionNotMet is raised if that still
+        happens after `timeout`. After InDoubt, use `resolve`: another `update` might apply the function twice.
+        """
+        if not callable(function):
+            raise wrong_type("function", "a function of the present value", function)
+        checked = SetRequest()  # before the function runs; it also keeps values that can be iterated only once
+        fill_set(checked, key, b"", None if callable(indexes) else indexes, ttl, keep_ttl=False)
+        deadline, pauses = now_s() + self._core.call_timeout_s(timeout), conflict_pauses()
+        while True:
+            found = self.get(key, default=default if default is NoDefault.NO_DEFAULT else None, timeout=timeout)
+            record = found if isinstance(found, Record) else None
+            value = to_bytes("the new value", check_updated(function(record.value if record else default)))
+            kept = record.indexes if record and indexes is None else wire.indexes_of(checked.indexes)
+            entries = indexes(value) if callable(indexes) else kept
+            options: SetOptions = {"if_version": record.version} if record else {"if_absent": True, "ttl": ttl}
+            options |= {"keep_ttl": True, "timeout": timeout}
+            try:
+                self.set(key, value, entries, **options)
+            except ConditionNotMet:
+                if now_s() >= deadline:
+                    raise
+                time.sleep(next(pauses))
+            else:
+                return value
+
+    @overload
+    def patch(
+        self,
+        key: Text,
+        merge: Fields | None = None,
+        *,
+        return_record: Literal[False] = False,
+        **options: Unpack[PatchOptions],
+    ) -> int: ...
+
+    @overload
+    def patch(
+        self, key: Text, merge: Fields | None = None, *, return_record: Literal[True], **options: Unpack[PatchOptions]
+    ) -> Record: ...
+
+    def patch(
+        self,
+        key: Text,
+        merge: Fields | None = None,
+        *,
+        add: Sums | None = None,
+        upsert: bool = False,
+        ttl: Duration | None = None,
+        if_absent: bool = False,
+        if_present: bool = False,
+        if_version: int | None = None,
+        return_record: bool = False,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        timeout: Duration | None = None,
+    ) -> int | Record:
+        """Changes some fields of the JSON object under `key`. Returns the new version, or with `return_record` all.
+
+        `merge` is a JSON Merge Patch, as a mapping or as JSON: None removes a field. Then the numbers in `add` are
+        added to the fields at their dotted paths. The record keeps its TTL and its explicit index entries. In
+        `merge` a dot is a part of the name, and the first such name that hides a nested field gets a warning.
+
+        Raises KeyNotFound if there is no record, unless `upsert` creates one, which expires after `ttl`. Raises
+        Conflict if the patch does not fit the value. See `set` for the conditions and InDoubt.
+        """
+        mutation = Patch(
+            key,
+            merge,
+            request_id,
+            anchor,
+            add=add,
+            upsert=upsert,
+            ttl=ttl,
+            if_absent=if_absent,
+            if_present=if_present,
+            if_version=if_version,
+        )
+        if isinstance(merge, dict):
+            for name, member in merge.items():
+                if isinstance(member, dict) or "." in str(name):
+                    self._warn_of_dotted_names(key, merge)
+                    break
+        return self._run(self._core.patch(mutation, timeout, return_record))
+
+    def _warn_of_dotted_names(self, key: Text, merge: dict[str, Any]) -> None:
+        """In a merge patch a dot is a part of the name, unlike in `add` and in indexes."""
+        from .._core import hints
+
+        if not (paths := [each for each in hints.dotted_names(merge) if self.suspicions.take("dotted name", each)]):
+            return
+        document = None
+        with suppress(RingholdError, ValueError, RecursionError):  # the patch itself reports what concerns it
+            document = json.loads((self.get(key, timeout=hints.PROBE_TIMEOUT_S)).value)
+        for path in paths:
+            if hints.hides_nested_field(document, path):
+                parent, _, rest = path[-1].partition(".")
+                hints.warn_program(
+                    f"the patch takes {path[-1]!r} for one name with a dot, and does not change the object {parent!r}. "
+                    f"To change a nested field, write {{{parent!r}: {{{rest!r}: …}}}}"
+                )
+
+    def touch(
+        self,
+        key: Text,
+        ttl: Duration | None,
+        *,
+        if_version: int | None = None,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Lets the record of `key` expire after `ttl` from now, or never if it is None. Returns its unchanged version.
+
+        Raises KeyNotFound if there is no record. See `set` for the condition and for InDoubt.
+        """
+        mutation = Touch(key, ttl, request_id, anchor, if_version=if_version)
+        return cast("int", self._run(self._core.mutate(mutation, timeout)))
+
     def transaction(
         self,
         function: Callable[["TransactionScope[bytes]"], Result],
@@ -68,6 +570,446 @@ class Client(IndexMethods, OldAdminMethods):
         InDoubt, use `resolve`: the writes were made if the outcome is APPLIED, `succeeded`, and no result has an error.
         """
         return self.namespace(b"").transaction(function, timeout=timeout)
+
+    def transact(self) -> Transaction:
+        """Begins a transaction of comparisons and operations on any keys. Nothing is sent before its `commit`."""
+        self._connections.check_usable()
+        return Transaction(self._core, self._run)
+
+    def resolve(
+        self,
+        error: InDoubt | None = None,
+        *,
+        request_id: bytes | None = None,
+        anchor: int | None = None,
+        key: Text | None = None,
+        timeout: Duration | None = None,
+    ) -> Resolution:
+        """Determines the outcome of a mutation that raised `error`. If it has not been applied yet, it never will be.
+
+        Instead of the error, its `request_id`, `anchor` and `key` can be passed, for example by another process. Raises
+        InvalidRequest if one of them is missing. Raises Unavailable or Overloaded if there was no answer in time: the
+        outcome is still unknown, and the call can be repeated.
+        """
+        return self._run(self._core.resolve(wire.resolve_request(error, request_id, anchor, key), timeout))
+
+    def batch(
+        self, operations: Iterable[Operation], *, request_id: bytes | None = None, timeout: Duration | None = None
+    ) -> list[OperationResult]:
+        """Executes operations and returns one result for each, in their order.
+
+        That of a Get is a Record, that of an Increment the new number, that of other mutations a version. An operation
+        that failed has an error as its result.
+
+        Mutations of the same key take effect in their order, unless they have a request_id of their own. A Get may or
+        may not observe the other operations. Raises an error only if no operation was applied.
+        """
+        batch = self._core.batch(operations, request_id, timeout)
+        return batch.results(self._connections.run_all(batch.calls, self._outcome_of))
+
+    @overload
+    def find(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        with_records: Literal[True] = True,
+        **query: Unpack[FindOptions],
+    ) -> Matches[Record]: ...
+
+    @overload
+    def find(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        with_records: Literal[False],
+        **query: Unpack[FindOptions],
+    ) -> Matches[None]: ...
+
+    @overload
+    def find(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        with_records: bool,
+        **query: Unpack[FindOptions],
+    ) -> Matches[Record | None]: ...
+
+    def find(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        prefix: Text | None = None,
+        start: IndexValue | None = None,
+        end: IndexValue | None = None,
+        where: Where | None = None,
+        hash_tag: Text | None = None,
+        fields: Iterable[str] | None = None,
+        limit: int | None = None,
+        descending: bool = False,
+        with_records: bool = True,
+        allow_partial: bool = False,
+        page_size: int = 200,
+        page_token: str | None = None,
+        consistency: Consistency = "linearizable",
+        timeout: Duration | None = None,
+    ) -> Matches[Any]:
+        """Finds keys in index `name` by `value`, by `prefix`, or by start <= value < end. Without these, finds all.
+
+        `value` can also be `AnyOf`, `Between`, `StartsWith`, or a tuple for the leading fields of a compound index; the
+        prefix or the range then applies to the next field. With `hash_tag` only keys with this tag are found, in one
+        partition. None raises TypeError, so that a missing value does not find all.
+        A range only finds values of the type of its bounds, where int, float and Decimal are one type.
+
+        `where` maps the names of further indexes to a value, `Between` or `StartsWith`. All of them must match. Each
+        entry of `name` is examined, so it should be the index with the fewest matches.
+
+        The matches are ordered by index value, then by key. The iterator fetches pages on demand, each within
+        `timeout`. It raises Incomplete if a partition does not answer. With `allow_partial` it continues without the
+        partition and adds it to `missing_partitions`. With consistency="stale" any replica of a partition may answer;
+        see `behind_ms` of the iterator.
+
+        With `fields`, such as ["name", "address.city"], the value of each record is a JSON object with only these.
+
+        `page_token` continues the same query after the `next_page_token` of an iterator, also in another process.
+        """
+        self._connections.check_usable()
+        page_timeout_s = self._core.call_timeout_s(timeout)
+        pages = Pages(
+            query=wire.with_fields(
+                wire.query_request(
+                    name, selector("value", value, prefix, start, end), prefix, start, end, where, hash_tag
+                ),
+                fields,
+            ),
+            page_size=page_size,
+            limit=limit,
+            consistency=consistency,
+            descending=descending,
+            with_records=with_records,
+            allow_partial=allow_partial,
+        )
+        pages.begin(page_token)
+        matches: Matches[Any] = Matches(pages, lambda: self._page(pages, page_timeout_s))
+        if where:
+            matches.after_empty_page(lambda: self._explain_no_matches(where))
+        return matches
+
+    @cached_property
+    def suspicions(self) -> "Suspicions":
+        """Not for programs: what the client has looked into for a warning. Its module is loaded on first use."""
+        from .._core.hints import Suspicions
+
+        return Suspicions()
+
+    def _explain_no_matches(self, where: Where | None) -> None:
+        """Warns of a condition on a name that is no index. To the cluster, that is an index without entries."""
+        from .._core.hints import PROBE_TIMEOUT_S, warn_program
+
+        for name in where or ():
+            if self.suspicions.take("condition", name) and self._is_no_index(name, PROBE_TIMEOUT_S):
+                warn_program(
+                    f"the query finds nothing, because {name!r} in its conditions is no declared index and has no "
+                    "entries. A condition names an index, not a field: declare an index on the field"
+                )
+
+    def _is_no_index(self, name: str, timeout_s: float) -> bool:
+        """False if that is not known: the query has succeeded, and must not fail for a warning."""
+        with suppress(RingholdError):
+            matches = self.find(name, limit=1, with_records=False, timeout=timeout_s)
+            if not matches.next_page() and matches.next_page_token is None:
+                declared = self._run(self._core.bulk_read(ListDefinitionsRequest(), timeout_s))
+                return all(each.definition.name != name for each in declared.indexes)
+        return False
+
+    @overload
+    def scan(self, *, keys_only: Literal[False] = False, **scan: Unpack[ScanOptions]) -> Results[Record]: ...
+
+    @overload
+    def scan(self, *, keys_only: Literal[True], **scan: Unpack[ScanOptions]) -> Results[bytes]: ...
+
+    @overload
+    def scan(self, *, keys_only: bool, **scan: Unpack[ScanOptions]) -> Results[Record | bytes]: ...
+
+    def scan(
+        self,
+        *,
+        prefix: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
+        keys_only: bool = False,
+        descending: bool = False,
+        limit: int | None = None,
+        allow_partial: bool = False,
+        page_size: int = 200,
+        page_token: str | None = None,
+        consistency: Consistency = "linearizable",
+        segment: tuple[int, int] | None = None,
+        timeout: Duration | None = None,
+    ) -> Results[Any]:
+        """Returns the records whose keys have a `prefix`, or start <= key < end. Without these, returns all.
+
+        They are ordered by key. With `keys_only` the iterator has only the keys. It fetches pages like that of `find`,
+        with the same options.
+
+        With `segment=(number, total)` it returns only one of `total` disjoint parts of these records, so that several
+        scans can run in parallel. `total` is a power of two, at most the number of partitions, which is fastest.
+        """
+        self._connections.check_usable()
+        page_timeout_s = self._core.call_timeout_s(timeout)
+        pages = Pages(
+            query=wire.scan_request(prefix, start, end, segment),
+            page_size=page_size,
+            limit=limit,
+            consistency=consistency,
+            keys_only=keys_only,
+            descending=descending,
+            allow_partial=allow_partial,
+        )
+        pages.begin(page_token)
+        return Results(pages, lambda: self._page(pages, page_timeout_s))
+
+    def count(
+        self,
+        *,
+        prefix: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Returns the number of records whose keys have a `prefix`, or start <= key < end. Without these, counts all.
+
+        The cluster counts page by page, each within `timeout`. A record that is created or deleted in the meantime
+        may be counted or not. Raises Incomplete if a partition does not answer.
+        """
+        request = wire.scan_request(prefix, start, end)
+        request.count_only = True
+        return sum([page.count for page in self._all_pages(request, timeout)])
+
+    def count_matches(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        prefix: Text | None = None,
+        start: IndexValue | None = None,
+        end: IndexValue | None = None,
+        where: Where | None = None,
+        hash_tag: Text | None = None,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Returns the number of matches that `find` has. They are counted like the records of `count`."""
+        request = wire.query_request(
+            name, selector("value", value, prefix, start, end), prefix, start, end, where, hash_tag
+        )
+        request.count_only = True
+        count: int = sum([page.count for page in self._all_pages(request, timeout)])
+        if where and not count:
+            self._explain_no_matches(where)
+        return count
+
+    def count_by_value(
+        self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]
+    ) -> list[ValueCount]:
+        """Returns the number of matches for each value of the field after those in `value`, ordered by value.
+
+        They are counted like those of `count_matches`. A record with several entries counts once for each.
+        """
+        request = wire.options_request(name, value, options)
+        request.count_by_value = True
+        sums: dict[tuple[bool, bytes], int] = {}
+        for page in self._all_pages(request, options.get("timeout")):
+            for each in page.value_counts:
+                found = each.HasField("value"), each.value
+                sums[found] = sums.get(found, 0) + each.count
+        if not sums:
+            self._explain_no_matches(options.get("where"))
+        return [
+            ValueCount(decode_index_value(encoded) if is_set else None, count)
+            for (is_set, encoded), count in sorted(sums.items())
+        ]
+
+    def explain_query(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        limit: int = 100,
+        descending: bool = False,
+        **options: Unpack[MatchOptions],
+    ) -> QueryExplanation:
+        """Fetches the first page of `find`, with at most `limit` matches, and returns how it was found."""
+        pages = Pages(
+            query=wire.options_request(name, value, options),
+            page_size=check_int("limit", limit),
+            descending=descending,
+            with_records=True,
+            explain=True,
+        )
+        request = pages.next_request()
+        assert request is not None, "there is always a first page"
+        page = self._run(self._core.bulk_read(request, options.get("timeout")))
+        return wire.result_of(QueryExplanation, page.explanation, matches=len(page.matches), examined=page.examined)
+
+    def delete_matches(
+        self,
+        name: str,
+        value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        key_prefix: Text = b"",
+        whole_index: bool = False,
+        dry_run: bool = False,
+        **options: Unpack[MatchOptions],
+    ) -> int:
+        """Removes the records that `find` has, if their keys start with `key_prefix`. Returns their number.
+
+        Each is removed only if it still matches then. It needs either a selection that is not empty, or
+        `whole_index`. See `delete_range` for `dry_run` and Incomplete.
+        """
+        request = DeleteMatchesRequest(
+            query=wire.options_request(name, value, options),
+            key_prefix=to_bytes("key_prefix", key_prefix),
+            whole_index=check_bool("whole_index", whole_index),
+            dry_run=check_bool("dry_run", dry_run),
+        )
+        if not (count := self._delete_pages(request, self._core.call_timeout_s(options.get("timeout")))):
+            self._explain_no_matches(options.get("where"))
+        return count
+
+    def indexes(self, *, timeout: Duration | None = None) -> dict[str, IndexSize]:
+        """Returns the indexes that have entries, by name. All entries are counted, like the records of `count`."""
+        sizes: dict[str, IndexSize] = {}
+        for page in self._all_pages(ListIndexesRequest(), timeout):
+            for index in page.indexes:
+                before = sizes.get(index.name, IndexSize(0, 0))
+                sizes[index.name] = IndexSize(before.entries + index.entries, before.size_bytes + index.bytes)
+        return dict(sorted(sizes.items()))
+
+    def delete_range(
+        self,
+        *,
+        prefix: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
+        dry_run: bool = False,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Removes the records whose keys have a `prefix`, or start <= key < end. Returns their number.
+
+        With `dry_run` they are only counted. They are removed page by page, each within `timeout`. A record that is
+        written in the meantime may be removed or not. Raises Incomplete if only some may be removed: call it again.
+        """
+        timeout_s = self._core.call_timeout_s(timeout)
+        return self._delete_pages(wire.delete_range_request(prefix, start, end, dry_run), timeout_s)
+
+    def _delete_pages(self, request: Any, timeout_s: float) -> int:
+        count = 0
+        try:
+            for page in self._all_pages(request, timeout_s):
+                count += page.count
+        except TRANSIENT_ERRORS as error:
+            if request.dry_run or not request.page_token:
+                raise
+            message = f"at least {count} records were deleted, and others may be left ({error.reason})"
+            raise Incomplete(Reason.INCOMPLETE, message, {**error.details, "deleted": str(count)}) from error
+        return count
+
+    def create_index(
+        self,
+        name: str,
+        *,
+        fields: Iterable[str],
+        prefix: Text = b"",
+        unique: bool = False,
+        rules: int | None = None,
+        wait: bool = True,
+        timeout: Duration | None = None,
+    ) -> DeclaredIndex:
+        """Declares an index on 1 to 4 `fields` of the JSON records under `prefix`, such as "created:datetime".
+
+        If it is `unique`, a write that would give two records the same entry raises DuplicateValue.
+        With `wait` it returns when existing records are indexed, and raises Conflict if some can't be. The same
+        definition can be created again, which repeats a failed build. Raises ChangeRefused if the name is in use.
+        `timeout` is that of each call to the cluster; waiting for a build has no limit.
+        `rules` is the version of the rules of derivation: by default that of the existing index, or else the latest.
+        """
+        check_bool("wait", wait)
+        request = create_request(name, prefix, fields, unique, rules)
+        response = self._run(self._core.repeatable_change(request, timeout))
+        index: DeclaredIndex | None = declared_index_of(response.index)
+        pauses = iter(PAUSES_S)
+        while wait and index is not None and index.state in MAY_BE_BUILDING:
+            index = self._index_after_pause(name, pauses, timeout)
+        if index is None or (wait and index.state is not DeclaredIndexState.READY):
+            raise not_built(name, index)
+        return index
+
+    def drop_index(self, name: str, *, wait: bool = True, timeout: Duration | None = None) -> bool:
+        """Drops a declared index, and returns whether it existed. With `wait` it returns when the name is free."""
+        check_bool("wait", wait)
+        response = self._run(self._core.repeatable_change(DropIndexRequest(name=checked_name(name)), timeout))
+        pauses = iter(PAUSES_S)
+        while wait and response.existed:
+            index = self._index_after_pause(name, pauses, timeout)
+            if index is None or index.state is not DeclaredIndexState.DROPPING:
+                break
+        return bool(response.existed)
+
+    def index_definitions(self, *, timeout: Duration | None = None) -> list[DeclaredIndex]:
+        """Returns the declared indexes that the user may query or manage, and those on keys that it may write."""
+        response = self._run(self._core.bulk_read(ListDefinitionsRequest(), timeout))
+        return [declared_index_of(each) for each in response.indexes]
+
+    def _index_after_pause(self, name: str, pauses: Iterator[float], timeout: Duration | None) -> DeclaredIndex | None:
+        time.sleep(next(pauses, PAUSE_S_MAX))
+        indexes = self.index_definitions(timeout=timeout)
+        return next((each for each in indexes if each.name == name), None)
+
+    def watch(
+        self,
+        key: Text | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        prefix: Text | None = None,
+        index: tuple[str, IndexValue | CompoundValue] | None = None,
+        token: bytes | None = None,
+        with_previous: bool = False,
+        with_present: bool = False,
+        timeout: Duration | None = None,
+    ) -> Watch:
+        """Watches a `key`, the keys with a `prefix`, or the records with an `index` entry. Without these, watches all.
+
+        The iterator has every change after this call, or after the `token` of an earlier watch with the same selection.
+        It continues by itself when nodes fail. With `timeout` it raises an error after that time without an answer.
+        All watches of a client share one stream.
+
+        For a declared index the value may be a tuple of leading fields. The watch raises Conflict (INDEX_NOT_READY) if
+        the index is not ready, and when it is dropped.
+
+        With `with_present` and without a token, it begins with the records that exist, each as a change of kind SET.
+        """
+        self._connections.check_usable()
+        if not isinstance(token, bytes | None):
+            raise wrong_type("token", "bytes", token)
+        request = wire.watch_request(selector("key", key, prefix, index), prefix, index, with_previous)
+        has_present = check_bool("with_present", with_present) and not token
+        watch = Watch[bytes](
+            request=request,
+            token=token or b"",
+            connections=self._connections,
+            run_stream=lambda: self._run(self._core.watch_stream(self._connections.watches)),
+            timeout_s=self._core.call_timeout_s(timeout),
+            outlasts_failures=timeout is None,
+        ).started()
+        if has_present:
+            watch.begin_with(self._present_pages(request, timeout))
+        return watch
+
+    def whoami(self, *, timeout: Duration | None = None) -> AuthenticatedUser:
+        """Returns the user of this client, and what it may do."""
+        return authenticated_user_of(self._run(self._core.bulk_read(WhoAmIRequest(), timeout)))
 
     def namespace(self, prefix: Text) -> View[bytes]:
         """Returns a view of the keys with a prefix, which it adds to arguments and removes from results."""
@@ -121,3 +1063,62 @@ class Client(IndexMethods, OldAdminMethods):
         """Returns the rate limiter under the key `name`, which grants `limit` permits in each window of `per`."""
         self._connections.check_usable()
         return RateLimiter(client=self, name=name, limit=limit, per=per)
+
+    def _present_pages(self, watched: WatchRequest, timeout: Duration | None) -> Callable[[], PresentPage]:
+        """The function that reads the next page of the records that a watch selects, also after an error."""
+        if watched.HasField("prefix"):
+            return self.scan(prefix=watched.prefix, timeout=timeout).next_page
+        if watched.HasField("index"):
+            value = UntypedText(watched.index.value) if watched.infer_types else watched.index.value
+            matches = self.find(watched.index.name, value, timeout=timeout)
+            return matches.converted(lambda match: match.record).next_page
+        is_read = False
+
+        def only_page() -> PresentPage:
+            nonlocal is_read
+            record = None if is_read else self.get(watched.key, default=None, timeout=timeout)
+            is_read = True
+            return None if record is None else [record]
+
+        return only_page
+
+    def _page(self, pages: Pages, timeout_s: float) -> list[Any] | None:
+        call = self._core.page(pages, timeout_s)
+        if call is None:
+            return None
+        return self._run(call)
+
+    def _all_pages(self, request: Any, timeout: Duration | None) -> Iterator[Any]:
+        call_of = self._core.count if getattr(request, "count_only", False) else self._core.bulk_read
+        while True:
+            page = self._run(call_of(request, timeout))
+            yield page
+            if not page.next_page_token:
+                return
+            request.page_token = page.next_page_token
+
+    def _outcome_of(self, call: Call[Result]) -> Result | RingholdError:
+        try:
+            return self._run(call)
+        except RingholdError as error:
+            return error
+
+    def _run(self, call: Call[Result]) -> Result:
+        if self._tracer is not None and self._tracer.needs_span(call):
+            with self._tracer.span_of(call) as traced:
+                return self._run(traced)
+        connections = self._connections
+        effect = connections.start(call)
+        while True:
+            if isinstance(effect, SendRequest):  # `match` takes three times as long
+                event = connections.send(effect)
+            elif isinstance(effect, Finish):
+                return effect.result
+            elif isinstance(effect, Fail):
+                raise effect.error
+            elif isinstance(effect, RunAll):
+                event = AllEnded(connections.run_all(effect.calls, self._outcome_of))
+            else:
+                time.sleep(effect.seconds)
+                event = SleepEnded()
+            effect = connections.handle(call, event)

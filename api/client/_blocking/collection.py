@@ -34,12 +34,13 @@ from .._core.value_codecs import Codec, Model
 from .._transport.channels import now_s
 from ..operations import DeleteOptions, GetManyOptions, ReadOptions, SetOptions
 from ..results import Record
-from .base_client import Result, Results
-from .indexes import IndexMethods
+from .iterators import Results
 from .migrations import PageMigration
 from .probes import warn_of_missing_unique
+from .run import Result
 
 if TYPE_CHECKING:
+    from .client import Client
     from .transactions import TransactionScope
 
 Fallback = TypeVar("Fallback")
@@ -57,7 +58,7 @@ class Collection(Generic[Model]):
     def __init__(
         self,
         *,
-        client: IndexMethods,
+        client: "Client",
         model: type[Model],
         prefix: bytes,
         index_prefix: str,

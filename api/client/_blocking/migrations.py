@@ -3,6 +3,7 @@
 
 import time
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from ..._internal.arguments import Duration, check_seconds, to_bytes
 from ...errors import ConditionNotMet, Reason, RingholdError, format_key
@@ -13,7 +14,9 @@ from .._core.models import ModelMismatch
 from .._transport.channels import now_s
 from ..operations import Set
 from ..results import Record
-from .base_client import BaseClient
+
+if TYPE_CHECKING:
+    from .client import Client
 
 REFUSALS = (Reason.DUPLICATE_VALUE, Reason.RECORD_NOT_INDEXABLE, Reason.VALUE_TOO_LARGE)
 """The errors that concern one record. Any other one ends the migration."""
@@ -22,7 +25,7 @@ REFUSALS = (Reason.DUPLICATE_VALUE, Reason.RECORD_NOT_INDEXABLE, Reason.VALUE_TO
 class PageMigration:
     """The migration of one page, which counts the `rewritten` records and collects the `problems`."""
 
-    def __init__(self, *, client: BaseClient, prefix: bytes, migration: Migration, timeout: Duration | None) -> None:
+    def __init__(self, *, client: "Client", prefix: bytes, migration: Migration, timeout: Duration | None) -> None:
         self._client = client
         self._prefix = prefix
         self._migration = migration

@@ -2,15 +2,18 @@
 """Warns of a write through a model whose unique index is missing. No write fails because the list of indexes does."""
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from ..._internal.indexes.index_definitions import IndexDefinition
 from ...errors import RingholdError
 from .._core.declared_indexes import DeclaredIndex, DeclaredIndexState
 from .._core.hints import PROBE_TIMEOUT_S, warn_program
-from .indexes import IndexMethods
+
+if TYPE_CHECKING:
+    from .client import Client
 
 
-def warn_of_missing_unique(client: IndexMethods, model: type, wanted: Iterable[IndexDefinition]) -> None:
+def warn_of_missing_unique(client: "Client", model: type, wanted: Iterable[IndexDefinition]) -> None:
     """Before a write through a model that has these unique indexes."""
     if not (new := [each for each in wanted if client.suspicions.take("unique index", each)]):
         return

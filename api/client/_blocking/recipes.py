@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import Self
+from typing import TYPE_CHECKING, Self
 from weakref import WeakMethod
 
 from ..._internal.arguments import Duration, Text, check_int, check_seconds, to_bytes, to_ttl_ms
@@ -24,9 +24,11 @@ from ...errors import (
 from .._transport.channels import now_s
 from ..operations import Compare, Delete, Get, Increment, Set
 from ..results import Holder, Record
-from .base_client import BaseClient
 from .connections import BlockingRepeater, run_to_end
 from .waiter import Waiter
+
+if TYPE_CHECKING:
+    from .client import Client
 
 SAFE_SHARE = 0.8
 """A holder relies on this share of the TTL. Its clock may be 10 % slow and that of the leader 10 % fast (P7)."""
@@ -52,7 +54,7 @@ class Lock:
     resource must refuse a token that is lower than one that it has seen, or be changed in a transaction with `guard`.
     """
 
-    def __init__(self, *, client: BaseClient, name: Text, ttl: Duration) -> None:
+    def __init__(self, *, client: "Client", name: Text, ttl: Duration) -> None:
         self.key = to_bytes("name", name)
         self.token = 0
         """The fencing token of the last acquisition. It is above those of all earlier holders."""
@@ -221,7 +223,7 @@ class Counter:
     It has no holder, so a client that pauses affects no other.
     """
 
-    def __init__(self, client: BaseClient, name: Text) -> None:
+    def __init__(self, client: "Client", name: Text) -> None:
         self.key = to_bytes("name", name)
         self._client = client
 
@@ -243,7 +245,7 @@ class RateLimiter:
     many permits. A client that pauses may use its permit in a later window.
     """
 
-    def __init__(self, *, client: BaseClient, name: Text, limit: int, per: Duration) -> None:
+    def __init__(self, *, client: "Client", name: Text, limit: int, per: Duration) -> None:
         if check_int("limit", limit) < 1:
             raise InvalidRequest(Reason.ARGUMENT_INVALID, f"limit is {limit}, it must be at least 1")
         self.key = to_bytes("name", name)

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from contextlib import closing
 from itertools import count
-from typing import Any, Generic, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, overload
 
 from ..._internal.arguments import Duration, NoDefault, Text, check_keys, check_seconds, wrong_type
 from ...errors import (
@@ -29,7 +29,9 @@ from .._core.value_codecs import Codec, Decoded
 from .._transport.channels import now_s
 from ..operations import Delete, Fields, Increment, Indexes, Set, Sums
 from ..results import Record
-from .base_client import BaseClient
+
+if TYPE_CHECKING:
+    from .client import Client
 
 Result = TypeVar("Result")
 Other = TypeVar("Other")
@@ -43,7 +45,7 @@ class KeySpace(Protocol[Decoded]):
     codec: Codec[Decoded]
 
     @property
-    def client(self) -> BaseClient: ...
+    def client(self) -> "Client": ...
 
     def key(self, key: Text) -> bytes: ...
 
@@ -242,7 +244,7 @@ def check_has_run(result: object) -> None:
         raise TypeError(f"the function of the transaction has returned a {type(result).__name__} instead of running")
 
 
-def commit(client: BaseClient, reads: ReadSet, timeout: Duration | None) -> Records | None:
+def commit(client: "Client", reads: ReadSet, timeout: Duration | None) -> Records | None:
     """Returns None if the comparisons held. Otherwise it returns the present records, or none."""
     if not reads.writes:
         return validate(client, reads, timeout)
@@ -253,7 +255,7 @@ def commit(client: BaseClient, reads: ReadSet, timeout: Duration | None) -> Reco
     return None if done.succeeded else {}
 
 
-def validate(client: BaseClient, reads: ReadSet, timeout: Duration | None) -> Records | None:
+def validate(client: "Client", reads: ReadSet, timeout: Duration | None) -> Records | None:
     """Returns None if all that was read is of one instant. Otherwise it returns the present records, or none."""
     if reads.is_of_one_instant:
         return None

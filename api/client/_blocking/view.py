@@ -47,12 +47,12 @@ from ..operations import (
     WatchOptions,
 )
 from ..results import Change, Match, QueryExplanation, Record, TransactionResult, ValueCount
-from .base_client import Matches, Results
-from .indexes import IndexMethods
+from .iterators import Matches, Results
 from .watch import Watch
 
 if TYPE_CHECKING:
     from .._core.model_writes import OnLoss
+    from .client import Client
     from .collection import Collection
     from .transactions import TransactionScope
 
@@ -65,7 +65,7 @@ class View(Generic[Decoded]):
     Keys in arguments and results are without the prefix. Errors have the whole key, which `resolve` needs.
     """
 
-    def __init__(self, *, client: IndexMethods, prefix: bytes, codec: Codec[Decoded]) -> None:
+    def __init__(self, *, client: "Client", prefix: bytes, codec: Codec[Decoded]) -> None:
         self.client = client
         self.prefix = prefix
         self.codec = codec

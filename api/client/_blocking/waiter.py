@@ -12,12 +12,15 @@ import os
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from ...errors import Compacted, ConditionNotMet, RingholdError
 from .._core.conflicts import conflict_pauses
 from .._transport.channels import now_s
 from ..results import Record
-from .base_client import BaseClient
+
+if TYPE_CHECKING:
+    from .client import Client
 
 KEY_SUFFIX = b"\x00waiters"
 """A suffix keeps the key within the rights for the lock."""
@@ -32,7 +35,7 @@ NUMBER_DIGITS = 16
 class Waiter:
     """One acquisition in the queue. Its ticket is a number, above those before it, and a random id."""
 
-    def __init__(self, client: BaseClient, lock_key: bytes) -> None:
+    def __init__(self, client: "Client", lock_key: bytes) -> None:
         self._client = client
         self._lock_key = lock_key
         self._key = lock_key + KEY_SUFFIX

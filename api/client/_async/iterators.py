@@ -1,0 +1,111 @@
+"""The iterators of queries and scans, which fetch their results in pages."""
+
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Any, TypeVar
+
+from .._core.pages import Pages
+from ..results import (
+    Found,
+    Match,
+)
+
+Item = TypeVar("Item", covariant=True)  # noqa: PLC0105 (programs see the name)
+
+
+class AsyncResults(AsyncIterator[Item]):
+    """An iterator over the results of a query or a scan. It fetches them in pages."""
+
+    def __init__(self, pages: Pages, next_page: Callable[[], Awaitable[list[Any] | None]]) -> None:
+        self._pages = pages
+        self._next_page = next_page
+        self._fetched: deque[Any] = deque()
+        self._convert: Callable[[Any], Item] | None = None
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._pages}>"
+
+    @property
+    def missing_partitions(self) -> tuple[int, ...]:
+        """The partitions that did not answer. Always empty unless `allow_partial` was set."""
+        return self._pages.missing_partitions
+
+    @property
+    def stale(self) -> bool:
+        """Whether the query was made with consistency="stale"."""
+        return self._pages.stale
+
+    @property
+    def behind_ms(self) -> int | None:
+        """The maximum of `Record.behind_ms` over the pages so far. None if it is unknown for one of them."""
+        return self._pages.behind_ms
+
+    @property
+    def next_page_token(self) -> str | None:
+        """The `page_token` that continues after the last result that was returned. None if no result can follow.
+
+        It is text that needs no escapes in a URL. It is not secret: it may reveal the key of a neighbouring record.
+        """
+        return self._pages.token_at(self._fetched[0]) if self._fetched else self._pages.token_after_page()
+
+    def converted(self, convert: Callable[[Any], Any]) -> "AsyncResults[Any]":
+        """From now on returns what `convert` makes of each result. Views use it.
+
+        A result of which it makes None is left out.
+        """
+        self._convert = convert
+        return self
+
+    def after_empty_page(self, check: Callable[[], Awaitable[None]]) -> None:
+        """From now on calls `check` after each page without results. The client uses it."""
+        fetch = self._next_page
+
+        async def checked_page() -> list[Any] | None:
+            if (page := await fetch()) == []:
+                await check()
+            return page
+
+        self._next_page = checked_page
+
+    async def next_page(self) -> list[Item] | None:
+        """Returns the next results, with one call at most. The list may be empty. Returns None after the last one."""
+        if not self._fetched:
+            if (page := await self._next_page()) is None:
+                return None
+            self._fetched.extend(page)
+        rest = list(self._fetched)
+        if self._convert is not None:
+            rest = [each for each in map(self._convert, rest) if each is not None]
+        self._fetched.clear()
+        return rest
+
+    async def __anext__(self) -> Item:
+        while True:
+            while not self._fetched:
+                page = await self._next_page()
+                if page is None:
+                    raise StopAsyncIteration
+                self._fetched.extend(page)
+            result: Item = self._fetched.popleft()
+            if self._convert is None or (result := self._convert(result)) is not None:
+                return result
+
+
+class AsyncMatches(AsyncResults[Match[Found]]):
+    """An iterator over the matches of a query."""
+
+    @property
+    def examined(self) -> int:
+        """The number of index entries that the nodes have read so far."""
+        return self._pages.examined
+
+    @property
+    def is_compound(self) -> bool:
+        """Whether the index is declared with several fields. False before the first page."""
+        return self._pages.is_compound
+
+    def within(self, prefix: bytes, page_token: str | None, convert: Callable[[Any], Any]) -> "AsyncMatches[Any]":
+        """Restricts a new query to the keys of a view, which also its tokens then belong to."""
+        self._pages.begin(page_token, prefix)
+        self._convert = convert
+        return self
