@@ -3,7 +3,6 @@
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain, groupby
-from math import inf
 from typing import NamedTuple
 
 import msgspec
@@ -99,6 +98,10 @@ class Applier:
         """Whether a slice may end within an entry. Releases without feature level 2 can't continue from there."""
         self.may_divide_ranges = False
         """Whether it may end within a DELETE_RANGE, which needs feature level 3 for the same reason."""
+        self.may_postpone = False
+        """Whether index rows may be written after their records (statemachine/index_rows.py)."""
+        self._have_postponed: set[int] = set()
+        """The groups that have had postponed rows since the last moment at which no group had any."""
         self.backlog: dict[int, list[EntryToApply]] = {}
         """The entries that were taken and are not applied yet. The group that has waited longest comes first."""
 
@@ -129,9 +132,23 @@ class Applier:
 
     def take_backlog(self) -> list[list[EntryToApply]]:
         """Take the backlog of the group whose turn it is, cut into slices. What `apply` leaves is its new backlog."""
-        entries = self.backlog.pop(next(iter(self.backlog)))
+        entries = self.backlog.pop(self._next_in_turn())
         by_machine = groupby(entries, key=lambda each: each.state_machine)  # a snapshot may have replaced it meanwhile
         return [slice_ for _, some in by_machine for slice_ in self._cut(some)]
+
+    def _next_in_turn(self) -> int:
+        """An index query needs one moment at which none of its groups has postponed rows.
+
+        So a group that has caught up waits for the others, or two groups with heavy writes could keep queries out.
+        """
+        catching_up = self.catching_up()
+        self._have_postponed = self._have_postponed | catching_up if catching_up else set()
+        caught_up = self._have_postponed - catching_up
+        return next(group for group in self.backlog if group not in caught_up)
+
+    def catching_up(self) -> set[int]:
+        """The groups that write postponed index rows in the next cycles."""
+        return {group for group, entries in self.backlog.items() if entries[0].state_machine.state.postponed_records}
 
     def is_behind(self, replica: Replica[PendingCommand]) -> bool:
         """Whether a replica must store nothing more for now, because entries stay in memory until they are applied."""
@@ -147,9 +164,7 @@ class Applier:
         ones until the rows are replaced.
         """
         work_max, backlog = self.config.work_max, self.backlog
-        staged = StagedBatch(self._engine, batch)
-        staged.pause_at_work = work_max if self.may_divide_entries else inf
-        staged.may_pause_ranges = self.may_divide_ranges
+        staged = self._staged(batch)
         staged.prefetch(
             chain.from_iterable(each.reads for each in slice_ if each.may_prefetch and each.group not in backlog)
         )
@@ -183,6 +198,16 @@ class Applier:
         if not failures:
             return applied, []
         return [each for each in applied if each.group not in failures], failed_groups(slice_, failures)
+
+    def _staged(self, batch: WriteBatch) -> StagedBatch:
+        """A batch that ends wherever the feature level allows it to."""
+        staged = StagedBatch(self._engine, batch)
+        staged.may_pause_ranges = self.may_divide_ranges
+        if self.may_divide_entries:
+            staged.pause_at_work = self.config.work_max
+        if self.may_postpone:  # above the pause, so that the last light record of a slice makes no query wait
+            staged.postpone_at_work = 2 * self.config.work_max
+        return staged
 
     def _put_back(self, entry: EntryToApply) -> None:
         """Add to the backlog. Its rows are not prefetched again: they are large, and a slice needs only a few."""

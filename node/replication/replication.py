@@ -20,7 +20,7 @@ from ..raft.support import DiskRoom, Support
 from ..runtime.clock import Clock
 from ..runtime.histogram import Histogram
 from ..statemachine.cost import SLICE_WORK_MAX
-from ..statemachine.levels import DIVIDED_RANGES_LEVEL
+from ..statemachine.levels import DIVIDED_RANGES_LEVEL, POSTPONED_ROWS_LEVEL
 from ..storage.engine import Engine
 from .applier import Applier, ApplierConfig
 from .command_latency import CommandLatency
@@ -214,6 +214,7 @@ class Replication:
         """Set the level that all nodes support, and that this node's folder is pinned to."""
         self._applier.may_divide_entries = level > 1
         self._applier.may_divide_ranges = level >= DIVIDED_RANGES_LEVEL
+        self._applier.may_postpone = level >= POSTPONED_ROWS_LEVEL
 
     def set_disk_full(self, is_full: bool) -> None:
         """While the disk is full, refuse commands that need space, and refuse leadership."""

@@ -143,6 +143,10 @@ class WriteLoop:
         """Whether writes wait for compactions, because the engine would soon delay them and block the event loop."""
         return self.compaction_backlog > BACKLOG_STORED_MAX
 
+    def catching_up(self) -> set[int]:
+        """See `Applier`."""
+        return self._applier.catching_up()
+
     def measure_backlog(self) -> None:
         """Look at the engine's backlog of compactions. The engine can write a few files between two ticks."""
         self.compaction_backlog = self._engine.compaction_backlog()
@@ -229,6 +233,7 @@ class WriteLoop:
             is_applied = slice_[0].group not in self._applier.backlog
             self._write(slice_, ())
             if is_applied:
+                self.has_applied.set()  # queries may wait for a part of an entry
                 await asyncio.sleep(0)
 
     def _replicas_of(self, groups: Iterable[int]) -> list[Replica[PendingCommand]]:

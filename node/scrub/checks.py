@@ -1,7 +1,8 @@
 """What a scrub verifies: checksums, records against their index entries, and the counters of a group.
 
 Each check is a generator that reads slices of a few milliseconds (P8), each in its own view of the engine. Concurrent
-writes do not disturb it, because a record and its index entries change in one batch. See docs/operate/troubleshoot.md.
+writes do not disturb it, because a record and its index entries change in one batch, unless the record is marked as
+postponed. See docs/operate/troubleshoot.md.
 """
 
 from collections.abc import Callable, Generator, Mapping, Sequence
@@ -46,6 +47,7 @@ from ..statemachine.encoding import (
     split_expiry,
 )
 from ..statemachine.history import decode_change
+from ..statemachine.index_rows import decode_postponed, is_postponed
 from ..statemachine.instants import decode_preserved
 from ..statemachine.parts import decode_decision, decode_part
 from ..statemachine.records import record_bytes
@@ -131,6 +133,7 @@ COUNTED_KINDS = {
     Kind.PREPARED: CountedKind("prepared part", decode_part, "prepared_parts", "prepared_bytes"),
     Kind.DECISION: CountedKind("decision", decode_decision, "decisions"),
     Kind.CLAIM: CountedKind("claim", lambda _, stored: decode_message(Claim, stored), "claims"),
+    Kind.POSTPONED: CountedKind("postponed record", lambda _, stored: decode_postponed(stored), "postponed_records"),
 }
 
 
@@ -354,7 +357,7 @@ def check_entries_exist(
     for start in range(0, len(entries), ENTRIES_PER_LOOKUP):
         some, work_before = entries[start : start + ENTRIES_PER_LOOKUP], cost.work
         for entry, found in zip(some, view.get_many(some), strict=True):
-            if found is None:
+            if found is None and not is_postponed(view, keyspace.group_of(entry), wanted[entry]):
                 name = keyspace.split_index_key(entry)[1]
                 description = f"the record of {abbreviate(wanted[entry])} has no entry in index {name}"
                 findings.append(ScrubFinding(DamagedPart.ROWS, description, entry))
@@ -429,6 +432,9 @@ def check_index_rows(view: EngineView, rows: Sequence[Row]) -> ScrubStep:
         stored = stored_rows[key] or b""
         content = stored[HEADER_BYTES + ROW_HEAD_BYTES :]
         if has_derived(content, (name, value)) and not checksum_problem(stored):
+            work += len(stored)
+            continue
+        if is_postponed(view, group, key):
             work += len(stored)
             continue
         work += decoding_work(content)

@@ -28,6 +28,7 @@ SNAPSHOT_KINDS = (
     Kind.PREPARED,
     Kind.DECISION,
     Kind.CLAIM,
+    Kind.POSTPONED,
 )
 """The kinds of rows in a snapshot, in the order of their keys. The group's state is sent separately."""
 
@@ -112,6 +113,8 @@ def group_state_of(chunk: SnapshotChunk) -> GroupState:
         raise InvalidChunk("the state of the group has too many instants, or too large ones")
     if state.configuration_index > state.applied_index:  # a later truncation would leave the replica without members
         raise InvalidChunk("the configuration in the state of the group is from an entry that is not applied")
+    if state.postponed_records and not state.HasField("unfinished"):
+        raise InvalidChunk("the state of the group has postponed records outside of an entry")
     return state
 
 

@@ -1,8 +1,8 @@
 """How far an entry is applied, so that one which touches large records can be applied in several batches (P12).
 
 A small command can read and rewrite 96 records of 1 MiB. Its operations are independent of each other, so a replica may
-pause between them; a transaction is never divided. Nothing else of the group is applied in between, so the result does
-not depend on the pauses, and each replica chooses its own.
+pause between them; of a transaction only the index rows can wait (index_rows.py). Nothing else of the group is applied
+in between, so the result does not depend on the pauses, and each replica chooses its own.
 """
 
 import msgspec
@@ -20,6 +20,9 @@ class EntryProgress(msgspec.Struct):
     operations: int = 0
     effects: bytes = b""
     range_bytes: int = 0
+    index_rows: int = 0
+    last_run: int = 0
+    """The position of the command that ran last, which is charged for postponed index rows. It is not stored."""
 
     def end_command(self) -> tuple[int, bytes]:
         """Return the version and the effects of a command whose operations have all run."""
@@ -39,6 +42,7 @@ class EntryProgress(msgspec.Struct):
                 operations=self.operations,
                 effects=self.effects,
                 range_bytes=self.range_bytes,
+                index_rows=self.index_rows,
             )
         )
 
@@ -50,5 +54,6 @@ class EntryProgress(msgspec.Struct):
         self.history_changes = stored.history_changes
         self.version, self.operations, self.effects = stored.version, stored.operations, stored.effects
         self.range_bytes = stored.range_bytes
+        self.index_rows = stored.index_rows
         self.outcomes += [b""] * (stored.commands - len(self.outcomes))
         state.ClearField("unfinished")

@@ -31,6 +31,9 @@ FAILED_INDEXES_LEVEL = 3
 DIVIDED_RANGES_LEVEL = 3
 """A range delete may pause between its records."""
 
+POSTPONED_ROWS_LEVEL = 3
+"""A replica may write index rows after their records. Earlier releases could not continue from its snapshot."""
+
 
 def owner_at(feature_level: int, user: Permissions | None) -> bytes | None:
     """The `Command.owner` for a request. `user` is None if the cluster has no users."""

@@ -1,7 +1,7 @@
 """The state machine of a partition: rows, index entries, versions and counters.
 
-It applies each command at most once (P3). A row, its index entries, the deduplication record and the state of the group
-are written atomically (P4). See docs/internals/storage.md.
+It applies each command at most once (P3). A row, the deduplication record and the state of the group are written
+atomically, and no query sees them without the index rows (P4). See docs/internals/storage.md.
 """
 
 from collections.abc import Sequence
@@ -39,13 +39,13 @@ from .encoding import (
     encode_outcome,
     lacks_rows,
     split_expiry,
-    split_indexes,
     split_valid_indexes,
 )
 from .entry_progress import EntryProgress
 from .evaluation import PlainOperation, Refused, to_plain_operation
 from .expiry import ExpiryIndex
 from .history import KEEPING_HISTORY, NO_EXPIRIES, Expiries, History
+from .index_rows import IndexRows
 from .instants import Instants
 from .locks import wanted_locks
 from .operations import (
@@ -108,6 +108,7 @@ class RecordStateMachine:
         self.instants = Instants(group, state)
         self.dedupe = DedupeTable(group=group, state=state, records_max=dedupe_records_max, bytes_max=dedupe_bytes_max)
         self._unique = UniqueEntries(group, state)
+        self._index_rows = IndexRows(group=group, state=state, unique=self._unique)
         self._branches = Branches(
             state=state, locks=self.parts.locks, unique=self._unique, row=self._row, evaluate=self._evaluate
         )
@@ -133,21 +134,14 @@ class RecordStateMachine:
         else:
             self.dedupe.evict(len(commands), staged)
             self._progress = EntryProgress(state.history_changes, [])
-        progress, cost = self._progress, staged.cost
-        for command in commands[len(progress.outcomes) :]:
-            if staged.must_pause:
-                break
-            changed_before = cost.written + cost.deleted
-            outcome = self._run(command, staged)
-            if (changed := cost.written + cost.deleted - changed_before) > UNCHARGED_BYTES_MAX:
-                staged.changed_by.append((len(progress.outcomes), changed))
-            if outcome is None:
-                break
-            progress.outcomes.append(outcome)
+        progress = self._progress
+        if state.postponed_records:
+            # The slice ends even if these are the last rows, so that waiting queries run before the next command.
+            self._write_postponed(staged)
+            is_finished = False
+        else:
+            is_finished = self._run_all(commands, staged)
         assert state.revision >= revision_before, "a version would be used twice"
-        is_finished = len(progress.outcomes) == len(commands) and (
-            not state.history_until_ms or self.history.evict(progress.history_changes, staged)
-        )
         if is_finished:
             self._parsed.pop(index, None)
             self._progress = EntryProgress(0, [])
@@ -159,6 +153,30 @@ class RecordStateMachine:
             progress.pause(state, entry)
         stage_state(state, self._group, staged)
         return progress.outcomes if is_finished else None
+
+    def _run_all(self, commands: Sequence[ParsedCommand], staged: StagedBatch) -> bool:
+        """Run the commands that have no outcome yet, and shorten the history. Returns False after a pause."""
+        progress = self._progress
+        cost = staged.cost
+        for command in commands[len(progress.outcomes) :]:
+            if staged.must_pause:
+                return False
+            progress.last_run = len(progress.outcomes)
+            changed_before = cost.written + cost.deleted
+            outcome = self._run(command, staged)
+            if (changed := cost.written + cost.deleted - changed_before) > UNCHARGED_BYTES_MAX:
+                staged.changed_by.append((progress.last_run, changed))
+            if outcome is None:
+                return False
+            progress.outcomes.append(outcome)
+            if self.state.postponed_records:  # the next command may read the index
+                return False
+        return not self.state.history_until_ms or self.history.evict(progress.history_changes, staged)
+
+    def _write_postponed(self, staged: StagedBatch) -> None:
+        changed_before = staged.cost.changed
+        self._index_rows.catch_up(self._progress, staged)
+        staged.changed_by.append((self._progress.last_run, staged.cost.changed - changed_before))
 
     def parse(self, index: int, entry: LogEntry) -> None:
         """See `StateMachine`."""
@@ -507,28 +525,13 @@ class RecordStateMachine:
                 self.history.record(revision, key, old, new, expiries, staged)
             new_content = content or NO_INDEXES  # a Delete has no content
             if old_content[:SIZE_BYTES] != NO_INDEXES or new_content[:SIZE_BYTES] != NO_INDEXES:
-                self._replace_entries(key, old_content, new_content, staged)
+                self._index_rows.replace(key, old_content, new_content, staged)
             if cost.work >= pause_at - staged.bytes_read:  # as `must_pause`, but faster
                 break
         if keys < 0 or size < 0:
             raise Damaged("the group has more records than its state says")
         state.revision, state.keys, state.bytes = revision, keys, size
         return bytes(effects)
-
-    def _replace_entries(self, key: bytes, old_content: bytes, new_content: bytes, staged: StagedBatch) -> None:
-        """Delete the index entries that only the old content has, and add those that only the new one has."""
-        if old_content.startswith(new_content[: SIZE_BYTES + int.from_bytes(new_content[:SIZE_BYTES], "big")]):
-            return  # as after most patches, which are applied without a pause
-        try:
-            old = [] if old_content is NO_INDEXES else split_indexes(old_content)
-        except ValueError as error:  # from a snapshot: the checksum is right, the content is not
-            raise Damaged(f"the index entries of a row can't be read: {error}") from error
-        lost, gained = staged.cost.add_entries(key, old, split_valid_indexes(new_content))
-        changes, index_prefix = staged.changes, self._index_prefix
-        for entry in lost:
-            changes[index_prefix + entry + key] = None
-        for entry in gained:
-            changes[index_prefix + entry + key] = b""
 
 
 def grants_of(command: ParsedCommand) -> Grants:

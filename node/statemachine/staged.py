@@ -30,6 +30,7 @@ class StagedBatch:
         "cost",
         "may_pause_ranges",
         "pause_at_work",
+        "postpone_at_work",
     )
 
     def __init__(self, reader: "Reader | StagedBatch", batch: WriteBatch) -> None:
@@ -38,6 +39,8 @@ class StagedBatch:
         """When `bytes_read` and the work of `cost` have reached this, an entry is continued in another batch."""
         self.may_pause_ranges = False
         """Whether it may do so within a DELETE_RANGE."""
+        self.postpone_at_work: float = reader.postpone_at_work if isinstance(reader, StagedBatch) else inf
+        """Index rows that would raise the work of `cost` above this are left to later batches (index_rows.py)."""
         self.cost: Cost = reader.cost if isinstance(reader, StagedBatch) else Cost()
         """Of the changes. Those that are discarded have taken their time, too."""
         self.changed_by: list[tuple[int, int]] = []

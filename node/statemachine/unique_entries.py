@@ -61,7 +61,7 @@ class UniqueEntries:
         self._claim_prefix = prefix(Kind.CLAIM, group)
         self._cached_names: tuple[int, tuple[bytes, ...]] = (0, ())
 
-    def _names(self, staged: StagedBatch) -> tuple[bytes, ...]:
+    def names(self, staged: StagedBatch) -> tuple[bytes, ...]:
         """The escaped names of the unique indexes that writes maintain."""
         if self._cached_names[0] != self._state.catalogs_adopted:
             indexes = load_catalog(staged, self._group).indexes
@@ -71,13 +71,13 @@ class UniqueEntries:
 
     def has(self, key: bytes, entry: bytes, staged: StagedBatch) -> bool:
         """Whether a record has an entry in a unique index. It may have expired."""
-        return entry.startswith(self._names(staged)) and staged.get(self._index_prefix + entry + key) is not None
+        return entry.startswith(self.names(staged)) and staged.get(self._index_prefix + entry + key) is not None
 
     def changes(self, after: StagedBatch, before: StagedBatch) -> tuple[list[UniqueEntry], list[UniqueEntry]]:
         """The entries that records gain and lose by the tentative changes in `after`."""
         gained: list[UniqueEntry] = []
         lost: list[UniqueEntry] = []
-        starts = tuple(self._index_prefix + name for name in self._names(before))
+        starts = tuple(self._index_prefix + name for name in self.names(before))
         for stored_key, value in after.changes.items() if starts else ():
             if stored_key.startswith(starts) and (value is None) != (before.get(stored_key) is None):
                 key_start = stored_key.find(END, stored_key.find(END, PREFIX_BYTES) + len(END)) + len(END)
@@ -96,7 +96,7 @@ class UniqueEntries:
 
         It looks only at the operations and the index, because a command that may pause can't be undone.
         """
-        names = self._names(staged)
+        names = self.names(staged)
         written = {
             (entry, key): None
             for kind, key, rest in operations

@@ -36,6 +36,7 @@ class Kind(IntEnum):
     PREPARED = 0x0D
     DECISION = 0x0E
     CLAIM = 0x0F
+    POSTPONED = 0x10
 
     @property
     def bounds(self) -> "Bounds":

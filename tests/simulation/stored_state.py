@@ -44,6 +44,7 @@ REPLICATED_KINDS = (
     Kind.PREPARED,
     Kind.DECISION,
     Kind.CLAIM,
+    Kind.POSTPONED,
 )
 """Rows that replicas with the same applied index hold byte for byte. Votes and logs differ."""
 

@@ -168,6 +168,20 @@ async def test_entries_with_long_keys_are_written_and_deleted_in_slices(written)
     assert max(written) < SLICE_WORK_MAX + MIB
 
 
+@pytest.mark.parametrize("home", [b"{a}", b"b", b"c"])
+@virtual_time
+async def test_the_entries_of_a_transaction_are_written_in_slices(written, home):
+    """Its records change in one engine write, in the home or as a part."""
+    patches = [{"patch": {"key": key, "merge": b'{"t":1}'}} for key in LONG_KEYS]
+    async with cluster(1) as made:
+        await declare(node := made.node(0))
+        for then in sets(LONG_KEYS, TAGS), patches:
+            request = kv_pb2.TransactRequest(then=sets([home], b"{}") + then)
+            assert (await node.gateway.transact(request, soon(node))).succeeded
+    assert sum(written) > 24 * MIB
+    assert max(written) < 2 * SLICE_WORK_MAX
+
+
 @virtual_time
 async def test_a_batch_whose_entries_would_pass_the_reserve_is_refused():
     """It has 120 kB and would write 12 MiB. Single records are accepted until the disk is short, and can be deleted."""

@@ -130,15 +130,18 @@ class LocalQueries:
                 if spec.limit > MATCHES_PER_SLICE and not spec.count_only:
                     await next_slice()
                 while views_closed < VIEWS_PER_QUERY_MAX:
+                    usable = [group for group in groups if group not in damaged]
+                    reads_index = spec.index or spec.all_indexes
+                    unfinished = await self._groups.wait_for_index_rows(usable) if reads_index else ()
                     try:
-                        answer = await self._query(select([group for group in groups if group not in damaged]), spec)
+                        answer = await self._query(select(without(unfinished, usable) if unfinished else usable), spec)
                     except ViewClosed:
                         views_closed += 1
                     except RowsDamaged as error:  # the other groups are read again without it
                         damaged[error.group] = None
                     else:
                         lost = [*filter(self._replica_set.is_replica_lost, answer.refused), *damaged]
-                        return answer._replace(refused=[*answer.refused, *damaged], lost=lost)
+                        return answer._replace(refused=[*answer.refused, *unfinished, *damaged], lost=lost)
                     await asyncio.sleep(0)
             raise Overloaded(Reason.OVERLOADED, "too many concurrent queries on this node", {"retry_after_ms": "100"})
         finally:

@@ -137,6 +137,7 @@ def apply(machine: RecordStateMachine, engine: MemoryEngine, entry: LogEntry, *,
     staged.prefetch(machine.keys_to_prefetch(index, entry))
     if pauses:
         staged.pause_at_work = 2_000 if machine.state.applied_index % 2 else 500
+        staged.postpone_at_work = staged.pause_at_work
     outcomes = machine.apply(index, entry, staged)
     engine.write(batch)
     return outcomes

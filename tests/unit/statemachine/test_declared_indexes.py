@@ -14,7 +14,7 @@ from ringhold.api._internal.indexes.index_values import encode_index_value
 from ringhold.api._internal.slicing import finished
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, IndexCommand
 from ringhold.node.indexes.builder import next_step
-from ringhold.node.statemachine import records
+from ringhold.node.statemachine import index_rows
 from ringhold.node.statemachine.catalog import READY, encode_index_command, load_catalog
 from ringhold.node.statemachine.contract import UnknownCommand
 from ringhold.node.statemachine.derivation import additions_to
@@ -108,8 +108,8 @@ def test_replacing_many_entries_takes_linear_time(monkeypatch):
             comparisons.append(other)
             return bytes.__eq__(self, other)
 
-    split = records.split_indexes
-    monkeypatch.setattr(records, "split_indexes", lambda content: list(map(Counted, split(content))))
+    split = index_rows.split_indexes
+    monkeypatch.setattr(index_rows, "split_indexes", lambda content: list(map(Counted, split(content))))
     group = Group()
     group.apply(DECLARE)
     for first in (0, 64):

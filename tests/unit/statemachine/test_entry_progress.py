@@ -31,7 +31,7 @@ from ringhold.node.storage.engine import WriteBatch
 
 KEYS = st.sampled_from([b"a", b"b", b"c", b"d"])
 VALUES = st.sampled_from([b"1", b"text" * 20])
-INDEXES = st.sampled_from([(), [("i", b"x")], [("i", b"y")]])
+INDEXES = st.sampled_from([(), [("i", b"x")], [("i", b"y")], [("i", b"x"), ("i", b"z"), ("j", b"x")]])
 CONDITIONS = st.sampled_from([None, Condition(ConditionKind.PRESENT)])
 TTLS = st.sampled_from([0, 5, 1_000])
 PLAIN = st.builds(encode_set, KEYS, VALUES, INDEXES) | st.builds(encode_delete, KEYS)
@@ -56,6 +56,7 @@ def step(rows, machine, entry, pause_at_work):
     batch = WriteBatch()
     staged = StagedBatch(rows, batch)
     staged.pause_at_work, staged.may_pause_ranges = pause_at_work, True
+    staged.postpone_at_work = 8 * pause_at_work
     outcomes = machine.apply(machine.state.applied_index + 1, entry, staged)
     rows.write(batch)
     return outcomes

@@ -1,0 +1,129 @@
+"""Keeps the index rows of a partition in step with its records, also if they are too many for one slice (P4, P8).
+
+A transaction of 2 kB can delete 96 records with 4,096 entries each, and must change all records in one engine write. So
+a replica may *postpone* index rows: with a record it stores which entries the index still has for it, and writes the
+difference in the next slices. Until then it applies nothing else of the partition, and answers no index query of it.
+See docs/internals/cost.md.
+
+A row of the kind POSTPONED has the key of its record. Its payload is a content (encoding.py) without a value.
+"""
+
+from collections.abc import Iterable
+
+from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ..storage.checksums import Damaged, add_checksum, verify_checksum
+from ..storage.engine import Reader
+from ..storage.keyspace import END, PREFIX_BYTES, Kind, kind_range, prefix, row_key
+from .cost import ENTRY_WORK, ROW_WORK, Cost
+from .encoding import NO_INDEXES, ROW_HEAD_BYTES, SIZE_BYTES, split_indexes, split_valid_indexes
+from .entry_progress import EntryProgress
+from .staged import StagedBatch
+from .unique_entries import UniqueEntries
+
+
+class IndexRows:
+    """The index rows of one partition. Its methods raise Damaged."""
+
+    def __init__(self, *, group: int, state: GroupState, unique: UniqueEntries) -> None:
+        self._group = group
+        self._state = state
+        self._unique = unique
+        self._index_prefix = prefix(Kind.INDEX, group)
+
+    def replace(self, key: bytes, old_content: bytes, new_content: bytes, staged: StagedBatch) -> None:
+        """Delete the entries that only the old content has, and add those that only the new one has, now or later."""
+        new = without_value(new_content)
+        if old_content.startswith(new):
+            return
+        old = without_value(old_content)
+        count = (old.count(END) + new.count(END)) // 2
+        work = len(old) + len(new) + count * (len(key) + ROW_WORK + ENTRY_WORK)
+        # Once a record is postponed, its old content no longer says what the index has. So all later ones are, too.
+        if self._state.postponed_records or staged.cost.work + work > staged.postpone_at_work:
+            staged.cost.work += work  # ends the slice as soon as the command allows that
+            self._postpone(key, old, new, staged)
+        else:
+            self._write(key, *staged.cost.add_entries(key, stored_entries(old), split_valid_indexes(new)), staged)
+
+    def _postpone(self, key: bytes, old: bytes, new: bytes, staged: StagedBatch) -> None:
+        place = postponed_key(self._group, key)
+        if not self._state.postponed_records or staged.get(place) is None:
+            staged.changes[place] = add_checksum(old)
+            self._state.postponed_records += 1
+        # The outcome of the command depends on the rows of unique indexes, so these can't wait.
+        names = self._unique.names(staged)
+        if any(name in old or name in new for name in names):
+            had = [entry for entry in stored_entries(old) if entry.startswith(names)]
+            has = [entry for entry in split_valid_indexes(new) if entry.startswith(names)]
+            self._write(key, *Cost().add_entries(key, had, has), staged)  # `catch_up` counts them
+
+    def catch_up(self, progress: EntryProgress, staged: StagedBatch) -> None:
+        """Write postponed rows until there are none, or the slice is full."""
+        start, end = kind_range(Kind.POSTPONED, self._group)
+        while self._state.postponed_records:
+            found = staged.scan(start, end, limit=1)
+            if not found:
+                raise Damaged("the group has fewer postponed records than its state says")
+            start, stored = found[0]
+            if not self._catch_up_record(start[PREFIX_BYTES:], decode_postponed(stored), progress, staged):
+                return
+            staged.changes[start] = None
+            self._state.postponed_records -= 1
+            progress.index_rows = 0
+            if staged.must_pause:
+                return
+
+    def _catch_up_record(self, key: bytes, old: list[bytes], progress: EntryProgress, staged: StagedBatch) -> bool:
+        """Returns False after a pause. The record does not change meanwhile, so its difference is the same again."""
+        stored = staged.get(row_key(self._group, key))
+        new = [] if stored is None else stored_entries(verify_checksum(stored)[ROW_HEAD_BYTES:])
+        lost, gained = Cost().add_entries(key, old, new)
+        changed = [*lost, *gained]
+        cost = staged.cost
+        for entry in changed[progress.index_rows :]:
+            index_key = self._index_prefix + entry + key
+            if progress.index_rows < len(lost):
+                staged.changes[index_key] = None
+                cost.add_rows(deleted=len(entry) + len(key))
+            else:
+                staged.changes[index_key] = b""
+                cost.add_rows(written=len(entry) + len(key))
+            cost.work += ROW_WORK
+            progress.index_rows += 1
+            # Reading and parsing a large record can fill a slice. If that counted here, each would write only one row.
+            if cost.work >= staged.pause_at_work:
+                break
+        cost.work += (len(old) + len(new)) * ENTRY_WORK
+        return progress.index_rows >= len(changed)
+
+    def _write(self, key: bytes, lost: Iterable[bytes], gained: Iterable[bytes], staged: StagedBatch) -> None:
+        for entry in lost:
+            staged.changes[self._index_prefix + entry + key] = None
+        for entry in gained:
+            staged.changes[self._index_prefix + entry + key] = b""
+
+
+def without_value(content: bytes) -> bytes:
+    return content[: SIZE_BYTES + int.from_bytes(content[:SIZE_BYTES], "big")]
+
+
+def stored_entries(content: bytes) -> list[bytes]:
+    """Raises Damaged: in a row from a snapshot, the checksum can be right although the content is not."""
+    try:
+        return [] if content == NO_INDEXES else split_indexes(content)
+    except ValueError as error:
+        raise Damaged(f"the index entries of a row can't be read: {error}") from error
+
+
+def postponed_key(group: int, key: bytes) -> bytes:
+    return prefix(Kind.POSTPONED, group) + key
+
+
+def decode_postponed(stored: bytes) -> list[bytes]:
+    """The entries that the index had for a record when it was postponed. Raises Damaged."""
+    return stored_entries(verify_checksum(stored))
+
+
+def is_postponed(reader: Reader, group: int, key: bytes) -> bool:
+    """Whether the index rows of a record may differ from its entries."""
+    return reader.get(postponed_key(group, key)) is not None
