@@ -411,7 +411,7 @@ class RunningNode:
                     peer = self.topology_store.node_name(peer_id)
                     self._log("link_changed", peer=peer, state=state.name, hold_down_s=hold_down_s)
             case TransactionsPending(group):
-                self.gateway.settler.wake(group)
+                self.gateway.resolver.wake(group)
             case ClaimsStored():
                 self.indexes.claim_collector.wake()
             case SnapshotOffered(group, leader):

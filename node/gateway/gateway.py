@@ -54,7 +54,7 @@ from .submitter import Submitter
 from .transactions.coordinator import Coordinator
 from .transactions.plans import plan_transaction
 from .transactions.requests import cross_partition, operations_of, transact_response
-from .transactions.settler import Settler
+from .transactions.resolver import Resolver
 from .turns import Turns
 from .watch.change_feed import ChangeFeed
 from .watch.streams import Watches
@@ -123,7 +123,7 @@ class Gateway:
             router=router, topology=host.topology, supervisor=supervisor, rng=rng, timeout_factor=factor
         )
         self.submitter = Submitter(router=router, coordinator=self.coordinator)
-        self.settler = Settler(
+        self.resolver = Resolver(
             router=router,
             coordinator=self.coordinator,
             topology=host.topology,

@@ -16,7 +16,7 @@ from ringhold.node.backups import restoring
 from ringhold.node.gateway import batches, delete_matches
 from ringhold.node.gateway.leader import local_query
 from ringhold.node.gateway.routing import ordered_commands, router
-from ringhold.node.gateway.transactions import claims, coordinator, settler
+from ringhold.node.gateway.transactions import claims, coordinator, resolver
 from ringhold.node.replication import expiry, lock_queues
 from ringhold.node.replication.applier import ApplierConfig
 from ringhold.node.statemachine import parts, rehearsal
@@ -134,8 +134,8 @@ LIMITS: Mapping[str, Limit] = {
         0.25,
         [
             *constants("STEP_S_MAX", 0.2, coordinator),
-            *constants("PART_OVERDUE_MS", 100, settler),
-            *constants("DECISION_OVERDUE_MS", 300, settler),
+            *constants("PART_OVERDUE_MS", 100, resolver),
+            *constants("DECISION_OVERDUE_MS", 300, resolver),
         ],
     ),
     "pages": Limit(

@@ -28,7 +28,7 @@ PATIENT = ClientConfig(attempt_timeout_s=9.0)
 """A client that gave up an attempt would cancel the work of its gateway."""
 
 MOMENT_S = 0.4
-"""Enough for any request that nothing keeps waiting, and too short for the settlers."""
+"""Enough for any request that nothing keeps waiting, and too short for the resolvers."""
 
 
 def lists_in(group: int, number: int) -> list[bytes]:

@@ -205,7 +205,7 @@ class SmallCluster:
             if isinstance(event, LeaderChanged):
                 gateway().leader_cache.update_from_replica(event.group, event.leader, event.term, self.clock.now())
             elif isinstance(event, TransactionsPending):
-                gateway().settler.wake(event.group)
+                gateway().resolver.wake(event.group)
 
         replication = Replication(
             process=NodeProcess(node_id, 1),

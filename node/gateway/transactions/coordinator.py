@@ -1,6 +1,6 @@
 """Runs the attempts of a request that needs several partitions, until one is decided, and finishes its parts (P16).
 
-All that it keeps in memory only saves work: if this node fails, settler.py of the others completes what it has begun.
+All that it keeps in memory only saves work: if this node fails, resolver.py of the others completes what it has begun.
 See docs/internals/transactions.md.
 """
 
@@ -34,7 +34,7 @@ STEP_S_MAX = 2.0
 """An attempt whose step takes longer counts as dead, and may lose its locks. It exceeds the time of a failover."""
 
 FINISH_S_MAX = 2.0
-"""For finishes that no caller waits for. Afterwards they are left to the settlers."""
+"""For finishes that no caller waits for. Afterwards they are left to the resolvers."""
 
 SMALL_COMMAND_CLAIMS_MAX = 4
 LARGE_COMMANDS_MAX = 4

@@ -207,7 +207,7 @@ class NodeCollector:
         yield gauge("ringhold_raft_send_queue_bytes", "Raft messages that wait to be sent.", unsent)
 
     def _transactions(self, counts: TransactionCounts) -> Iterable[Family]:
-        coordinator, settler = self._node.gateway.coordinator, self._node.gateway.settler
+        coordinator, resolver = self._node.gateway.coordinator, self._node.gateway.resolver
         prepared = "Parts of transactions that have locked keys in the partitions led."
         yield gauge("ringhold_transaction_parts", prepared, counts.prepared_parts)
         overdue = "Parts in the partitions led that have locked their keys for 5 s, or longer with distant nodes."
@@ -219,7 +219,7 @@ class NodeCollector:
         attempts = {"decided": coordinator.decided, "repeated": coordinator.repeated}
         ran = "Attempts of transactions over partitions, and of writes with claims, that this node has run."
         yield counter("ringhold_transaction_attempts", ran, attempts, labels=["result"])
-        fates = {"committed": settler.committed, "aborted": settler.aborted}
+        fates = {"committed": resolver.committed, "aborted": resolver.aborted}
         settled = "Parts that this node has finished because their gateway did not."
         yield counter("ringhold_transaction_parts_settled", settled, fates, labels=["fate"])
         waiting = {"command": counts.waiting_commands, "read": counts.waiting_reads}

@@ -25,9 +25,9 @@ async def test_a_part_is_shown_until_its_home_answers() -> None:
     """So are the requests that wait for its key, but the key is not."""
     async with cluster(3) as made:
         node, key = made.node(0), made.key_of(0)
-        partitions, settler = node.topology_store.topology.partitions, node.gateway.settler
+        partitions, resolver = node.topology_store.topology.partitions, node.gateway.resolver
         partition, home = partition_of(key, partitions), partition_of(made.key_of(1), partitions)
-        wake, settler.wake = settler.wake, lambda _: None  # as if the home did not answer
+        wake, resolver.wake = resolver.wake, lambda _: None  # as if the home did not answer
         prepare = {"home": group_of_partition(home), "attempt_anchor_ms": 1, "gateway": "gone", "written_keys": [key]}
         command = Command(part_id(bytes(16), 1), step=TransactionStep(attempt=bytes(16), prepare=prepare))
         await node.gateway.router.propose(group_of_partition(partition), command, node._clock.now() + 5)
@@ -50,7 +50,7 @@ async def test_a_part_is_shown_until_its_home_answers() -> None:
         assert key.decode() not in repr(shown)
         assert samples["transaction_parts_overdue"] == samples['lock_waiters{kind="read"}'] == 1
 
-        settler.wake = wake
+        resolver.wake = wake
         await waiting
         samples, shown = await samples_of(made.machines[0]), await status()
         assert (shown.health, [each for each in notes(shown) if "transactions" in each.plain]) == ("HEALTHY", [])

@@ -41,7 +41,7 @@ ROUND_S_MAX = 2.0
 PARTS_PER_ROUND_MAX = 256
 
 
-class Settler:
+class Resolver:
     """Has tasks only while something is overdue. `committed` and `aborted` count the parts that it has settled."""
 
     def __init__(
@@ -93,7 +93,7 @@ class Settler:
 
     def _spawn(self, name: Hashable, work: Coroutine[Any, Any, None]) -> None:
         self._busy.add(name)
-        self._supervisor.spawn("transaction_settler", work).add_done_callback(lambda _: self._busy.discard(name))
+        self._supervisor.spawn("transaction_resolver", work).add_done_callback(lambda _: self._busy.discard(name))
 
     async def _settle_parts(self, group: int, parts: Sequence[Part]) -> None:
         """The parts have the same home and gateway. What fails is tried again at the next `wake`."""
