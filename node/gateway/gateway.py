@@ -133,7 +133,7 @@ class Gateway:
         self.turns = Turns(limits=limits, clock=clock)
         self.leader_cache = router.leader_cache
         self.further_operations = 0
-        """Those of all batches, without the first of each."""
+        """How many operations have arrived in batches, not counting the first operation of each batch."""
         self._batch_room = GatheringRoom(limits.gathered_bytes_max)
         self._range_deletes = RangeDeletes(router=router, limits=limits, rng=rng)
         self._coverage = Coverage(router=router, local_queries=self.local_queries, limits=limits)

@@ -59,9 +59,12 @@ class Branches:
             return THEN + refusal
         when, then, otherwise = split_transaction(command.operations)
         decide = ALONE if command.step is None else command.step.decide
-        before, tentative = self._state.SerializeToString(), StagedBatch(staged, WriteBatch())
+        # Any operation may still refuse the whole branch, so its rows and the counters must be easy to take back.
+        before = self._state.SerializeToString()
+        tentative = StagedBatch(staged, WriteBatch())
         succeeded = not decide.comparisons_fail and self.compare(when, tentative)
-        branch, elsewhere = (THEN, decide.then) if succeeded else (OTHERWISE, decide.otherwise)
+        branch = THEN if succeeded else OTHERWISE
+        elsewhere = decide.then if succeeded else decide.otherwise
         effects = self.run(then if succeeded else otherwise, tentative, elsewhere.read_bytes)
         own_refusal = effects[-1] if effects and effects[-1][0] in REFUSED else b""
         if own_refusal or elsewhere.refusal:

@@ -15,6 +15,27 @@ from ..storage.keyspace import expiry_key, row_key, split_expiry_key
 from .encoding import split_expiry, with_expiry
 from .staged import StagedBatch
 
+NEVER = 0
+"""The expiry of a record without a TTL."""
+
+
+def expiry_after_write(old_expiry_ms: int, ttl_ms: int | None, log_time_ms: int) -> int:
+    if ttl_ms is None:  # the write keeps the record's TTL
+        return old_expiry_ms
+    if ttl_ms == 0:
+        return NEVER
+    return log_time_ms + ttl_ms
+
+
+def as_live(expiry_ms: int, log_time_ms: int) -> int:
+    """The expiry that the history gets for a record that a client writes or deletes.
+
+    A locked record outlives its expiry. With its true expiry, watchers would take its change for its expiring.
+    """
+    if expiry_ms == NEVER:
+        return NEVER
+    return max(expiry_ms, log_time_ms + 1)
+
 
 class ReadTime(NamedTuple):
     """The log time of a read: the applied one, and that of the replica's clock, which is later on an idle leader.

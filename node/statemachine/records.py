@@ -43,7 +43,7 @@ from .encoding import (
 )
 from .entry_progress import EntryProgress
 from .evaluation import PlainOperation, Refused, to_plain_operation
-from .expiry import ExpiryIndex
+from .expiry import ExpiryIndex, as_live, expiry_after_write
 from .history import KEEPING_HISTORY, NO_EXPIRIES, Expiries, History
 from .index_rows import IndexRows
 from .instants import Instants
@@ -337,7 +337,9 @@ class RecordStateMachine:
     def _remove_expired(self, key: bytes, staged: StagedBatch) -> None:
         """Remove a record if it has expired. That is a revision."""
         row, expiry_ms = split_expiry(self._row(key, staged))
-        if 0 < expiry_ms <= self.state.log_time_ms and key not in self.parts.locks.holders:
+        is_due = 0 < expiry_ms <= self.state.log_time_ms
+        # A prepared part has reported what it found under its keys, and must find the same when it commits.
+        if is_due and key not in self.parts.locks.holders:
             self.instants.preserve(key, staged)
             self.expiry_index.detach(key, row, expiry_ms, staged)
             self._change_records([(DELETE, key, b"")], staged, Expiries(old_ms=self.state.log_time_ms))
@@ -407,7 +409,7 @@ class RecordStateMachine:
         if plain.versions and int.from_bytes(plain.versions[:8], "big") > self.state.revision:
             return encode_effect(ABOVE_REVISION, self.state.revision)
         self.instants.preserve(key, staged, is_restored=bool(plain.versions))
-        expiry_ms = old_expiry_ms if plain.ttl_ms is None else plain.ttl_ms and self.state.log_time_ms + plain.ttl_ms
+        expiry_ms = expiry_after_write(old_expiry_ms, plain.ttl_ms, self.state.log_time_ms)
         if old_expiry_ms:
             self.expiry_index.detach(key, row, old_expiry_ms, staged)
         if plain.kind is None:
@@ -417,10 +419,8 @@ class RecordStateMachine:
         elif plain.versions:
             effect = self._restore(key, plain, row, Expiries(old_expiry_ms, expiry_ms), staged)
         else:
-            live_ms = (
-                self.state.log_time_ms + 1
-            )  # a locked record has outlived its expiry, and is not reported as expired
-            expiries = Expiries(old_expiry_ms and max(old_expiry_ms, live_ms), expiry_ms and max(expiry_ms, live_ms))
+            now_ms = self.state.log_time_ms
+            expiries = Expiries(old_ms=as_live(old_expiry_ms, now_ms), new_ms=as_live(expiry_ms, now_ms))
             effect = self._change_records([(plain.kind, key, plain.content)], staged, expiries)
         if expiry_ms:
             self.expiry_index.attach(key, self._row(key, staged), expiry_ms, staged)
