@@ -62,6 +62,7 @@ class Claiming:
         wanted = {entry: keys[:CANDIDATES_MAX] for entry, keys in islice(self._plan.wanted.items(), GRANTS_MAX)}
         await self._lock(wanted)
         holders = await self._probe(dict.fromkeys([*self._other_candidates(wanted), *self._plan.suspects]))
+        # A grant without keys makes the home refuse the operations beyond the limit, instead of asking again.
         grants = [Grant(entry=entry) for entry in self._plan.wanted if entry not in wanted]
         claimed: dict[bytes, Sequence[bytes]] = {}
         for entry, keys in wanted.items():
@@ -70,13 +71,18 @@ class Claiming:
             found = sorted(holders.get(entry, []), key=lambda key: key not in self._stored[entry])[:CANDIDATES_MAX]
             # A holder in the home may lose the entry within the command, so only the home can tell.
             elsewhere = [key for key in found if group_of_key(key, self._partitions) != self._plan.home]
-            claimed[entry] = found if elsewhere else [*keys, *found]
-            grants.append(
-                Grant(entry=entry, holder=elsewhere[0]) if elsewhere else Grant(entry=entry, keys=claimed[entry])
-            )
+            if elsewhere:
+                claimed[entry] = found
+                grants.append(Grant(entry=entry, holder=elsewhere[0]))
+            else:
+                claimed[entry] = [*keys, *found]
+                grants.append(Grant(entry=entry, keys=claimed[entry]))
+        # `_lock` has prepared the claims as if nobody else had their values. Where that was wrong, committing the part
+        # would make the claim forget a holder. So that part only keeps the lock, and another has the right keys.
         corrections: list[Preparation] = []
         for name, entries in self._locked:
-            if all(claimed[entry] == wanted[entry] for entry in entries):
+            is_as_prepared = all(claimed[entry] == wanted[entry] for entry in entries)
+            if is_as_prepared:
                 branch.parts.append(name)
             elif any(set(claimed[entry]) != set(self._stored[entry]) for entry in entries):
                 corrections.append(preparation_of(name.group, entries, claimed))
