@@ -86,13 +86,26 @@ build_wheel = rm -rf build/lib build/bdist.* build/wheel/$(1) && \
 reinstall = $(call build_wheel,$(1)) && \
 	.venv/$(1)/bin/python -m pip install -q --no-deps --force-reinstall build/wheel/$(1)/*.whl
 
+# The groups of `make help`, each a title and patterns of names. A target stands in the first group that it matches.
+HELP_GROUPS := \
+	Start here: demo test test-long lint types docs image clean; \
+	Install programs: .*-tools; \
+	More tests: test-.* layers coverage mutants; \
+	Faults and random input: sim sim-.* fuzz chaos power durability upgrade-crashes; \
+	Release: release release-check dist dist-test release-fixtures surface; \
+	Tests with other programs: .*-test openapi-check; \
+	Measure: bench performance demo-scale; \
+	Generated files: proto proto-check client client-check openapi reference scenarios constraints console-pictures; \
+	Other: .*
+
 .PHONY: help
-help: ## This list.
-	@awk -F ':.*## ' '/^[a-z-]*:.*## / { printf "%-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+help:
+	@awk -F ':.*## ' -v groups='$(HELP_GROUPS)' -f scripts/help.awk $(MAKEFILE_LIST)
 
 .venv/%/ready: setup.cfg pyproject.toml constraints.txt
 	@test -n "$(INTERPRETER)" || { echo "Ringhold needs Python 3.11 or newer with its venv module (Debian: apt install" \
 		"python3-venv); neither $(PYTHON) nor python3.14 to python3.11 on the PATH is. Name one: make PYTHON=..." >&2; exit 1; }
+	@echo "Installing Ringhold and its dependencies into .venv/$* ..."
 	rm -rf .venv/$*
 	$(ENVIRONMENT_PYTHON) -m venv .venv/$*
 	.venv/$*/bin/python -m pip install -q --upgrade pip setuptools
@@ -101,14 +114,17 @@ help: ## This list.
 	.venv/$*/bin/python -m pip install -q --no-compile $(call constraint,$*) $(GROUPS_$*) \
 		"$$(echo build/wheel/$*/*.whl)$(EXTRAS_$*:%=[%])"
 	touch $@
+	$(eval NEW_ENVIRONMENTS += $*)
 
 .PHONY: installed
 installed: .venv/checks/ready
 	$(call reinstall,checks)
 
+# An environment that this run has made has the current wheel already.
+.SILENT: demo .venv/demo/ready
 .PHONY: demo
 demo: .venv/demo/ready ## Three nodes on this machine with a real data set; Ctrl-C stops them.
-	$(call reinstall,demo)
+	$(if $(filter demo,$(NEW_ENVIRONMENTS)),,$(call reinstall,demo))
 	.venv/demo/bin/python -m scripts.demo
 
 .PHONY: demo-scale
@@ -131,7 +147,7 @@ test-busy: ## make test, RUNS times in a row, next to one busy loop for each cor
 	for _ in $$(seq $(RUNS)); do $(MAKE) test; done
 
 .PHONY: test-long
-test-long: installed docs ## The rest of CI: the site, CI_SEEDS seeds of the simulator, and the tests marked `long`.
+test-long: installed docs ## The rest of CI: the site, more seeds of the simulator, and the tests marked `long`.
 	$(PYTEST) --seeds=$(CI_SEEDS) tests/simulation/test_seeds.py
 	$(PYTEST) $(SIDE_BY_SIDE) -m "long and not exhaustive" --durations=25 tests
 
@@ -311,7 +327,7 @@ openapi: installed ## Write api/openapi.json from the routes and models in node/
 	$(CHECKS)/python -m scripts.openapi
 
 .PHONY: surface
-surface: installed ## Record what a release offers to programs, in tests/surface/releases (make surface RELEASE=8549a2d).
+surface: installed ## Record what a release offers to programs, in tests/surface/releases (make surface RELEASE=COMMIT).
 	cd tests && ../$(CHECKS)/python -m surface $(RELEASE)
 
 .PHONY: openapi-check
@@ -421,8 +437,8 @@ test-tools: power-tools ## Install the programs without which tests are skipped 
 		openssl:openssl unshare:util-linux valgrind:valgrind)
 
 .PHONY: system-tools
-system-tools: ## Install what only the benchmarks need (Debian, Ubuntu): h2load, valgrind; etcd and Redis to compare with.
-	$(call install_missing,h2load:nghttp2-client etcd:etcd-server redis-server:redis-server valgrind:valgrind)
+system-tools: ## Install what only the benchmarks need (Debian, Ubuntu): h2load, valgrind; etcd to compare with.
+	$(call install_missing,h2load:nghttp2-client etcd:etcd-server valgrind:valgrind)
 
 .PHONY: power-tools
 power-tools: ## Install what the tests of power cuts need (Debian, Ubuntu): a C compiler. Without, they are skipped.
