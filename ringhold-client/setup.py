@@ -34,7 +34,10 @@ WIDER_REQUIREMENTS = [
 
 PLACEHOLDER = '''"""Stands for a package that ringhold-client lacks. If that is installed too, Python prefers it."""
 
-raise ModuleNotFoundError("ringhold-client has no {what}: pip install 'ringhold=={version}'", name=__name__)
+raise ModuleNotFoundError(
+    "ringhold-client has no {what}: uninstall it, and run `pip install .` in a clone of Ringhold {version}",
+    name=__name__,
+)
 '''
 
 

@@ -143,7 +143,7 @@ def test_light_client_from_git(endpoints: str, tmp_path: Path) -> None:
     environment = Environment(tmp_path)
     environment.install(f"{GIT_URL}#subdirectory=ringhold-client")
     assert environment.run("python", "-c", QUERY_BY_CLIENT, RINGHOLD_ENDPOINTS=endpoints) == FOUND_BY_CLIENT
-    assert "pip install 'ringhold==" in environment.attempt("ringhold", "dev").stderr
+    assert "`pip install .` in a clone" in environment.attempt("ringhold", "dev").stderr
 
 
 def test_both_wheels(endpoints: str, tmp_path: Path) -> None:
@@ -240,4 +240,4 @@ def test_light_client_under_pytest(light: Environment) -> None:
     (light.folder / "test_program.py").write_text("def test_a(): pass\ndef test_b(ringhold_client): pass\n")
     printed = light.attempt("pytest", "-q", "test_program.py").stdout
     assert "1 passed, 1 error" in printed
-    assert "ringhold-client has no nodes and commands: pip install" in printed
+    assert "ringhold-client has no nodes and commands: uninstall it" in printed

@@ -153,7 +153,8 @@ def test_stubs_are_as_old_as_its_lower_bound(site: Path) -> None:
 
 def test_it_says_what_to_install(site: Path) -> None:
     """For the command, for a cluster in a test, and for an extra."""
-    advice = f"ringhold-client has no nodes and commands: pip install 'ringhold=={metadata_in(site).version}'\n"
+    remedy = f"uninstall it, and run `pip install .` in a clone of Ringhold {metadata_in(site).version}"
+    advice = f"ringhold-client has no nodes and commands: {remedy}\n"
     command = run_python(site, "-m", "ringhold", "status")
     assert (command.returncode, command.stderr) == (1, f"ringhold: {advice}")
     assert run_python(site, "-c", "from ringhold.testing import LocalCluster").stderr.endswith(advice)
