@@ -11,28 +11,14 @@ from typing import TypeAlias
 
 from rich.console import Console
 
-from . import (
-    batches,
-    bulk,
-    expiry,
-    failover,
-    fairness,
-    lifecycle,
-    openloop,
-    pages,
-    rest,
-    revocation,
-    scans,
-    unary,
-    watchers,
-)
+from . import batches, bulk, failover, lifecycle, unary
 from .errors import BenchmarkFailed, InvalidRun
 from .load import require_h2load
 from .machine import describe_machine
 from .plan import Plan, Progress, clone, quick
 from .report import Report, progress_printer, wide_console
 from .rounds import Pace
-from .versus import comparison, declared, transactions
+from .versus import comparison, declared, shortcuts, transactions
 from .versus.records import PER_CITY
 
 RESULTS = Path(__file__).with_name("results")
@@ -40,19 +26,12 @@ RESULTS = Path(__file__).with_name("results")
 RunTable: TypeAlias = Callable[[Report, Plan, Path, Progress], None]
 TABLES: Mapping[str, RunTable] = {
     "unary": unary.run_table,
-    "rest": rest.run_table,
     "batches": batches.run_table,
     "bulk": bulk.run_table,
-    "pages": pages.run_table,
-    "scans": scans.run_table,
-    "watchers": watchers.run_table,
-    "expiry": expiry.run_table,
-    "openloop": openloop.run_table,
     "comparison": comparison.run_table,
     "declared": declared.run_table,
     "transactions": transactions.run_table,
-    "fairness": fairness.run_table,
-    "revocation": revocation.run_table,
+    "shortcuts": shortcuts.run_table,
     "lifecycle": lifecycle.run_table,
     "failover": failover.run_table,
 }
@@ -97,12 +76,12 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument(
         "--engine", action="append", help="the nodes' storage engine; may be repeated (default: sqlite and rocksdb)"
     )
-    parser.add_argument("--ringhold-only", action="store_true", help="do not measure etcd, MongoDB and Redis")
+    parser.add_argument("--ringhold-only", action="store_true", help="do not measure etcd and MongoDB")
     parser.add_argument(
         "--row",
         action="append",
         default=[],
-        help="measure only this row (unary, openloop, comparison, transactions, lifecycle), e.g. get_32",
+        help="measure only this row (unary, comparison, transactions, lifecycle), e.g. get_32",
     )
     add_shared_options(parser)
     found = parser.parse_args(arguments)

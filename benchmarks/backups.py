@@ -157,7 +157,7 @@ def cost_rows(records: int) -> list[list[str]]:
             f"{1000 * rest.longest_s:.0f} / {1000 * during.longest_s:.0f}",
         ],
         ["increment, s", f"{increment.seconds:.1f}"],
-        ["its share of the size, %", f"{100 * share:.1f}"],
+        ["its size, % of the backup", f"{100 * share:.1f}"],
         ["restore of both / import, s", f"{restore.seconds:.1f} / {load.seconds:.1f}"],
         ["memory of the command in backup / increment / restore, MiB", mib(max(each.command_bytes) for each in runs)],
         [

@@ -1,4 +1,4 @@
-"""`python -m benchmarks batches`: batches of 100 and 1,000 Sets, next to etcd transactions and Redis pipelines."""
+"""`python -m benchmarks batches`: batches of 100 and 1,000 Sets, next to etcd transactions."""
 
 from pathlib import Path
 
@@ -6,10 +6,9 @@ from .cases import CountedCase
 from .etcd import TRANSACTION_KEYS_MAX, transactions
 from .figures import Figure, rate
 from .plan import Plan, Progress
-from .redis_load import RedisBenchmarkCase
 from .report import Report
 from .rounds import Case, Comparison, measure
-from .systems import ETCD, REDIS, Systems, name_of, running_systems
+from .systems import ETCD, Systems, name_of, running_systems
 from .workloads import BATCH_KEYS, BATCHES_IN_FLIGHT
 
 OF_ETCD = {BATCH_KEYS: 0.6, 1_000: 0.8}
@@ -32,6 +31,4 @@ def comparison(systems: Systems, keys: int) -> Comparison:
     cases: list[Case] = list(systems.against_echo(lambda each: each.batches(keys)))
     if systems.etcd:
         cases.append(CountedCase(ETCD, transactions(systems.etcd, min(keys, TRANSACTION_KEYS_MAX)), systems.etcd))
-    if systems.redis:
-        cases.append(RedisBenchmarkCase(REDIS, systems.redis, "set", BATCHES_IN_FLIGHT, pipeline=keys))
     return Comparison(f"batch_{keys}", f"Keys set by {keys:,} at a time, {BATCHES_IN_FLIGHT} requests in flight", cases)

@@ -1,7 +1,7 @@
 """`python -m benchmarks bulk`: records per second of `ringhold import` and `ringhold export`, from start to exit.
 
-etcd and Redis load the same rows in the same rounds, without an index. etcdctl has no command for that, so its load is
-what a script would send: transactions of 128 puts. Redis gets prepared commands from one `redis-cli --pipe` per master.
+etcd loads the same rows in the same rounds, without an index. etcdctl has no command for that, so its load is
+what a script would send: transactions of 128 puts.
 """
 
 import json
@@ -9,7 +9,6 @@ import resource
 import subprocess
 import sys
 import time
-from binascii import crc_hqx
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -21,22 +20,20 @@ import grpc
 
 from ringhold.api._internal.wire.channels import open_channel
 
-from . import etcd, redis_cluster
+from . import etcd
 from .errors import BenchmarkFailed
 from .etcd import EtcdServers, field
 from .figures import Figure, Row, Run, percentiles, rate
 from .plan import Plan, Progress
-from .redis_cluster import RedisServers, redis_cli_at
 from .report import Report
 from .servers import NODES, Cluster, Servers
-from .systems import ETCD, REDIS, check_installed, name_of, running_etcd
+from .systems import ETCD, check_installed, name_of, running_etcd
 
 IMPORTED_PER_S_MIN = 25_000
 EXPORTED_PER_S_MIN = 100_000
 EXPORT_FORMATS = ("jsonl", "csv", "parquet")
 CITIES = 1_000
 TRANSACTIONS_IN_FLIGHT = 8
-REDIS_SLOTS = 16_384
 IMPORT_OPTIONS = ("--key", "id", "--index", "city")
 
 
@@ -50,11 +47,6 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
         }
         if not plan.ringhold_only and check_installed(etcd.is_installed(), ETCD, progress):
             loads[ETCD] = partial(etcd_run, running_etcd(stack, folder))
-        if not plan.ringhold_only and check_installed(redis_cluster.is_installed(), REDIS, progress):
-            redis = stack.enter_context(RedisServers(folder / "redis"))
-            redis.wait_until_ready()
-            redis.form()
-            loads[REDIS] = partial(redis_run, redis)
         runs: dict[str, list[Run]] = {name: [] for name in loads}
         for first in range(0, total, count):
             progress(f"import of rows {first:,} to {first + count:,}")
@@ -146,29 +138,3 @@ def etcd_run(servers: EtcdServers, file: Path, count: int) -> Run:
             list(threads.map(partial(call, timeout=etcd.IMPORT_TIMEOUT_S), transactions))
 
         return measured(servers, count, load)
-
-
-def redis_run(servers: RedisServers, file: Path, count: int) -> Run:
-    """`--pipe` follows no redirection, so each master gets the keys of its slots. Raises BenchmarkFailed."""
-    masters = [""] * REDIS_SLOTS
-    for line in redis_cli_at(servers.addresses[0], "CLUSTER", "NODES").splitlines():
-        words = line.split()
-        first, last = map(int, words[-1].split("-"))
-        masters[first : last + 1] = [words[1].partition("@")[0]] * (last + 1 - first)
-    commands: dict[str, list[bytes]] = {address: [] for address in servers.addresses}
-    for key, row in keys_and_rows(file):
-        command = b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n" % (len(key), key, len(row), row)
-        commands[masters[crc_hqx(key, 0) % REDIS_SLOTS]].append(command)
-
-    def pipe(address: str) -> None:
-        host, _, port = address.rpartition(":")
-        words = ["redis-cli", "-h", host, "-p", port, "--pipe"]
-        ended = subprocess.run(words, input=b"".join(commands[address]), capture_output=True, check=False)
-        if f"errors: 0, replies: {len(commands[address])}" not in ended.stdout.decode():
-            raise BenchmarkFailed(f"redis-cli --pipe failed: {(ended.stdout + ended.stderr)[-500:]!r}")
-
-    def load() -> None:
-        with ThreadPoolExecutor(len(commands)) as threads:
-            list(threads.map(pipe, commands))
-
-    return measured(servers, count, load)

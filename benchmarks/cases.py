@@ -7,7 +7,7 @@ from dataclasses import replace
 from .echo import path_of
 from .errors import InvalidRun
 from .figures import Run, percentiles, rate
-from .load import Driver, LoadResult, Stream, send, send_at_rate
+from .load import LoadResult, Stream, send
 from .rounds import Case
 from .servers import CountingServers, EchoServers
 from .workloads import Workload
@@ -18,11 +18,9 @@ ATTEMPTS_MAX = 5
 
 FRAME_HEADER_BYTES = 5
 PROBE_REQUESTS_PER_SLOT = 10
-OPEN_LOOP_SHARE = 0.5
-"""Share of the saturation rate."""
 
 
-class CalibratedCase(ABC):
+class H2loadCase(ABC):
     """A case that learns, from a short probe and from each run, how many requests fill the requested time."""
 
     def __init__(self, system: str) -> None:
@@ -49,17 +47,6 @@ class CalibratedCase(ABC):
         return found
 
 
-class H2loadCase(CalibratedCase):
-    """A case whose streams h2load sends, either as fast as answers arrive or at a fixed rate."""
-
-    @abstractmethod
-    def drive(self, driver: Driver, number: int) -> Run:
-        """Send the streams of round `number` with `driver`. Raises InvalidRun."""
-
-    def send(self, number: int, requests_per_slot: int) -> Run:
-        return self.drive(lambda streams: send(streams, requests_per_slot), number)
-
-
 class CountedCase(H2loadCase):
     """A case against servers that count calls.
 
@@ -71,19 +58,19 @@ class CountedCase(H2loadCase):
         self._workload = workload
         self._servers = servers
 
-    def drive(self, driver: Driver, number: int) -> Run:
+    def send(self, number: int, requests_per_slot: int) -> Run:
         """Repeat the run if a leader moved during it, because some requests were then forwarded. Raises InvalidRun."""
         for _ in range(ATTEMPTS_MAX):
             streams = self._workload.streams(number)
-            found = self._run_streams(driver, streams)
+            found = self._run_streams(streams, requests_per_slot)
             if self._workload.streams(number) == streams:
                 return found
         raise InvalidRun(f"{self._workload.title}: leaders moved during {ATTEMPTS_MAX} runs in a row")
 
-    def _run_streams(self, driver: Driver, streams: Sequence[Stream]) -> Run:
+    def _run_streams(self, streams: Sequence[Stream], requests_per_slot: int) -> Run:
         calls_before = self._servers.finished_calls()
         cpu_before_s = self._servers.cpu_s()
-        sent = driver(streams)
+        sent = send(streams, requests_per_slot)
         cpu_s = self._servers.cpu_s() - cpu_before_s
         calls = self._servers.finished_calls() - calls_before
         if calls != {(self._workload.method, "OK"): sent.requests}:
@@ -104,9 +91,9 @@ class EchoCase(H2loadCase):
         self._servers = servers
         self._echo_of = echo_of
 
-    def drive(self, driver: Driver, number: int) -> Run:
+    def send(self, number: int, requests_per_slot: int) -> Run:
         cpu_before_s = self._servers.cpu_s()
-        sent = driver([self._to_echo(stream) for stream in self._workload.streams(number)])
+        sent = send([self._to_echo(stream) for stream in self._workload.streams(number)], requests_per_slot)
         cpu_s = self._servers.cpu_s() - cpu_before_s
         if sent.answer_bytes != sent.requests * (self._workload.answer_bytes + FRAME_HEADER_BYTES):
             raise InvalidRun(f"the echo answered {sent.answer_bytes} bytes to {sent.requests} requests")
@@ -126,19 +113,6 @@ class BestCase:
     def run(self, number: int, seconds: float) -> Run:
         """Raises InvalidRun."""
         return max((case.run(number, seconds) for case in self._cases), key=rate)
-
-
-class OpenLoopCase:
-    """An open loop at half of the rate that a saturating run reached immediately before."""
-
-    def __init__(self, saturated: H2loadCase) -> None:
-        self.system = saturated.system
-        self._saturated = saturated
-
-    def run(self, number: int, seconds: float) -> Run:
-        """Raises InvalidRun."""
-        per_s = OPEN_LOOP_SHARE * self._saturated.run(number, seconds).rate
-        return self._saturated.drive(lambda streams: send_at_rate(streams, per_s, seconds), number)
 
 
 def run_of(workload: Workload, sent: LoadResult, cpu_s: float) -> Run:

@@ -41,9 +41,6 @@ class Run:
     client_cpu_s: float | None = None
     """CPU time of the load generator, or None if the generator is not one of the compared systems."""
 
-    is_lower_bound: bool = False
-    """True if the load generator was the bottleneck. The servers could then have done more."""
-
     slowest_s: float = 0.0
     """The duration of the slowest call. Only the Python clients report it."""
 

@@ -8,35 +8,24 @@ import re
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from math import ceil
 from pathlib import Path
-from typing import TypeAlias
 
 from .errors import BenchmarkFailed, InvalidRun
 
 GENERATOR_SHARE_MAX = 0.9
 SILENCE_S_MAX = 10
 START_S = 0.02  # start of the process: in its CPU time, but not in the time that h2load reports
-PACED_PER_S_MAX = 80
-"""Requests per second of one rate-limited process. Its timer has steps of 10 ms, so at most one request falls due
-per step."""
-
-PACED_IN_FLIGHT_MAX = 1_000
-"""High enough that a slow server never delays a rate-limited process."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stream:
-    """The work of one h2load process: one body to one server over one connection, `in_flight` requests at a time.
-
-    Without a body it sends GET by HTTP/1.1, with one connection for each request in flight.
-    """
+    """The work of one h2load process: one body to one server over one connection, `in_flight` requests at a time."""
 
     address: str
     path: str
-    body: bytes | None
+    body: bytes
     in_flight: int
 
 
@@ -53,16 +42,12 @@ class LoadResult:
     latencies_us: Sequence[float]
 
 
-Driver: TypeAlias = Callable[[Sequence[Stream]], LoadResult]
-
-
 @dataclass(frozen=True, slots=True)
 class GeneratorTask:
-    """The requests of one process: at the rate `per_s`, or as fast as answers arrive if it is None."""
+    """The requests of one process, which sends them as fast as answers arrive."""
 
     stream: Stream
     requests: int
-    per_s: float | None = None
 
 
 @dataclass(slots=True)
@@ -94,46 +79,24 @@ def require_h2load() -> None:
 
 def send(streams: Sequence[Stream], requests_per_slot: int) -> LoadResult:
     """Send `requests_per_slot` requests for each request in flight of a stream. Raises InvalidRun."""
-    return run_generators([GeneratorTask(stream, requests_per_slot * stream.in_flight) for stream in streams])
-
-
-def send_at_rate(streams: Sequence[Stream], requests_per_s: float, seconds: float) -> LoadResult:
-    """Send at a steady rate that does not depend on the answers (an open loop), so that queueing delay is measured.
-
-    Latencies count from the time at which a request was due. Each stream runs in as many processes as its share of the
-    rate needs. Raises InvalidRun.
-    """
-    copies = ceil(requests_per_s / len(streams) / PACED_PER_S_MAX)
-    per_s = requests_per_s / len(streams) / copies
-    requests = max(1, round(per_s * seconds))
-    return run_generators([GeneratorTask(stream, requests, per_s) for stream in streams for _ in range(copies)])
-
-
-def run_generators(tasks: Sequence[GeneratorTask]) -> LoadResult:
-    """Raises InvalidRun."""
+    tasks = [GeneratorTask(stream, requests_per_slot * stream.in_flight) for stream in streams]
     with tempfile.TemporaryDirectory(prefix="h2load-") as folder:
         generators = [start(task, Path(folder, str(number))) for number, task in enumerate(tasks)]
         answer_bytes = sum([finish(generator) for generator in generators])
-        logs = [(generator.task, timings_of(generator.folder / "log")) for generator in generators]
-    timings = [timing for _, log in logs for timing in log]
+        logs = [timings_of(generator.folder / "log") for generator in generators]
+    timings = [timing for log in logs for timing in log]
     micros = max(timing.ended_at_us for timing in timings) - min(timing.sent_at_us for timing in timings)
-    latencies_us = steady_latencies_us([count_from_due_time(log, task.per_s) for task, log in logs])
+    latencies_us = steady_latencies_us(logs)
     return LoadResult(sum(task.requests for task in tasks), micros / 1e6, answer_bytes, latencies_us)
 
 
 def start(task: GeneratorTask, folder: Path) -> Generator:
     folder.mkdir()
-    in_flight = task.stream.in_flight if task.per_s is None else PACED_IN_FLIGHT_MAX
     command = ["h2load", f"--requests={task.requests}", "--threads=1", f"--log-file={folder / 'log'}"]
     command += [f"--connection-inactivity-timeout={SILENCE_S_MAX}"]
-    if task.stream.body is None:
-        command += ["--h1", f"--clients={in_flight}", "--max-concurrent-streams=1"]
-    else:
-        (folder / "body").write_bytes(task.stream.body)
-        command += ["--clients=1", f"--max-concurrent-streams={in_flight}", f"--data={folder / 'body'}"]
-        command += ["--header=te: trailers", "--header=content-type: application/grpc"]
-    if task.per_s is not None:
-        command.append(f"--rps={task.per_s:.3f}")
+    (folder / "body").write_bytes(task.stream.body)
+    command += ["--clients=1", f"--max-concurrent-streams={task.stream.in_flight}", f"--data={folder / 'body'}"]
+    command += ["--header=te: trailers", "--header=content-type: application/grpc"]
     url = f"http://{task.stream.address}{task.stream.path}"
     with (folder / "output").open("wb") as output:
         process = subprocess.Popen([*command, url], stdout=output, stderr=output)
@@ -173,20 +136,6 @@ def timings_of(log: Path) -> list[Timing]:
     """The first and the third column of h2load's log. The second is the HTTP status."""
     columns = [line.split("\t") for line in log.read_text().splitlines()]
     return [Timing(float(sent_at), float(took)) for sent_at, _, took, *_ in columns]
-
-
-def count_from_due_time(log: Sequence[Timing], per_s: float | None) -> list[Timing]:
-    """The requests of one process. At a steady rate, a delayed request counts from the time at which it was due.
-
-    >>> count_from_due_time([Timing(0, 900_000), Timing(800_000, 100_000)], per_s=2)
-    [Timing(sent_at_us=0.0, latency_us=900000.0), Timing(sent_at_us=500000.0, latency_us=400000.0)]
-    """
-    if per_s is None:
-        return list(log)
-    ordered = sorted(log, key=lambda timing: timing.sent_at_us)
-    first = ordered[0].sent_at_us
-    due = (min(each.sent_at_us, first + number * 1e6 / per_s) for number, each in enumerate(ordered))
-    return [Timing(float(at), float(each.ended_at_us - at)) for each, at in zip(ordered, due, strict=True)]
 
 
 def steady_latencies_us(logs: Sequence[Sequence[Timing]]) -> list[float]:

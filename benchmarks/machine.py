@@ -12,7 +12,7 @@ from pathlib import Path
 from statistics import median
 
 SYNCS = 100
-TOOLS = ("h2load", "etcd", "mongod", "redis-server", "valgrind")
+TOOLS = ("h2load", "etcd", "mongod", "valgrind")
 PACKAGES = ("ringhold", "grpcio", "protobuf", "aiohttp", "sqlitedict", "rocksdict", "aetcd", "pymongo")
 
 

@@ -1,4 +1,4 @@
-"""`python -m benchmarks.manual`: measures what docs/operate/performance.md shows, and rewrites its tables.
+"""`python -m benchmarks.manual`: measures the figures of the manual, and rewrites their tables.
 
 It works in stages. Each writes its tables as soon as it has measured them, with the date and the versions.
 """
@@ -9,6 +9,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import product
 from pathlib import Path
 
 from ringhold.api.limits import MIB
@@ -18,16 +19,17 @@ from . import backups, instructions, memory, overload
 from .__main__ import RESULTS, add_shared_options, run_and_publish, with_shared_options
 from .counted_program import OPERATIONS
 from .errors import BenchmarkFailed
-from .figures import Row, cpu, p50, p99, rate
+from .figures import Row, p50, p99, rate
 from .in_process import MEMORY, ClusterSize
 from .machine import describe_machine
 from .plan import Plan
 from .report import Report, wide_console
 from .rounds import Pace
 from .systems import BASELINE_SUFFIX, ETCD, MONGODB, name_of
-from .versus.comparison import SECURED, total_cpu
+from .versus.comparison import CLIENT_ROWS, SECURED, total_cpu
 
 PAGE = Path(__file__).parents[1] / "docs" / "operate" / "performance.md"
+METHOD_PAGE = Path(__file__).parents[1] / "docs" / "internals" / "benchmarks.md"
 README = Path(__file__).parents[1] / "README.md"
 PLAN = Plan(pace=Pace(rounds=3, run_s=1.0), idle_s=10.0, starts=3, kills=6)
 ENGINES = PLAN.engines
@@ -37,6 +39,9 @@ LARGE_RECORDS = 2_000_000
 COUNTED = ("get", "set_1", "set_32", "batch", "page")
 CALLER_NAMES = {"grpc": "plain gRPC", "async": "`AsyncClient`", "blocking": "`Client`"}
 BUDGET_MIB = 512
+SHOWN_FACTS = ("MB of the largest node", "Set of a new indexed value")
+"""The beginnings of the titles of the facts that the page shows. The printed report has all."""
+SHORTCUT_ROUNDS = 9
 
 
 def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
@@ -61,15 +66,18 @@ def rounded(number: float) -> str:
 
 
 def rates(reports: Mapping[str, Report]) -> str:
-    pages = [row for row in reports["pages"].rows if row.name.startswith("page")]
-    rows = [
-        [row.title, *(rounded(row.median(name_of(each), measure)) for each in ENGINES for measure in (rate, p50, p99))]
-        for row in (*reports["unary"].rows, *reports["batches"].rows, *pages)
+    """Single calls have only their latencies here, because the comparison has their rates."""
+    systems = [name_of(each) for each in ENGINES]
+    latencies = [
+        [row.title, *(f"{rounded(row.median(each, p50))} ({rounded(row.median(each, p99))})" for each in systems)]
+        for row in reports["unary"].rows
     ]
-    for row in reports["bulk"].rows:  # one command, which has no percentiles
-        per_s = [rounded(row.median(name_of(each), rate)) for each in ENGINES]
-        rows.append([row.title, *(cell for each in per_s for cell in (each, "", ""))])
-    return table(["", *(cell for each in ENGINES for cell in (f"{each}, per s", "p50 ms", "p99 ms"))], rows)
+    import_and_first_export = reports["bulk"].rows[:2]
+    per_s = [
+        [row.title, *(rounded(row.median(each, rate)) for each in systems)]
+        for row in (*reports["batches"].rows, *import_and_first_export)
+    ]
+    return f"{table(['ms, p50 (p99)', *ENGINES], latencies)}\n\n{table(['records per s', *ENGINES], per_s)}"
 
 
 def comparison(rows: Sequence[Row], systems: Sequence[str], ours: Sequence[str]) -> str:
@@ -94,23 +102,34 @@ def full_comparison(rows: Sequence[Row]) -> str:
     return comparison(rows, (*engines, OURS + BASELINE_SUFFIX, ETCD, MONGODB), engines)
 
 
-def secured(rows: Sequence[Row]) -> str:
-    lines = [
-        [row.title, *(f"{row.ratio(SECURED, OURS, measure):.2f}" for measure in (cpu, total_cpu))]
-        for row in rows
-        if {SECURED, OURS} <= row.runs.keys()
+def ratios_to_others(rows: Sequence[Row]) -> str:
+    """Raises BenchmarkFailed if there is nothing to compare."""
+    all_pairs = product(("rocksdb", "sqlite"), (ETCD, MONGODB))
+    pairs = [
+        (ours, other) for ours, other in all_pairs if all({name_of(ours), other} <= row.runs.keys() for row in rows)
     ]
-    return table(["CPU with TLS and a token ÷ without", "nodes", "nodes and client"], lines) if lines else ""
+    if not pairs:
+        raise BenchmarkFailed("the table needs Ringhold and another system in all its rows")
+    lines = [[row.title, *(rounded(row.ratio(name_of(ours), other, rate)) for ours, other in pairs)] for row in rows]
+    return table(["", *(f"{ours} ÷ {other}" for ours, other in pairs)], lines)
+
+
+def secured(rows: Sequence[Row]) -> str:
+    measured = [row for row in rows if {SECURED, OURS} <= row.runs.keys()]
+    lines = [[row.title, f"{row.ratio(SECURED, OURS, total_cpu):.2f}"] for row in measured]
+    return table(["CPU with TLS and a token ÷ without", "nodes and client"], lines) if lines else ""
 
 
 def figures_and_facts(report: Report, heading: str) -> str:
     figures = [[each.title, f"{each.value:.2f} {each.unit}"] for each in report.figures]
-    return table(["", heading], [*figures, *report.facts.items()])
+    facts = [[title, text] for title, text in report.facts.items() if title.startswith(SHOWN_FACTS)]
+    return table(["", heading], [*figures, *facts])
 
 
 def transactions(report: Report) -> str:
-    transfers = [row for row in report.rows if OURS in row.runs]
-    figures = [each for each in report.figures if each.name != "transfer_hot_rate"]  # the facts have it for each system
+    """Without the rate of Sets, which the comparison has, and without ratios that follow from the rates."""
+    transfers = [row for row in report.rows if OURS in row.runs and row.name != "set_1"]
+    figures = [each for each in report.figures if each.name != "transfer_hot_rate"]
     ratios = figures_and_facts(replace(report, figures=figures), "")
     return f"{comparison(transfers, (OURS, ETCD, MONGODB), (OURS,))}\n\n{ratios}"
 
@@ -141,7 +160,7 @@ def overload_table(runs: Mapping[tuple[str, str, float], overload.OverloadRun]) 
         both = [runs[workload, caller, factor] for factor in overload.FACTORS]
         refusals = (rounded(1000 * overload.quantile(run.refusals_s, 0.99)) for run in both)
         rows.append([f"{workload}, {CALLER_NAMES[caller]}", *(f"{100 * run.goodput:.0f} %" for run in both), *refusals])
-    columns = ("goodput at {} times", "p99 of rejections at {} times, ms")
+    columns = ("goodput at {} times", "p99 of refusals at {} times, ms")
     header = [column.format(factor) for column in columns for factor in overload.FACTORS]
     errors = sum(run.errors.total() for run in runs.values())
     return (
@@ -170,7 +189,7 @@ def metrics_table() -> str:
     counted, uncounted = (each.instructions for each in instructions.count_instructions(MEMORY, size, counts, runs=1))
     share = f"{100 * (1 - uncounted / counted):.1f} %"
     row = ["Get at the leader, engine in memory", f"{counted:,.0f}", f"{uncounted:,.0f}", share]
-    return table(["instructions", "with metrics", "without", "share of the metrics"], [row])
+    return table(["instructions", "with metrics", "without", "cost of the metrics"], [row])
 
 
 def origin(machine: Mapping[str, str], reports: Iterable[Report] = ()) -> str:
@@ -227,9 +246,9 @@ def comparison_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 
 def large_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     systems = plan.systems or ("rocksdb", "sqlite", "etcd", "mongodb")
-    large = replace(plan, stored=plan.stored or LARGE_RECORDS, systems=systems)
+    large = replace(plan, stored=plan.stored or LARGE_RECORDS, systems=systems, rows=frozenset(CLIENT_ROWS))
     report = measure("comparison", large, machine)
-    write(PAGE, {"large": full_comparison(report.rows)}, origin(machine, [report]))
+    write(PAGE, {"large": ratios_to_others(report.rows)}, origin(machine, [report]))
 
 
 def declared_stage(plan: Plan, machine: Mapping[str, str]) -> None:
@@ -241,9 +260,15 @@ def transactions_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     write(PAGE, {"transactions": transactions(report)}, origin(machine, [report]))
 
 
+def shortcuts_stage(plan: Plan, machine: Mapping[str, str]) -> None:
+    report = measure("shortcuts", replace(plan, pace=Pace(SHORTCUT_ROUNDS, plan.pace.run_s)), machine)
+    gains = [[each.title, f"{each.value:.2f}"] for each in report.figures]
+    write(PAGE, {"shortcuts": table(["", "CPU without ÷ with"], gains)}, origin(machine))
+
+
 def rates_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     alone = replace(plan, ringhold_only=True, baseline=None)
-    plans = {"unary": replace(alone, rows=UNARY_ROWS), "batches": alone, "pages": alone}
+    plans = {"unary": replace(alone, rows=UNARY_ROWS), "batches": alone}
     plans["bulk"] = replace(alone, pace=Pace(rounds=1, run_s=1.0))
     reports = {name: measure(name, each, machine) for name, each in plans.items()}
     write(PAGE, {"rates": rates(reports)}, origin(machine))
@@ -259,11 +284,11 @@ def overload_stage(_: Plan, machine: Mapping[str, str]) -> None:
 
 
 def instructions_stage(_: Plan, machine: Mapping[str, str]) -> None:
-    write(PAGE, {"instructions": instructions_table()}, origin(machine))
+    write(METHOD_PAGE, {"instructions": instructions_table()}, origin(machine))
 
 
 def metrics_stage(_: Plan, machine: Mapping[str, str]) -> None:
-    write(PAGE, {"metrics": metrics_table()}, origin(machine))
+    write(METHOD_PAGE, {"metrics": metrics_table()}, origin(machine))
 
 
 def backup_stage(plan: Plan, machine: Mapping[str, str]) -> None:
@@ -281,9 +306,10 @@ STAGES: Mapping[str, tuple[Callable[[Plan, Mapping[str, str]], None], set[str]]]
     "comparison": (comparison_stage, {"h2load", "rocksdict", "etcd", "aetcd", "mongod", "pymongo"}),
     "declared": (declared_stage, {"rocksdict"}),
     "transactions": (transactions_stage, {"rocksdict", "etcd", "aetcd", "mongod", "pymongo"}),
-    "large": (large_stage, {"h2load", "rocksdict"}),
+    "large": (large_stage, {"rocksdict"}),
     "backup": (backup_stage, {"rocksdict"}),
     "backup-memory": (backup_memory_stage, {"rocksdict"}),
+    "shortcuts": (shortcuts_stage, {"h2load"}),
     "rates": (rates_stage, {"h2load", "rocksdict"}),
     "lifecycle": (lifecycle_stage, {"h2load", "rocksdict"}),
     "overload": (overload_stage, set()),

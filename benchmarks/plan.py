@@ -25,7 +25,7 @@ class Plan:
     """A clone of another version of Ringhold, measured in the same rounds."""
 
     ringhold_only: bool = False
-    """Leaves out etcd, MongoDB and Redis."""
+    """Leaves out etcd and MongoDB."""
 
     systems: Sequence[str] = ()
     """The systems of the comparison. If empty, the fields above decide."""

@@ -130,7 +130,7 @@ def columns_of(rows: Sequence[Row]) -> Iterator[tuple[str, Cell]]:
     """The columns. A column with a ratio is present only if the reference was measured."""
     systems = {system for row in rows for system in row.runs}
     has_baseline = any(system.endswith(BASELINE_SUFFIX) for system in systems)
-    yield "op/s", rate_cell
+    yield "op/s", median_cell(rate, ",.0f")
     for reference in (ECHO, ETCD, MONGODB):
         if reference in systems:
             yield f"÷ {reference}", ratio_to(reference, rate)
@@ -150,12 +150,6 @@ def columns_of(rows: Sequence[Row]) -> Iterator[tuple[str, Cell]]:
 def baseline_of(system: str) -> str:
     """The name of the system's baseline version."""
     return system + BASELINE_SUFFIX
-
-
-def rate_cell(row: Row, system: str) -> str:
-    """The rate. It has the sign ≥ if the load generator was the bottleneck in a round."""
-    sign = "≥ " if any(run.is_lower_bound for run in row.runs[system]) else ""
-    return f"{sign}{row.median(system, rate):,.0f}"
 
 
 def median_cell(measure: Measure, form: str) -> Cell:

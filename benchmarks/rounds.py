@@ -1,6 +1,5 @@
 """Runs the systems in turn, round after round, so that disturbances on the machine affect all of them alike."""
 
-import argparse
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
@@ -19,12 +18,6 @@ class Pace:
 
     rounds: int
     run_s: float
-
-
-def add_pace_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options `--rounds` and `--seconds`, the two values of a Pace."""
-    parser.add_argument("--rounds", type=int, default=5, help="number of rounds (default: 5)")
-    parser.add_argument("--seconds", type=float, default=1.0, help="duration of each run (default: 1)")
 
 
 class Case(Protocol):

@@ -1,4 +1,4 @@
-"""Runs the measured processes: nodes and echo servers here, others in etcd.py and redis_cluster.py."""
+"""Runs the measured processes: nodes and echo servers here, others in etcd.py and mongodb.py."""
 
 import os
 import shutil

@@ -5,18 +5,16 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from . import etcd, redis_cluster, redis_load
+from . import etcd
 from .bodies import batch_request
 from .cases import ECHO, CountedCase, EchoCase, H2loadCase
 from .etcd import EtcdServers
 from .plan import Plan, Progress
-from .redis_cluster import RedisServers
 from .servers import Cluster, EchoServers, Servers
 from .workloads import Gateway, Workload, Workloads
 
 ETCD = "etcd"
 MONGODB = "MongoDB"
-REDIS = "Redis Cluster"
 BASELINE_SUFFIX = ", baseline"
 
 
@@ -36,12 +34,11 @@ class RingholdCluster:
 
 @dataclass(frozen=True, slots=True)
 class Systems:
-    """The running systems. `etcd` and `redis` are None if not installed or not requested."""
+    """The running systems. `etcd` is None if not installed or not requested."""
 
     echo: EchoServers
     ringhold_clusters: list[RingholdCluster]
     etcd: EtcdServers | None
-    redis: RedisServers | None
 
     def against_echo(self, workload_of: Callable[[Workloads], Workload]) -> Iterator[H2loadCase]:
         """A case for the echo servers, and one for each cluster of Ringhold.
@@ -60,8 +57,6 @@ class Systems:
         found |= {ringhold.name: ringhold.cluster for ringhold in self.ringhold_clusters}
         if self.etcd:
             found[ETCD] = self.etcd
-        if self.redis:
-            found[REDIS] = self.redis
         return found
 
     def import_records(self, name: str, count: int) -> int:
@@ -69,10 +64,6 @@ class Systems:
         if name == ETCD and self.etcd:
             etcd.import_records(self.etcd, count)
             return count
-        if name == REDIS and self.redis:
-            before = self.redis.records()
-            redis_load.import_records(self.redis, count)
-            return self.redis.records() - before
         for ringhold in self.ringhold_clusters:
             if name == ringhold.name:
                 ringhold.gateway.import_records(count, batch_request)
@@ -86,7 +77,7 @@ def name_of(engine: str) -> str:
 
 
 @contextmanager
-def running_systems(plan: Plan, folder: Path, progress: Progress, *, with_redis: bool = True) -> Iterator[Systems]:
+def running_systems(plan: Plan, folder: Path, progress: Progress) -> Iterator[Systems]:
     """Start all systems of a plan, and wait until they are ready and settled. Raises BenchmarkFailed."""
     with ExitStack() as stack:
         echo = stack.enter_context(EchoServers(folder / "echo"))
@@ -95,15 +86,7 @@ def running_systems(plan: Plan, folder: Path, progress: Progress, *, with_redis:
         if plan.baseline:
             ringholds += [stack.enter_context(running_ringhold(folder, each, plan.baseline)) for each in plan.engines]
         with_etcd = not plan.ringhold_only and check_installed(etcd.is_installed(), ETCD, progress)
-        with_redis = (
-            with_redis and not plan.ringhold_only and check_installed(redis_cluster.is_installed(), REDIS, progress)
-        )
-        yield Systems(
-            echo,
-            ringholds,
-            running_etcd(stack, folder) if with_etcd else None,
-            running_redis(stack, folder) if with_redis else None,
-        )
+        yield Systems(echo, ringholds, running_etcd(stack, folder) if with_etcd else None)
 
 
 @contextmanager
@@ -123,14 +106,6 @@ def running_ringhold(folder: Path, engine: str, source: Path | None) -> Iterator
 def running_etcd(stack: ExitStack, folder: Path) -> EtcdServers:
     servers = stack.enter_context(EtcdServers(folder / "etcd"))
     servers.wait_until_ready()
-    return servers
-
-
-def running_redis(stack: ExitStack, folder: Path) -> RedisServers:
-    servers = stack.enter_context(RedisServers(folder / "redis"))
-    servers.wait_until_ready()
-    servers.form()
-    redis_load.set_keys(servers)
     return servers
 
 

@@ -8,10 +8,9 @@ from .etcd import CONNECTIONS, CONNECTIONS_FEW, EtcdServers, puts, ranges
 from .figures import Figure, Row, rate
 from .footprint import footprints
 from .plan import Plan, Progress
-from .redis_load import RedisBenchmarkCase
 from .report import Report
 from .rounds import Case, Comparison, measure
-from .systems import ETCD, REDIS, Systems, name_of, running_systems
+from .systems import ETCD, Systems, name_of, running_systems
 from .workloads import Workload
 
 IN_FLIGHT = (1, 32, 128)
@@ -61,8 +60,6 @@ def gets(systems: Systems, in_flight: int) -> Iterator[Case]:
     yield from systems.against_echo(lambda each: each.gets(in_flight))
     if systems.etcd:
         yield best_of_etcd(systems.etcd, ranges, in_flight)
-    if systems.redis:
-        yield RedisBenchmarkCase(REDIS, systems.redis, "get", in_flight)
 
 
 def sets(systems: Systems, in_flight: int) -> Iterator[Case]:
@@ -70,8 +67,6 @@ def sets(systems: Systems, in_flight: int) -> Iterator[Case]:
     yield from systems.against_echo(lambda each: each.sets(in_flight))
     if systems.etcd:
         yield best_of_etcd(systems.etcd, puts, in_flight)
-    if systems.redis:
-        yield RedisBenchmarkCase(REDIS, systems.redis, "set", in_flight)
 
 
 def best_of_etcd(servers: EtcdServers, workload: Callable[[EtcdServers, int, int], Workload], in_flight: int) -> Case:

@@ -13,7 +13,6 @@ from ringhold.api._internal.wire.channels import open_channel
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, cluster_pb2_grpc, kv_pb2, kv_pb2_grpc
 
 from .bodies import (
-    INDEX_VALUE,
     VALUE,
     batch_request,
     framed,
@@ -22,7 +21,6 @@ from .bodies import (
     keys_by_leader,
     leader_of,
     leaders_of,
-    page_request,
     set_request,
 )
 from .errors import BenchmarkFailed
@@ -34,7 +32,6 @@ KEYS_PER_NODE = 7
 BATCH_KEYS = 100
 BATCHES_IN_FLIGHT = 6
 """With twice as many of 1,000 keys, a node rejects some as OVERLOADED, which makes the run invalid."""
-PAGE_LIMIT = 100
 IMPORT_BATCH = 500
 IMPORTS_IN_FLIGHT = 4
 IMPORT_ATTEMPTS_MAX = 5
@@ -172,18 +169,6 @@ class Workloads:
         streams = [stream("Batch", address, request) for address, request in requests]
         answer_bytes = self._gateway.call("Batch", requests[0][1]).ByteSize()
         return Workload("Batch", full_name("Batch"), lambda _: streams, answer_bytes, operations_per_request=keys)
-
-    def pages(self, in_flight: int, value: bytes = INDEX_VALUE) -> Workload:
-        """First pages of the records that were imported with the index value, from all nodes in turn."""
-        request = page_request(PAGE_LIMIT, value)
-        answer_bytes = self._gateway.call("GetByIndex", request).ByteSize()
-        addresses = self._addresses * KEYS_PER_NODE
-
-        def streams(number: int) -> list[Stream]:
-            shares = spread(addresses, in_flight, number)
-            return [stream("GetByIndex", address, request, share) for address, share in shares]
-
-        return Workload("GetByIndex", full_name("GetByIndex"), streams, answer_bytes)
 
     def _set_request(self, key: bytes) -> kv_pb2.SetRequest:
         return set_request(key, self._value)

@@ -8,7 +8,7 @@ from collections.abc import Generator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ringhold import AsyncClient, Client, Increment, Set, Tls
+from ringhold import AsyncClient, Client, ClientConfig, Increment, Set, Tls
 from ringhold.api._internal.wire.channels import open_channel
 
 from .records import ACCOUNT_PREFIX, NEWEST, PAGE, Person, Transfer
@@ -24,9 +24,13 @@ class Access:
     addresses: Sequence[str]
     ca_file: str | None = None
     token: str | None = None
+    ask_leaders: bool = True
 
     def for_ringhold(self) -> dict[str, Any]:
-        return {"tls": Tls(self.ca_file) if self.ca_file else False, "token": self.token, "timeout": TIMEOUT_S}
+        options = {"tls": Tls(self.ca_file) if self.ca_file else False, "token": self.token, "timeout": TIMEOUT_S}
+        if not self.ask_leaders:  # the client of a baseline may lack the setting
+            options["config"] = ClientConfig(ask_leaders=False)
+        return options
 
 
 def transaction_of(client: Client | AsyncClient, transfer: Transfer) -> Any:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import bodies, echo, etcd, figures, load, manual, redis_cluster, redis_load, workloads
+from benchmarks import bodies, echo, etcd, figures, load, manual, workloads
 from benchmarks.__main__ import parse_arguments as arguments_of
 from benchmarks.__main__ import plan_from
 from benchmarks.bodies import framed, keys_by_leader, leader_of
@@ -18,7 +18,7 @@ from benchmarks.errors import InvalidRun
 from benchmarks.etcd import transaction, varint
 from benchmarks.failover import Outage, Writer, durations_of, figures_of, first_acknowledged
 from benchmarks.figures import Figure, Percentiles, Row, Run, cpu, p50, percentiles, rate, ratio_within_rounds
-from benchmarks.load import LoadResult, Stream, Timing, count_from_due_time, parse_report
+from benchmarks.load import LoadResult, Stream, parse_report
 from benchmarks.report import Report, row_table
 from benchmarks.rounds import INVALID_RUNS_MAX, Comparison, Pace, measure
 from benchmarks.servers import Cluster
@@ -50,7 +50,7 @@ def topology(leaders: list[int]) -> cluster_pb2.TopologyResponse:
 
 def test_docstring_examples() -> None:
     """The examples in the docstrings are correct."""
-    for module in (bodies, echo, etcd, figures, load, manual, redis_cluster, redis_load, workloads):
+    for module in (bodies, echo, etcd, figures, load, manual, workloads):
         assert doctest.testmod(module).failed == 0
 
 
@@ -112,13 +112,6 @@ def test_percentiles_of_few_values() -> None:
     assert percentiles([1000.0, 2000.0]) == Percentiles(1.0, 2.0, 2.0)
 
 
-def test_open_loop_latency_counts_from_due_time() -> None:
-    """The latency of a delayed request counts from when it was due, that of any other from when it was sent."""
-    early = [Timing(0, 10), Timing(500, 10), Timing(2000, 10)]
-    assert [timing.latency_us for timing in count_from_due_time(early, per_s=1000.0)] == [10, 10, 10]
-    assert count_from_due_time([Timing(0, 10), Timing(1500, 10)], per_s=1000.0)[1] == Timing(1000, 510)
-
-
 def test_a_target_is_a_minimum_or_a_maximum() -> None:
     """A figure reaches its target at or above it, or at or below it."""
     for value, is_at_least, reached in ((2, True, False), (2.5, True, True), (2.5, False, True), (3, False, False)):
@@ -129,8 +122,6 @@ def test_missing_generator_report_invalidates_the_run() -> None:
     """A run is invalid if the load generator reports no result."""
     with pytest.raises(InvalidRun, match="output of h2load has no result"):
         parse_report("could not connect\n")
-    with pytest.raises(InvalidRun, match="output of redis-benchmark has no result"):
-        redis_load.parse_output("Could not connect\n")
 
 
 def test_no_figures_against_missing_systems() -> None:

@@ -88,13 +88,27 @@ def test_transfers_are_judged_by_other_rows() -> None:
     report.figures += transactions.figures_of(report.rows)
     report.facts |= transactions.facts_of(report.rows)
     assert [(round(each.value, 2), each.is_reached) for each in report.figures] == [(3, True), (6, False), (0.3, True)]
-    assert "the slowest call takes 0.70 s" in manual.transactions(report)
+    assert "the slowest call takes 0.70 s" in report.facts[f"transfer_hot: {manual.OURS}"]
+    assert "| transfer_1 | 100 |" in manual.transactions(report)
+    assert "set_1" not in manual.transactions(report)
+
+
+def test_other_tables_do_not_repeat_the_rates_of_the_comparison() -> None:
+    """Single calls appear with their latencies, and on large stores with their ratios."""
+    ours = [Run(100, 1.0, 1.0, Percentiles(2, 5, 9))]
+    theirs = [Run(400, 1.0, 1.0, Percentiles(1, 1, 1))]
+    runs = {manual.OURS: ours, manual.name_of("sqlite"): ours, "etcd": theirs}
+    reports = {name: Report(name, "", {}, [Row(name, name, runs)]) for name in ("unary", "batches", "bulk")}
+    assert {"| unary | 2 (5) | 2 (5) |", "| bulk | 100 | 100 |"} <= set(manual.rates(reports).splitlines())
+    assert manual.ratios_to_others(reports["unary"].rows).endswith("| unary | 0.25 | 0.25 |")
 
 
 def test_pages_have_the_sections_of_the_stages() -> None:
     """No stage measures for minutes and then finds no place for its table."""
-    names = ("comparison", "secured", "large", "declared", "rates", "failover", "memory", "overload", "instructions")
-    names += ("transactions",)
+    names = ("comparison", "secured", "large", "declared", "rates", "failover", "memory", "overload", "shortcuts")
+    names += ("transactions", "backup", "backup-memory")
+    counted = dict.fromkeys(("instructions", "metrics"), "@new")
+    assert manual.with_sections(manual.METHOD_PAGE.read_text(), counted).count("@new") == len(counted)
     assert manual.with_sections(manual.PAGE.read_text(), dict.fromkeys(names, "@new")).count("@new") == len(names)
     assert "@new" in manual.with_sections(manual.README.read_text(), {"headline": "@new"})
 
