@@ -4,6 +4,8 @@ A request is signed for one process of its receiver: the proof covers a challeng
 nonce that it accepts only once. So nobody can repeat a recorded request, not even after a restart, and the clocks of
 the nodes need not agree. A sender learns the challenge from the first answer. HTTP Digest (RFC 7616) works in the same
 way. See docs/internals/network.md, "Authentication".
+
+A proof (`prove`) covers REQUEST or ANSWER, the challenge, the nonce, the route or the status, and the body.
 """
 
 import secrets

@@ -4,6 +4,13 @@ The node that accepts the stream sends a challenge. Then each side sends its hel
 challenges and all hellos so far, so a recorded proof, or one that was made for another node, is worthless. This is
 three-pass mutual authentication by a keyed hash (ISO/IEC 9798-4; Bellare and Rogaway, 1993, protocol MAP1). See
 docs/internals/network.md, "Authentication".
+
+    acceptor  challenge
+    opener    challenge | proof | hello
+    acceptor  proof | hello
+
+A proof (`prove`) covers OPENING or ACCEPTANCE, the kind of the stream, the acceptor's and the opener's challenge, the
+opener's hello, and in the acceptor's proof its own.
 """
 
 import secrets

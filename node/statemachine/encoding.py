@@ -1,4 +1,4 @@
-"""The format of records and outcomes. docs/internals/storage.md describes it byte by byte.
+"""The format of records and outcomes. See docs/internals/storage.md.
 
 Numbers are unsigned and big-endian.
 
@@ -11,7 +11,8 @@ Numbers are unsigned and big-endian.
                 size (8) and row if FOUND, size (8) and a protobuf message if DETAILS
 
 The fingerprint is the xxh3_64 of the operations. The version of an outcome is that of its first change. Each further
-change has the next one.
+change has the next one. If an operation of a branch is refused, those before it are UNCHANGED and none follows.
+A FOUND row has its remaining time in place of its expiry.
 """
 
 from collections.abc import Iterable, Sequence

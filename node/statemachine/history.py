@@ -2,6 +2,8 @@
 
     change    kind (1) | size of key (4) | size of row (4) | key | row | previous row
 
+A missing row has no bytes, and expiries count from the change.
+
 The history has exactly the last `state.history_changes` revisions. It is a part of the replicated state, written
 together with the rows and copied by snapshots, so every leader has the same one.
 """

@@ -140,6 +140,9 @@ class Operand(Enum):
     `CONTENT` is that of a record, `NUMBER` is signed (8), `BRANCHES` are the BRANCH_SIZES. `BYTES` are the value that
     is compared, or the end of a range that starts with the key. patches.py describes `PATCH`. `RESTORED` is the
     RESTORED_HEAD and a content. `ENTRIES` are the stamp of a catalog (8), and derived entries of one index.
+
+    The `BYTES` of a COMPARE_NUMBER are the operator (1) and the number as text. Those of a DELETE_MATCHING are lists of
+    ranges of index entries: it deletes a record that has an entry in a range of each list.
     """
 
     NONE = auto()

@@ -1,12 +1,35 @@
 """The encoding of stored keys, and the bounds of index queries and scans.
 
 Stored keys sort like the tuples that they encode. A group therefore has one range for each kind of row, and an index
-can be read in order. docs/internals/storage.md describes the encoding with examples.
+can be read in order. See docs/internals/storage.md.
 
     kind (1 byte) | group (4 bytes, big-endian) | components
 
 The last component is raw. The others are escaped (0x00 becomes 0x00 0xFF) and terminated by 0x00 0x01, which sorts
 before every possible continuation. Numbers have 8 bytes, big-endian.
+
+    kind       components                            value
+    NODE       name, without a group                 see node/own_records/
+    STATE                                            GroupState; the messages are those of records.proto
+    VOTE                                             HardState
+    LOG        index                                 LogEntry
+    ROW        key                                   row (statemachine/encoding.py)
+    INDEX      name, value, key                      empty
+    DEDUPE     anchor minute, request id             owner if any, and outcome (statemachine/dedupe.py)
+               2^63 + anchor minute, owner, id       the same, if another user has taken the first key
+               2^64 - 1, user                        number and size of the user's outcomes
+    EXPIRY     log time in ms, key                   empty
+    REPLICA                                          ReplicaRecord
+    HISTORY    revision                              change (statemachine/history.py)
+    CATALOG                                          GroupCatalog
+    PRESERVED  index of the marker, key              the row at an instant, or empty if there was none
+    PREPARED   id of the part                        PreparedPart
+    DECISION   id of the attempt                     Decision
+    CLAIM      name and value, both escaped          Claim
+
+For example, the index entry city = Paris of the key user:1 in group 7 is:
+
+    06  00 00 00 07  63 69 74 79 00 01  50 61 72 69 73 00 01  75 73 65 72 3a 31
 
 A *pair* is the part of an index key after its prefix: the escaped value and the raw key. For a scan it is the raw key.
 """

@@ -3,6 +3,11 @@
 SQLite drops everything after a corrupt frame of its log, and RocksDB may skip a missing log, both silently. An engine
 whose position is lower than the one in this file has lost acknowledged writes. It is handled like an erased disk. See
 docs/internals/storage.md.
+
+The file has two slots, which are written in turn. The higher valid one counts. Each has, in the envelope of
+checksums.py and big-endian:
+
+    engine id (8) | sequence number of the batch, from 1 (8)
 """
 
 import os

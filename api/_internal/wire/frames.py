@@ -1,6 +1,18 @@
 """The frames of a direct connection between a client and a node. No I/O.
 
 They cost a fraction of the processor time of a gRPC call. See docs/internals/network.md, "Direct connections".
+
+A frame is a HEAD and a body. A timeout of 0 means none. Any frame that is not listed here closes the connection.
+
+    HELLO     node    a NodeHello as JSON
+    HEADERS   client  JSON: pairs of name and value, the gRPC metadata of all later requests
+    REQUEST   client  the protobuf request; the numbers of calls rise from 1
+    RESPONSE  node    the protobuf response, in any order
+    ERROR     node    a google.rpc.Status
+    CANCEL    client  no body; cancels the handler of the call
+    PING      client  no body; tests a silent connection that has calls
+    PONG      node    no body
+    GOODBYE   node    no body; calls above its number are not processed, and the connection closes after the others
 """
 
 from collections.abc import Sequence

@@ -11,8 +11,8 @@ from ringhold import Admin, Client
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
-NO_COMMANDS = re.compile(r"`ringhold (= \.|gossip (request|answer)|stream (opened|accepted))`")
-"""A line of setup.cfg, and the labels in the signatures of the protocols."""
+NO_COMMANDS = re.compile(r"`ringhold = \.`")
+"""A line of setup.cfg."""
 
 
 def blocks(page: Path, language: str) -> list[str]:

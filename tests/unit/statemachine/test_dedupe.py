@@ -180,7 +180,7 @@ def test_a_scrub_reads_owned_outcomes_and_shares(damaged: int, what: str) -> Non
 
 
 def test_the_format_of_owners_never_changes() -> None:
-    """Commands, outcomes under both kinds of keys, and shares are stored as docs/internals/storage.md says."""
+    """Commands, outcomes under both kinds of keys, and shares are stored as node/storage/keyspace.py says."""
     command = Command(b"i", 1, is_resolve=True, owner=ANN).encode()
     assert command.hex(" ") == "04 00 00 00 00 00 00 00 01 00 00 00 01 69 83 61 6e 6e"
     for cut in range(1, 5):

@@ -1,4 +1,4 @@
-"""The format of commands, rows and outcomes. The examples are those of docs/internals/storage.md."""
+"""The format of commands, rows and outcomes, with examples byte by byte."""
 
 import pytest
 from hypothesis import given
@@ -186,7 +186,7 @@ def size_of(content: bytes) -> bytes:
 
 
 def test_the_formats_of_ttls_and_transactions_never_change() -> None:
-    """The examples of docs/internals/storage.md."""
+    """The stored bytes never change."""
     assert encode_set(b"k", b"v", ttl_ms=1000) == bytes.fromhex("04 00000001 0000000d 6b 00000000000003e8 00000000 76")
     record = StoredRecord(b"v", 3, 2, expiry_ms=1007)
     assert record.encode() == bytes.fromhex("02 0000000000000003 0000000000000002 00000000 76 00000000000003ef")

@@ -1,4 +1,4 @@
-"""The encoding of stored keys and values, as in docs/internals/storage.md."""
+"""The encoding of stored keys and values."""
 
 import doctest
 

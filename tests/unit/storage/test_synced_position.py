@@ -43,7 +43,7 @@ def path(tmp_path: Path) -> Path:
 
 
 def test_encoding_of_a_position() -> None:
-    """The bytes are those in docs/internals/storage.md. Other bytes raise Damaged."""
+    """The bytes are those that the module describes. Other bytes raise Damaged."""
     stored = EnginePosition(1, 258).encode()
     assert stored[0] == 1
     assert stored[9:].hex(" ", 8) == "0000000000000001 0000000000000102"
