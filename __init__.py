@@ -36,7 +36,8 @@ else:  # a type checker that saw `__getattr__` would accept every name
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
     def __dir__() -> list[str]:
-        return sorted({*__getattr__("__all__"), *(name for name in globals() if name.startswith("__"))})
+        names = {*__getattr__("__all__"), *(name for name in globals() if name.startswith("__"))}
+        return _deprecated.without_old_names(names, _deprecated.OLD_NAMES_OF_PACKAGE)
 
 
 _deprecated.add_to_package(__name__)

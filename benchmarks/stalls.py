@@ -108,7 +108,7 @@ class ShapeRun:
         self._measure("backup and restore", partial(self._back_up_and_restore, backup))
         self._client.delete_range(prefix=PREFIX, timeout=BUILD_S_MAX)
         for wait in (False, True):
-            for index in self._client.index_definitions():
+            for index in self._client.list_indexes():
                 self._client.drop_index(index.name, wait=wait, timeout=BUILD_S_MAX)
 
     def _create_index(self, number: int, *, wait: bool = True) -> None:

@@ -18,12 +18,9 @@ from ringhold import testing
 from ringhold.api import bulk, client
 
 DOCS = Path(__file__).parent
-PUBLIC_NAMES = [name for name in client.__all__ if name in vars(client)]
+PUBLIC_NAMES = [name for name in client.__all__ if name in dir(ringhold)]
 """Without the deprecated names, which `__getattr__` provides."""
-CALLED_BY_RINGHOLD = {
-    *("begin_with", "converted", "fill", "request_type", "started", "with_endpoint", "with_key", "within"),
-    *("checked", "handle_signal", "required_columns", "storing"),
-}
+CALLED_BY_RINGHOLD = {"with_endpoint", "with_key", "checked", "handle_signal", "required_columns", "storing"}
 """Members without an underscore that only other modules of the client and of `bulk` use."""
 
 project = "Ringhold"
@@ -58,9 +55,8 @@ def navigation(index):
 
 
 def own_classes(kind):
-    """A class and those of its bases that Ringhold defines, bases first, without the deprecated ones."""
-    modules = {base: base.__module__.split(".") for base in reversed(kind.__mro__)}
-    return [base for base, module in modules.items() if module[0] == "ringhold" and module[-1] != "deprecated"]
+    """A class and those of its bases that Ringhold defines, bases first."""
+    return [base for base in reversed(kind.__mro__) if base.__module__.startswith("ringhold.")]
 
 
 def member_directives(kind):
@@ -68,11 +64,7 @@ def member_directives(kind):
     shown = [base for base in own_classes(kind) if base is kind or base.__name__ not in PUBLIC_NAMES]
     for name in dict.fromkeys(name for base in shown for name in (*inspect.get_annotations(base), *vars(base))):
         member = getattr(kind, name, None)
-        if (
-            name.startswith("_")
-            or name in CALLED_BY_RINGHOLD
-            or (inspect.getdoc(member) or "").startswith("Deprecated")
-        ):
+        if name.startswith("_") or name in CALLED_BY_RINGHOLD or name in getattr(kind, "_old_members", ()):
             continue
         is_method = inspect.isfunction(member) or inspect.ismethod(member)
         form = "automethod" if is_method else "autoproperty" if isinstance(member, property) else "autoattribute"
@@ -141,7 +133,7 @@ def hide_constructor(_app, kind, name, documented, _options, signature, _result)
 
 def drop_overloads(_app):
     """The overloads of a method hide most parameters in `**options`; its implementation names them all."""
-    for kind in (*own_classes(ringhold.Client), ringhold.View):
+    for kind in (ringhold.Client, ringhold.View, ringhold.Collection):
         analyzer = ModuleAnalyzer.for_module(kind.__module__)
         analyzer.analyze()
         analyzer.overloads.clear()

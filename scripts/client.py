@@ -44,7 +44,6 @@ CLASSES = (
     "KeySpace",
     "Lock",
     "Matches",
-    "OldAdminMethods",
     "PageMigration",
     "RateLimiter",
     "Results",

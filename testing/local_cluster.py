@@ -153,7 +153,7 @@ class LocalCluster:
                 self.restart(*ended)
             with self.client() as client:
                 if self._is_as_started(client):
-                    for index in client.index_definitions():
+                    for index in client.list_indexes():
                         client.drop_index(index.name)
                     client.delete_range(prefix=b"")
                     return

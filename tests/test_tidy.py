@@ -214,7 +214,8 @@ IN_CORES = [
 IN_TESTS = [
     Ban(r"\btime\.sleep\(", "poll for the condition"),
     Ban(r"\basyncio\.sleep\((?!0\))", "poll for the condition"),
-    Ban(r"\bunittest\b", "a fake from beside the Protocol"),
+    # That file checks that the mocks in the tests of released programs still work.
+    Ban(r"\bunittest\b", "a fake from beside the Protocol", unless=("tests/surface/test_deprecated.py",)),
 ]
 
 

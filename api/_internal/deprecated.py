@@ -6,25 +6,29 @@ client/deprecated.py. This module imports none of them, so that `import ringhold
 
 import sys
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import update_wrapper
+from importlib import import_module
 from opcode import opname
 from types import MethodType, ModuleType
-from typing import Any, Concatenate, ParamSpec, TypeVar, cast
-
-Parameters = ParamSpec("Parameters")
-Result = TypeVar("Result")
+from typing import Any
 
 RESULTS = {"Fate": "RequestOutcome", "Topology": "ClusterTopology"}
 OPERATIONS = {"KeepNode": "RecommissionNode", "Order": "ClusterOperation"}
 BATCHES = {"Outcome": "OperationResult"}
+
+PAGING = "find(…, limit=…, page_token=…) and its next_page_token"
+RETIRED_CLASSES = {"RecordPage": "..client._core.model_indexes"}
+"""The classes without a successor, each with the module that still defines it."""
+
+OLD_NAMES_OF_PACKAGE = {**RESULTS, **OPERATIONS, **BATCHES, "RecordPage": PAGING}
 
 NAMING_INSTRUCTIONS = {"IMPORT_FROM", "LOAD_ATTR", "LOAD_METHOD"}
 """By these a program names an attribute. `import *`, `help` and `inspect` take every name, and are not warned."""
 
 
 def add_to_package(name: str) -> None:
-    add_names(sys.modules[name], **RESULTS, **OPERATIONS, **BATCHES)
+    add_names(sys.modules[name], **OLD_NAMES_OF_PACKAGE)
 
 
 def add_to_errors(name: str) -> None:
@@ -53,6 +57,8 @@ def add_names(module: ModuleType, **names: str) -> None:
             caller = getattr(currentframe(), "f_back", None)
             if caller and opname[caller.f_code.co_code[caller.f_lasti]] in NAMING_INSTRUCTIONS:
                 warn(name, names[name])
+            if name in RETIRED_CLASSES:
+                return getattr(import_module(RETIRED_CLASSES[name], __package__), name)
             return getattr(module, names[name])
         if own is None:
             raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
@@ -60,6 +66,55 @@ def add_names(module: ModuleType, **names: str) -> None:
 
     vars(module)["__getattr__"] = find
     vars(module).get("__all__", []).extend(names)
+
+
+def without_old_names(names: Iterable[str], old: Iterable[str]) -> list[str]:
+    """The result of a `__dir__`, from which prompts complete names.
+
+    A mock with a `spec` refuses whatever `dir` does not list, so it gets the old names too.
+    """
+    from inspect import currentframe
+
+    own_dir = getattr(currentframe(), "f_back", None)
+    asking = getattr(own_dir, "f_back", None)
+    if asking is not None and asking.f_globals.get("__name__") in {"unittest.mock", "mock.mock"}:
+        return sorted(names)
+    return sorted(set(names).difference(old))
+
+
+def add_member(kind: Any, old: str, member: object) -> None:
+    """Editors do not offer a member that is added at run time, and `dir` of an object leaves it out."""
+
+    def present_names(instance: Any) -> list[str]:
+        return without_old_names(object.__dir__(instance), instance._old_members)  # noqa: SLF001
+
+    setattr(kind, old, member)
+    kind._old_members = {*getattr(kind, "_old_members", ()), old}  # noqa: SLF001
+    kind.__dir__ = present_names
+
+
+def add_method(kind: type, old: str, function: Callable[..., Any], advice: str) -> None:
+    """Adds a method that warns and calls `function`. Unlike a property, a program can replace it on one object."""
+    from inspect import iscoroutinefunction
+
+    def call(*arguments: Any, **keywords: Any) -> Any:
+        warn(f"{kind.__name__}.{old}", advice)
+        return function(*arguments, **keywords)
+
+    async def call_and_await(*arguments: Any, **keywords: Any) -> Any:
+        warn(f"{kind.__name__}.{old}", advice)
+        return await function(*arguments, **keywords)
+
+    method = update_wrapper(call_and_await if iscoroutinefunction(function) else call, function)
+    method.__name__ = old
+    method.__doc__ = f"Deprecated: use {advice}."
+    add_member(kind, old, method)
+
+
+def add_methods(kind: type, **names: str) -> None:
+    """Adds old names of methods. They skip a subclass, whose own method of the present name may call the old one."""
+    for old, new in names.items():
+        add_method(kind, old, getattr(kind, new), new)
 
 
 def add_attributes(kind: type, **names: str) -> None:
@@ -73,7 +128,7 @@ def add_attributes(kind: type, **names: str) -> None:
         return property(read, doc=f"Deprecated: use `{new}`.")
 
     for old, new in names.items():
-        setattr(kind, old, alias(old, new))
+        add_member(kind, old, alias(old, new))
 
 
 def add_keywords(kind: type, method: str, **names: str) -> None:
@@ -112,16 +167,14 @@ def add_fields(kind: type, **names: str) -> None:
     add_keywords(kind, "__init__", **names)
 
 
-def moved_to_admin(
-    method: Callable[Concatenate[Any, Parameters], Result], admin_of: Callable[[Any], object], old: str = ""
-) -> Callable[Concatenate[Any, Parameters], Result]:
+def moved_to_admin(method: Callable[..., Any], admin_of: Callable[[Any], object], old: str) -> Any:
     """The method of a client that warns and calls `method` of `admin_of(client)`. It also accepts `timeout_s`."""
     from inspect import iscoroutinefunction
 
     new = method.__name__
 
     def present(client: Any, keywords: dict[str, Any]) -> Any:
-        warnings.warn(f"client.{old or new} is deprecated: use client.admin.{new}", DeprecationWarning, stacklevel=3)
+        warnings.warn(f"client.{old} is deprecated: use client.admin.{new}", DeprecationWarning, stacklevel=3)
         if "timeout_s" in keywords:
             warnings.warn("timeout_s= is deprecated: use timeout=", DeprecationWarning, stacklevel=3)
             keywords["timeout"] = keywords.pop("timeout_s")
@@ -135,4 +188,4 @@ def moved_to_admin(
 
     moved: Any = update_wrapper(call_and_await if iscoroutinefunction(method) else call, method)
     moved.__doc__, moved.old_keywords = f"Deprecated: use `client.admin.{new}`.", {"timeout_s": "timeout"}
-    return cast("Callable[Concatenate[Any, Parameters], Result]", moved)
+    return moved

@@ -30,7 +30,7 @@ class Admissibility:
 
     def __init__(self, client: Client) -> None:
         self._client = client
-        declared = [each for each in client.index_definitions() if each.state != "DROPPING"]
+        declared = [each for each in client.list_indexes() if each.state != "DROPPING"]
         self._declared_names = {each.name for each in declared}
         self._unique_names = {each.name for each in declared if each.unique}
         self._seen = SeenValues()

@@ -151,7 +151,7 @@ def missing_indexes(client: Client, indexes: list[ArchivedIndex]) -> list[str]:
         raise RestoreRefused(
             f"the indexes of the backup need feature level {LATEST_RULES_LEVEL}: run `ringhold cluster upgrade`"
         )
-    present = {each.name: each for each in client.index_definitions()}
+    present = {each.name: each for each in client.list_indexes()}
     for index in indexes:
         other = present.get(index.name)
         if other is None:

@@ -26,7 +26,7 @@ NextPage: TypeAlias = Callable[[], list[Record] | None]
 def page_size_of(client: Client, key: bytes, segments: int) -> int:
     """PAGE_RECORDS, or the limit of the nodes if it is lower. Scans no keys, from `key` on. Raises RingholdError."""
     try:
-        client.scan(start=key, end=key, segment=(0, segments), page_size=PAGE_RECORDS).next_page()
+        client.scan(start=key, end=key, segment=(0, segments), page_size=PAGE_RECORDS)._next_page()  # noqa: SLF001
     except InvalidRequest as error:
         if error.reason != Reason.PAGE_LIMIT_TOO_LARGE:
             raise
@@ -40,7 +40,7 @@ def live_pages(client: Client, start: bytes, end: bytes | None, position: Export
 
     def scan(number: int, first: bytes) -> NextPage:
         segment = number, position.segments
-        return client.scan(start=first or start, end=end, segment=segment, page_size=page_size).next_page
+        return client.scan(start=first or start, end=end, segment=segment, page_size=page_size)._next_page  # noqa: SLF001
 
     yield from segment_pages(scan, position)
 

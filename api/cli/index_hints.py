@@ -63,7 +63,7 @@ def warnings_as_notes() -> Iterator[None]:
 def note_similar_index(client: "Client", name: str) -> None:
     """After a query without matches: to the cluster, an unknown name is an index without entries."""
     with suppress(RingholdError):  # the query has succeeded, and an earlier release has no definitions
-        declared = [each.name for each in client.index_definitions(timeout=HINT_TIMEOUT_S)]
+        declared = [each.name for each in client.list_indexes(timeout=HINT_TIMEOUT_S)]
         if name not in declared and (hint := did_you_mean(name, declared)):
             print_note(f"note: no index {name!r} is declared{hint}")
 

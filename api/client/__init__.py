@@ -134,7 +134,7 @@ if TYPE_CHECKING:
     from ._blocking.collection import Collection
     from ._blocking.transactions import TransactionScope
     from ._core.model_checks import RecordProblem
-    from ._core.model_indexes import Index, RecordPage
+    from ._core.model_indexes import Index
     from ._core.model_migrations import MigrationProgress
     from ._core.models import ModelMismatch
     from .deprecated import *  # noqa: F403
@@ -149,12 +149,12 @@ else:
         from ._blocking.collection import Collection
         from ._blocking.transactions import TransactionScope
         from ._core.model_checks import RecordProblem
-        from ._core.model_indexes import Index, RecordPage
+        from ._core.model_indexes import Index
         from ._core.model_migrations import MigrationProgress
         from ._core.models import ModelMismatch
 
         kinds = (
-            *(AsyncCollection, Collection, Index, MigrationProgress, ModelMismatch, RecordPage, RecordProblem),
+            *(AsyncCollection, Collection, Index, MigrationProgress, ModelMismatch, RecordProblem),
             *(AsyncTransactionScope, TransactionScope),
         )
         loaded = {kind.__name__: kind for kind in kinds}
@@ -259,7 +259,6 @@ __all__ = [
     "RecommissionNode",
     "Record",
     "RecordMapping",
-    "RecordPage",
     "RecordProblem",
     "RemoveNode",
     "RequestOutcome",

@@ -6,34 +6,50 @@ import sys
 from collections.abc import Mapping
 from dataclasses import MISSING, dataclass, fields, is_dataclass
 from functools import update_wrapper
+from inspect import isfunction
+from itertools import product
 from typing import TYPE_CHECKING, Any
 
 from .._internal.deprecated import (
     BATCHES,
     OPERATIONS,
+    PAGING,
     RESULTS,
     add_fields,
     add_keywords,
+    add_member,
+    add_method,
+    add_methods,
     add_names,
     add_to_package,
+    moved_to_admin,
     warn,
 )
 from . import results
+from ._async.admin import AsyncAdmin
 from ._async.client import AsyncClient
+from ._async.iterators import AsyncMatches, AsyncResults
+from ._async.view import AsyncView
+from ._async.watch import AsyncWatch
+from ._blocking.admin import Admin
 from ._blocking.client import Client
+from ._blocking.iterators import Matches, Results
+from ._blocking.view import View
+from ._blocking.watch import Watch
 from ._core import access, cluster_operations, config, retry_groups, value_codecs
 from ._transport import tls
-from .operations import Delete, Set
+from .operations import Delete, Get, Increment, Patch, Set, Touch
 from .results import Change, Match, MutationResult, NodeStatus, Resolution
 
 if TYPE_CHECKING:  # for `import *` in the modules that had these names
     from ._core.cluster_operations import ClusterOperation as Order
     from ._core.cluster_operations import RecommissionNode as KeepNode
+    from ._core.model_indexes import RecordPage
     from ._core.retry_groups import OperationResult as Outcome
     from .results import ClusterTopology as Topology
     from .results import RequestOutcome as Fate
 
-    __all__ = ["Fate", "KeepNode", "Order", "Outcome", "Topology"]
+    __all__ = ["Fate", "KeepNode", "Order", "Outcome", "RecordPage", "Topology"]
 
 MODULES = {
     "access": access,
@@ -55,6 +71,22 @@ INSERTED_FIELDS: Mapping[tuple[type, int], tuple[str, ...]] = {
 }
 """By class and number of fields in release 21e0793: the later fields that are not at the end."""
 
+MOVED_TO_ADMIN = (
+    *("topology", "status", "explain", "change", "plan", "decommission", "recommission", "remove_node", "cordon"),
+    *("uncordon", "set_replication_factor", "list_access", "change_access", "create_user", "create_token"),
+)
+
+INTERNALS: Mapping[tuple[type, ...], tuple[str, ...]] = {
+    (Client, AsyncClient): ("transaction_turns",),
+    (Results, AsyncResults): ("after_empty_page", "converted"),
+    (Matches, AsyncMatches): ("within",),
+    (Watch, AsyncWatch): ("begin_with", "converted", "started"),
+    (Get, Set, Delete, Increment, Touch, Patch): ("fill", "request_type"),
+}
+"""The members that only the client itself needs, and that a release had without their underscore."""
+
+INTERNAL_ADVICE = "only the members in the manual; this one is internal"
+
 
 def add_to_client(name: str) -> None:
     add_to_package(name)
@@ -67,6 +99,15 @@ def add_to_client(name: str) -> None:
         for method in ("__init__", "get", "set", "delete", "batch", "find"):
             add_keywords(kind, method, timeout_s="timeout")
         add_keywords(kind, "resolve", timeout_s="timeout", doubt="error")
+        add_methods(kind, indexes="index_sizes")
+    for reader in (Client, AsyncClient, View, AsyncView):
+        add_methods(reader, index_definitions="list_indexes")
+        add_keywords(reader, "get_many", consistent="atomic")
+    for iterator in (Results, AsyncResults):
+        add_method(iterator, "next_page", iterator._next_page, f"a loop over the results, or {PAGING}")
+    add_admin_methods(Client, Admin)
+    add_admin_methods(AsyncClient, AsyncAdmin)
+    add_internals()
     add_fields(
         config.ClientConfig,
         avoidance_s_min="endpoint_backoff_s_min",
@@ -81,6 +122,45 @@ def add_to_client(name: str) -> None:
             public.__setstate__ = load_fields  # type: ignore[attr-defined]
     create_match: Any = Match.__init__
     create_match.__defaults__ = (None, *create_match.__defaults__)  # `record` may be left out
+
+
+def add_admin_methods(client_class: type, admin_class: type) -> None:
+    def admin_of(client: Any) -> object:
+        """A subclass or a mock that replaces `change` or `change_access` also gets the calls of their short forms."""
+        admin = admin_class(client._core, client._run)
+        for name in ("change", "change_access"):
+            own = getattr(client, name)
+            if getattr(own, "__func__", None) is not methods[name]:
+                setattr(admin, name, own)
+        return admin
+
+    names = {name: name for name in MOVED_TO_ADMIN} | {"keep": "recommission"}
+    methods = {old: moved_to_admin(getattr(admin_class, new), admin_of, old) for old, new in names.items()}
+    for old, method in methods.items():
+        add_member(client_class, old, method)
+
+
+def add_internals() -> None:
+    for kinds, names in INTERNALS.items():
+        for kind, old in product(kinds, names):
+            member = getattr(kind, f"_{old}")
+            if isfunction(member):
+                add_method(kind, old, member, INTERNAL_ADVICE)
+            else:
+                add_member(kind, old, InternalAttribute(old))
+
+
+class InternalAttribute:
+    """Reads the attribute with an underscore. Only on an object does it warn, because mocks and `help` read classes."""
+
+    def __init__(self, old: str) -> None:
+        self._old = old
+
+    def __get__(self, instance: object, kind: type) -> Any:
+        if instance is None:
+            return getattr(kind, f"_{self._old}")
+        warn(f"{kind.__name__}.{self._old}", INTERNAL_ADVICE)
+        return getattr(instance, f"_{self._old}")
 
 
 def load_fields(instance: Any, values: list[Any]) -> None:

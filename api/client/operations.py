@@ -1,7 +1,7 @@
 """The operations on records, each with its wire form, and the types of arguments.
 
-An operation names its protobuf request in `request_type` and writes it in `fill`, for a call of its own as for a batch
-or a transaction. Pickles of programs name this module, so it keeps its path.
+An operation names its protobuf request in `_request_type` and writes it in `_fill`, for a call of its own as for a
+batch or a transaction. Pickles of programs name this module, so it keeps its path.
 """
 
 from collections.abc import Iterable, Mapping
@@ -67,13 +67,12 @@ VERSION_MAX = 2**64 - 1
 class Get:
     """Reads a record in a batch or a transaction. The result is a `Record`."""
 
-    request_type: ClassVar = kv_pb2.GetRequest
+    _request_type: ClassVar = kv_pb2.GetRequest
 
     key: Text
     consistency: Consistency = "linearizable"
 
-    def fill(self, request: kv_pb2.GetRequest) -> None:
-        """Writes the operation into its empty request. The client calls it."""
+    def _fill(self, request: kv_pb2.GetRequest) -> None:
         request.key = to_bytes("key", self.key)
         request.consistency = consistency_of(self.consistency)
 
@@ -98,7 +97,7 @@ class Set(Conditional, Generic[Written_co]):
     uses the request_id of the batch. See `Client.set` for the conditions, `ttl` and `keep_ttl`.
     """
 
-    request_type: ClassVar = kv_pb2.SetRequest
+    _request_type: ClassVar = kv_pb2.SetRequest
 
     key: Text
     value: Written_co
@@ -108,8 +107,7 @@ class Set(Conditional, Generic[Written_co]):
     ttl: Duration | None = None
     keep_ttl: bool = field(default=False, kw_only=True)
 
-    def fill(self: "Set", request: kv_pb2.SetRequest) -> None:
-        """Writes the operation into its empty request. The client calls it."""
+    def _fill(self: "Set", request: kv_pb2.SetRequest) -> None:
         fill_set(request, self.key, self.value, self.indexes, self.ttl, self.keep_ttl)
 
 
@@ -117,14 +115,13 @@ class Set(Conditional, Generic[Written_co]):
 class Delete(Conditional):
     """Removes a key. The result is the version of the removal, 0 if the key did not exist. See `Set` for the rest."""
 
-    request_type: ClassVar = kv_pb2.DeleteRequest
+    _request_type: ClassVar = kv_pb2.DeleteRequest
 
     key: Text
     request_id: bytes | None = None
     anchor: int | None = None
 
-    def fill(self, request: kv_pb2.DeleteRequest) -> None:
-        """Writes the operation into its empty request. The client calls it."""
+    def _fill(self, request: kv_pb2.DeleteRequest) -> None:
         request.key = to_bytes("key", self.key)
 
 
@@ -132,7 +129,7 @@ class Delete(Conditional):
 class Increment(Conditional):
     """Adds `by` to the number in a record. The result is the new number. See `Client.increment`."""
 
-    request_type: ClassVar = kv_pb2.IncrementRequest
+    _request_type: ClassVar = kv_pb2.IncrementRequest
 
     key: Text
     by: int = 1
@@ -140,8 +137,7 @@ class Increment(Conditional):
     anchor: int | None = None
     ttl: Duration | None = field(default=None, kw_only=True)
 
-    def fill(self, request: kv_pb2.IncrementRequest) -> None:
-        """Writes the operation into its empty request. The client calls it."""
+    def _fill(self, request: kv_pb2.IncrementRequest) -> None:
         request.key = to_bytes("key", self.key)
         if not NUMBER_MIN <= check_int("by", self.by) <= NUMBER_MAX:
             raise InvalidRequest(Reason.ARGUMENT_INVALID, f"by is {self.by}, it must fit into 64 bits")
@@ -155,15 +151,14 @@ class Increment(Conditional):
 class Touch(Conditional):
     """Replaces the TTL of a record, or removes it if `ttl` is None. The result is its version. See `Client.touch`."""
 
-    request_type: ClassVar = kv_pb2.TouchRequest
+    _request_type: ClassVar = kv_pb2.TouchRequest
 
     key: Text
     ttl: Duration | None
     request_id: bytes | None = None
     anchor: int | None = None
 
-    def fill(self, request: kv_pb2.TouchRequest) -> None:
-        """Writes the operation into its empty request. The client calls it."""
+    def _fill(self, request: kv_pb2.TouchRequest) -> None:
         request.key = to_bytes("key", self.key)
         request.ttl_ms = 0 if self.ttl is None else to_ttl_ms(self.ttl)
 
@@ -172,7 +167,7 @@ class Touch(Conditional):
 class Patch(Conditional):
     """Changes some fields of a JSON record. The result is the new version. See `Client.patch`."""
 
-    request_type: ClassVar = kv_pb2.PatchRequest
+    _request_type: ClassVar = kv_pb2.PatchRequest
 
     key: Text
     merge: Fields | None = None
@@ -183,8 +178,7 @@ class Patch(Conditional):
     upsert: bool = False
     ttl: Duration | None = None
 
-    def fill(self, request: kv_pb2.PatchRequest) -> None:
-        """Writes the operation into its empty request. The client calls it."""
+    def _fill(self, request: kv_pb2.PatchRequest) -> None:
         request.key, request.upsert = to_bytes("key", self.key), check_bool("upsert", self.upsert)
         if isinstance(self.merge, Mapping):
             request.merge = encode_json(dict(self.merge))
@@ -266,8 +260,8 @@ def add_operation(batch: kv_pb2.BatchRequest, operation: Operation) -> Operation
             f"an operation is a Get, Set, Delete, Increment, Touch or Patch, not {type(operation).__name__}"
         )
     # Filled in place, which costs less than creating a message and copying it.
-    request: Any = getattr(batch.operations.add(), OPERATION_KINDS[operation.request_type])
-    operation.fill(request)
+    request: Any = getattr(batch.operations.add(), OPERATION_KINDS[operation._request_type])
+    operation._fill(request)
     if isinstance(operation, Conditional):
         fill_condition(request, operation.if_absent, operation.if_present, operation.if_version)
         if operation.request_id is not None:
@@ -336,7 +330,7 @@ def digits_of(name: str, number: object) -> str:
 def fill_condition(
     request: MutationRequest | kv_pb2.Comparison, if_absent: bool, if_present: bool, version: int | None
 ) -> None:
-    """Follows the `fill` of a mutation. Raises InvalidRequest if it has several conditions, or an invalid version."""
+    """Follows the `_fill` of a mutation. Raises InvalidRequest if it has several conditions, or an invalid version."""
     if version is None and if_absent is False and if_present is False:
         return
     if check_bool("if_absent", if_absent) + check_bool("if_present", if_present) + (version is not None) > 1:
@@ -491,7 +485,7 @@ class ReadOptions(TypedDict, total=False):
 class GetManyOptions(ReadOptions, total=False):
     """The options of `Client.get_many`."""
 
-    consistent: bool
+    atomic: bool
 
 
 class RangeOptions(TypedDict, total=False):

@@ -85,7 +85,7 @@ async def report_error(_request: Request, error: RingholdError) -> JSONResponse:
 @app.put("/users/{login}", status_code=201)
 async def register(login: Login, user: User, shop: Shop) -> User:
     try:
-        await shop.users.put(login, user, if_absent=True)
+        await shop.users.set(login, user, if_absent=True)
     except ConditionNotMet:
         raise HTTPException(409, "this login is taken") from None
     return user
@@ -100,7 +100,7 @@ async def read_user(login: Login, shop: Shop) -> User:
 async def place_order(login: Login, wanted: NewOrder, shop: Shop) -> Order:
     await shop.users.get(login)  # 404 for an unknown user
     order = Order(id=uuid4(), customer=login, created=datetime.now(UTC), items=wanted.items, total=wanted.total)
-    await shop.orders.put(str(order.id), order)
+    await shop.orders.set(str(order.id), order)
     return order
 
 
@@ -109,8 +109,9 @@ async def newest_orders(
     login: Login, shop: Shop, limit: Annotated[int, Query(ge=1, le=100)] = 20, page_token: str | None = None
 ) -> OrderPage:
     """An order is in this list as soon as it is placed."""
-    page = await shop.orders.page("shop_orders_by_customer", login, descending=True, limit=limit, page_token=page_token)
-    return OrderPage(orders=[record.value for record in page.records], next_page_token=page.next_page_token)
+    page = shop.orders.find("shop_orders_by_customer", login, descending=True, limit=limit, page_token=page_token)
+    orders = [record.value async for record in page]
+    return OrderPage(orders=orders, next_page_token=page.next_page_token)
 
 
 @app.post("/orders/{order_id}/payment")

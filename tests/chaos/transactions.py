@@ -120,7 +120,7 @@ class Transactions:
         with Client(endpoints, tls=tls, timeout=6 * DEADLINE_S) as client:
             for name, history in self.histories.items():
                 history.append(reading := Transaction([*map(Get, keys_of(name))]))
-                reading.complete(True, client.get_many(keys_of(name), consistent=True))
+                reading.complete(True, client.get_many(keys_of(name), atomic=True))
 
 
 class TransactionClient:
@@ -185,7 +185,7 @@ class TransactionClient:
 
     def _read_together(self, keys: Sequence[str]) -> Sequence[int | None] | None:
         reading = Transaction([*map(Get, keys)])
-        self._record(reading, lambda s: reading.complete(True, self._client.get_many(keys, consistent=True, timeout=s)))
+        self._record(reading, lambda s: reading.complete(True, self._client.get_many(keys, atomic=True, timeout=s)))
         return reading.results
 
     def _get_each(self, keys: Sequence[str]) -> None:

@@ -175,7 +175,7 @@ def test_an_index_needs_rights_for_its_name_and_its_records(
             with pytest.raises(AccessDenied):
                 call()
         client.create_index("own_a", fields=["a"], prefix="own/")
-        assert [each.name for each in client.index_definitions()] == ["foreign", "own_a", "own_wide"]
+        assert [each.name for each in client.list_indexes()] == ["foreign", "own_a", "own_wide"]
         assert client.drop_index("own_a")
     for method in ("Indexes/CreateIndex", "Indexes/DropIndex"):
 

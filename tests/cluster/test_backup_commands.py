@@ -39,7 +39,7 @@ RECORDS = 1_000
 @pytest.fixture
 def client(shared_one):
     with Client(shared_one.grpc, timeout=60) as client:
-        for index in client.index_definitions():
+        for index in client.list_indexes():
             if index.name != "by_age":
                 client.drop_index(index.name)
         client.delete_range(prefix="")

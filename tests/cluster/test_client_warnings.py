@@ -38,9 +38,9 @@ def patient_probes(monkeypatch):
 @pytest.mark.parametrize(
     "write",
     [
-        lambda users: users.put("2", User("b")),
+        lambda users: users.set("2", User("b")),
         lambda users: users.patch("1", {"email": "b"}),
-        lambda users: users.transaction(lambda txn: txn.put("2", User("b"))),
+        lambda users: users.transaction(lambda txn: txn.set("2", User("b"))),
         lambda users: users.client.transaction(lambda txn: txn.of(users).patch("1", {"email": "b"})),
     ],
 )
@@ -56,9 +56,9 @@ async def test_a_unique_index_that_another_process_has_made(client, shared_one):
     """It counts only with the definition of the model."""
     client.collection(User, prefix=PREFIX).ensure_indexes()
     async with AsyncClient(shared_one.grpc, timeout=60) as other:
-        await other.collection(User, prefix=PREFIX).put("2", User("b"))
+        await other.collection(User, prefix=PREFIX).set("2", User("b"))
         with pytest.warns(UserWarning, match="has another definition"):
-            await other.collection(User, prefix=PREFIX + "other/").put("1", User("c"))
+            await other.collection(User, prefix=PREFIX + "other/").set("1", User("c"))
 
 
 @pytest.mark.parametrize("method", ["find", "count_matches", "count_by_value", "delete_matches"])
@@ -79,7 +79,7 @@ def test_a_collection_raises_an_error_for_such_a_condition(client):
     """It knows that the name should be declared."""
     client.create_index("warned.age", prefix=PREFIX, fields=["age"])
     with pytest.raises(Conflict, match="call ensure_indexes"):
-        client.collection(User, prefix=PREFIX).page("warned.age", where={"warned.email": "a"})
+        list(client.collection(User, prefix=PREFIX).find("warned.age", where={"warned.email": "a"}))
 
 
 @pytest.mark.usefixtures("client")

@@ -165,7 +165,7 @@ def test_a_unique_index_is_declared_and_shown(served: Served) -> None:
     browser = served.browser()
     assert browser.post("indexes", name="mail", prefix="mail/", fields="mail", unique="on").status == 303
     assert "mail unique" in browser.get("indexes").text
-    assert [each.name for each in served.client.index_definitions() if each.unique] == ["mail"]
+    assert [each.name for each in served.client.list_indexes() if each.unique] == ["mail"]
     served.client.drop_index("mail")
 
 

@@ -29,7 +29,7 @@ def test_an_index_is_built_maintained_and_dropped(shared_three):
         with pytest.raises(InvalidRequest, match="'declared_tag', field 'tags'"):
             view.set("1", b'{"tags": {}}')
         assert view.drop_index("declared_tag")
-        assert view.index_definitions() == []
+        assert view.list_indexes() == []
         assert list(client.find("declared_tag", "t1")) == []
 
 
@@ -78,7 +78,7 @@ async def test_a_view_of_the_asynchronous_client_has_only_its_own_indexes(shared
         await view.set("p/bad", '{"a": {}}')
         with pytest.raises(Conflict):
             await view.create_index("async", prefix="p/", fields=["a"])
-        (index,) = await view.index_definitions()
+        (index,) = await view.list_indexes()
         assert (index.prefix, index.state, list(index.failures)) == (b"p/", "FAILED", [b"p/bad"])
         assert (await other.drop_index("async"), await view.drop_index("async")) == (False, True)
 

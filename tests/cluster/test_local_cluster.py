@@ -24,7 +24,7 @@ from ringhold import Client
 
 def test_the_environment_leads_to_an_empty_cluster(ringhold_cluster):
     with Client(timeout=60) as client:
-        assert (client.count(), client.index_definitions()) == (0, [])
+        assert (client.count(), client.list_indexes()) == (0, [])
 """
 
 KILLED_WITH_A_FORK = """

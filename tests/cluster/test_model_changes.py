@@ -102,7 +102,7 @@ def test_a_build_examines_all_records(client):
 def test_no_migration_is_advised_where_it_would_not_help(client):
     """The serializer writes the same text again."""
     records = indexed(client, holding(Annotated[int, PlainSerializer(str)]), "it")
-    records.put("1", records.model(it=1))
+    records.set("1", records.model(it=1))
     with pytest.warns(UserWarning, match="does not write the value as it shows it"):
         records.ensure_indexes()
 
@@ -126,7 +126,7 @@ def test_no_migration_is_advised_where_it_would_not_help(client):
 def test_a_record_is_found_by_its_own_value(client, model, path, given, wanted):
     """Also if JSON has no such type."""
     records = indexed(client, model, path)
-    records.put("1", model(it=given))
+    records.set("1", model(it=given))
     records.ensure_indexes()
     assert found(records, wanted) == [b"1"]
 
@@ -137,10 +137,10 @@ def test_a_record_that_does_not_fit_need_not_fail_a_page(client):
     store(client, a={"title": "a"}, b={"title": "b", "plays": "many"}, c={"title": "c"})
     songs.ensure_indexes()
     with pytest.raises(ModelMismatch):
-        songs.page("changed")
-    first = songs.page("changed", limit=2, on_mismatch=errors.append)
-    second = songs.page("changed", page_token=first.next_page_token)
-    assert [[each.key for each in page.records] for page in (first, second)] == [[b"a"], [b"c"]]
+        list(songs.find("changed"))
+    first = songs.find("changed", limit=2, on_mismatch=errors.append)
+    assert [each.key for each in first] == [b"a"]
+    assert [each.key for each in songs.find("changed", page_token=first.next_page_token)] == [b"c"]
     assert [each.key for each in songs.find("changed", on_mismatch=errors.append)] == [b"a", b"c"]
     assert [(each.key, each.field) for each in errors] == [(b"changed/b", "plays")] * 2
 

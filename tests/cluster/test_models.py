@@ -130,7 +130,7 @@ def orders(request, client):
     collection = client.namespace(name).collection(request.param, prefix="/", index_prefix=name)
     collection.ensure_indexes()
     client.delete_range(prefix=collection.prefix)
-    collection.put("1", sample(request.param))
+    collection.set("1", sample(request.param))
     return collection
 
 
@@ -144,13 +144,11 @@ def test_definitions_follow_from_annotations(orders):
     paid = sample(
         orders.model, created=NOON.replace(year=2027), state=State.PAID, price=Decimal(10), days=[NOON.date()]
     )
-    orders.put("2", paid, if_absent=True)
-    first = orders.page("newest", UUID(int=1), descending=True, limit=1)
-    rest = orders.page("newest", str(UUID(int=1)), descending=True, page_token=first.next_page_token)
-    assert ([each.value for each in first.records + rest.records], rest.next_page_token) == (
-        [paid, sample(orders.model)],
-        None,
-    )
+    orders.set("2", paid, if_absent=True)
+    first = orders.find("newest", UUID(int=1), descending=True, limit=1)
+    assert [each.value for each in first] == [paid]
+    rest = orders.find("newest", str(UUID(int=1)), descending=True, page_token=first.next_page_token)
+    assert ([each.value for each in rest], rest.next_page_token) == ([sample(orders.model)], None)
     for selection in ((State.PAID, 10, "0150", NOON.date()), {"price": Between(9.95), "state": AnyOf(*State)}):
         assert [each.key for each in orders.find("rest", selection)] == [b"2"]
     assert [each.key for each in orders.find("newest", where={"rest": State.NEW})] == [b"1"]
@@ -194,8 +192,8 @@ def test_a_mistyped_field_is_named(orders, client):
         (lambda: orders.patch("1", add={"visits": 0.5}), r"added to \w+.visits"),
         (lambda: orders.patch("1", add={"note": 1}), r"added to \w+.note"),
         (lambda: orders.patch("1", add={"stock": -2}), "field 'stock'"),
-        (lambda: orders.put("1", wrong), "field 'home.floor'"),
-        (lambda: orders.put("1", strange), "field 'visits'"),
+        (lambda: orders.set("1", wrong), "field 'home.floor'"),
+        (lambda: orders.set("1", strange), "field 'visits'"),
         (lambda: orders.find("newst"), "did you mean 'newest'"),
         (lambda: orders.find("newest", {"userid": 1}), "did you mean 'user_id'"),
         (lambda: orders.find("newest", {"created": NOON}), "needs a value for 'user_id'"),
@@ -207,7 +205,11 @@ def test_a_mistyped_field_is_named(orders, client):
             call()
     assert orders.get("1") == before
     client.set(orders.key("1"), json.dumps(json.loads(orders.codec.encode(before.value)) | {"visits": "many"}))
-    for read in (lambda: orders.get("1"), lambda: orders.page("newest"), lambda: orders.patch("1", {"note": None})):
+    for read in (
+        lambda: orders.get("1"),
+        lambda: next(orders.find("newest")),
+        lambda: orders.patch("1", {"note": None}),
+    ):
         with pytest.raises(ModelMismatch, match=r"record '\w+/1' .* field 'visits'") as caught:
             read()
         assert (caught.value.key, caught.value.field) == (orders.key("1"), "visits")
@@ -242,7 +244,7 @@ def test_an_index_with_the_path_of_0_2_0_gets_a_warning(client, kind, given, pat
 
     people = client.collection(Person, prefix=f"outdated/{kind.__name__}/")
     client.create_index("outdated", prefix=people.prefix, fields=[path])
-    people.put("1", Person(home=given))
+    people.set("1", Person(home=given))
     with pytest.warns(UserWarning, match="0.2.0 has declared it.*drop the index"):
         assert [each.fields for each in people.ensure_indexes()] == [(path,)]
     client.drop_index("outdated")
@@ -258,7 +260,7 @@ def test_a_write_that_would_lose_a_field_stores_nothing(client):
     for inner, text in ((secret(password="p"), "password': a secret"), (renamed(name="a"), "name': .* another value")):
         outer = pydantic.create_model("Outer", inner=list[type(inner)])
         with pytest.raises(ModelMismatch, match=f"inner.0.{text}"):
-            client.collection(outer, prefix="lost/").put("1", outer(inner=[inner]))
+            client.collection(outer, prefix="lost/").set("1", outer(inner=[inner]))
     assert not client.exists("lost/1")
 
 
@@ -285,7 +287,7 @@ def test_validators_see_the_patched_record(client):
             return self
 
     spans = client.collection(Span, prefix="span/")
-    spans.put("1", Span(name="a", start=1, end=2))
+    spans.set("1", Span(name="a", start=1, end=2))
     with pytest.raises(ModelMismatch, match="ends before"):
         spans.patch("1", {"start": 3})
     spans.patch("1", {"name": "B"})
@@ -297,14 +299,14 @@ async def test_concurrent_callers(shared_one):
     async with AsyncClient(shared_one.grpc, timeout=60) as client:
         same = [client.collection(Plain, prefix="many/", index_prefix="many") for _ in range(4)]
         with pytest.raises(Conflict, match="ensure_indexes"):
-            await same[0].page("newest")
+            await anext(same[0].find("newest"))
         ensured = await asyncio.gather(*(each.ensure_indexes() for each in same))
         assert {index.state for each in ensured for index in each} == {"READY"}
-        await same[0].put("1", sample(Plain))
+        await same[0].set("1", sample(Plain))
         await asyncio.gather(*(each.patch("1", add={name: 1}) for each in same for name in ("visits", "stock")))
         assert [each.value async for each in same[0].find("newest")] == [replace(sample(Plain), visits=4, stock=5)]
         other = client.collection(Plain, prefix="other/", index_prefix="many")
-        for call in (other.ensure_indexes, lambda: other.page("newest")):
+        for call in (other.ensure_indexes, lambda: anext(other.find("newest"))):
             with pytest.raises(ChangeRefused, match=r"another definition: .* under 'many/', but .* under 'other/'"):
                 await call()
 

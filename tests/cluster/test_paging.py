@@ -59,7 +59,7 @@ async def test_a_token_is_a_position_and_not_a_count(client: Client, shared_one:
     client.set("moving/0", "")
     async with AsyncClient(shared_one.grpc, timeout=60) as other:
         rest = other.scan(prefix="moving/", page_token=keys.next_page_token)
-        assert [each.key for each in await rest.next_page() or ()] == [b"moving/7", b"moving/9"]
+        assert [each.key for each in await rest._next_page() or ()] == [b"moving/7", b"moving/9"]
         assert rest.next_page_token is None
 
 

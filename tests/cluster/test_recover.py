@@ -305,6 +305,6 @@ def test_declared_indexes_outlive_partitions_that_are_created_empty(tmp_path: Pa
         with Client([survivor.grpc], timeout=30.0) as client:
             for key in KEYS:
                 client.set(key, b'{"a": "x"}')
-            assert [each.name for each in client.index_definitions()] == ["declared"]
+            assert [each.name for each in client.list_indexes()] == ["declared"]
             client.create_index("declared", fields=["a"])
             assert {match.key for match in client.find("declared", "x")} == KEYS.keys()

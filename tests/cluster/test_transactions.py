@@ -69,7 +69,7 @@ def client(shared_client: Client) -> Client:
 
 
 def values(client: Client, *keys: str) -> list[bytes | None]:
-    return [each and each.value for each in client.get_many(keys, consistent=True)]
+    return [each and each.value for each in client.get_many(keys, atomic=True)]
 
 
 def transfer(client: Client) -> None:
@@ -102,7 +102,7 @@ def test_a_consistent_read_has_a_result_for_each_key(client: Client) -> None:
     with pytest.raises(InvalidRequest, match="at most 96 keys can be read at one instant, these are 97"):
         values(client, *map(str, range(97)))
     with pytest.raises(InvalidRequest, match="stale reads are not of one instant"):
-        client.get_many(["a"], consistent=True, consistency="stale")
+        client.get_many(["a"], atomic=True, consistency="stale")
 
 
 def test_a_user_who_may_only_read_reads_at_one_instant(front: NodeFront, node: NodeProcess, client: Client) -> None:
@@ -251,15 +251,15 @@ def test_a_function_does_not_run_again_after_a_doubt(client: Client, monkeypatch
 def test_collections_and_views_share_a_transaction(client: Client) -> None:
     """Each has its own keys and values. An object that is changed, but not put, is not stored."""
     accounts, log = client.collection(Account, prefix="account/"), client.namespace("log/").with_codec("json")
-    accounts.put("ann", Account(5))
+    accounts.set("ann", Account(5))
 
     def function(txn):
         txn.get("ann").value.balance = 0
-        txn.put("bob", txn.get("ann").value)
+        txn.set("bob", txn.get("ann").value)
         txn.of(log).set("1", {"copied": txn.get("bob").key.decode()})
 
     accounts.transaction(function)
-    assert [each.value for each in accounts.get_many(["ann", "bob"], consistent=True)] == [Account(5)] * 2
+    assert [each.value for each in accounts.get_many(["ann", "bob"], atomic=True)] == [Account(5)] * 2
     assert log.transaction(lambda txn: txn.get("1").value) == {"copied": "bob"}
     client.set("account/odd", "[]")
     with pytest.raises(ModelMismatch) as caught:
@@ -315,13 +315,13 @@ def test_a_transaction_keeps_the_fields_of_a_newer_model(client: Client) -> None
     client.batch([Set(accounts.key(key), '{"balance": 5, "phone": "555"}') for key in "abcd"])
 
     def function(txn):
-        txn.put("a", Account(txn.get("a").value.balance + 1))
+        txn.set("a", Account(txn.get("a").value.balance + 1))
         txn.patch("a", add={"balance": 1})
         txn.patch("b", {"balance": 0})
-        txn.put("c", Account(1))
+        txn.set("c", Account(1))
         txn.get("d")
         txn.delete("d")
-        txn.put("d", Account(2))
+        txn.set("d", Account(2))
         with pytest.raises(ModelMismatch, match="balance"):
             txn.patch("b", {"balance": "none"})
 
@@ -337,23 +337,23 @@ async def test_concurrent_transfers_keep_the_total(node: NodeProcess, token: str
     pairs = [rng.sample(keys, 2) for _ in range(64)]
     async with AsyncClient([node.grpc], token=token, timeout=60) as client:
         accounts = client.collection(Account, prefix="account/")
-        await asyncio.gather(*(accounts.put(key, Account(0)) for key in keys))
+        await asyncio.gather(*(accounts.set(key, Account(0)) for key in keys))
 
         async def pay(source: str, target: str) -> int:
             async def function(txn):
                 runs.append(source)
                 one, other = await asyncio.gather(txn.get(source), txn.get(target))
-                txn.put(source, Account(one.value.balance - 1))
-                txn.put(target, Account(other.value.balance + 1))
+                txn.set(source, Account(one.value.balance - 1))
+                txn.set(target, Account(other.value.balance + 1))
 
             await accounts.transaction(function)
-            return sum(each.value.balance for each in await accounts.get_many(keys, consistent=True))
+            return sum(each.value.balance for each in await accounts.get_many(keys, atomic=True))
 
         assert await asyncio.gather(*(pay(*pair) for pair in pairs)) == [0] * len(pairs)
         expected = [sum((key == target) - (key == source) for source, target in pairs) for key in keys]
         assert [each.value.balance for each in await accounts.get_many(keys)] == expected
         assert len(runs) <= 2 * len(pairs)
-        assert not client.transaction_turns
+        assert not client._transaction_turns
 
 
 def test_threads_take_turns(client: Client) -> None:

@@ -85,9 +85,9 @@ async def test_a_model_declares_a_unique_index(shared_one, client):
             await members.ensure_indexes()
         client.drop_index("u")
         assert [each.unique for each in await members.ensure_indexes()] == [True]
-        await members.put("1", Member("x"))
+        await members.set("1", Member("x"))
         with pytest.raises(DuplicateValue) as caught:
-            await members.put("2", Member("x"))
+            await members.set("2", Member("x"))
         assert (caught.value.index, caught.value.other_key) == ("u", b"u/1")
 
 
@@ -98,7 +98,7 @@ def test_the_commands_name_duplicates(client, run):
     failed = run(*create, "-o", "json")
     (failure,) = json.loads(failed.out)["failures"]
     assert (failed.code, {failure["key"], failure["other_key"]}) == (1, {"u/1", "u/2"})
-    assert [{*dict(each.other_keys).popitem()} for each in client.namespace("u/").index_definitions()] == [{b"1", b"2"}]
+    assert [{*dict(each.other_keys).popitem()} for each in client.namespace("u/").list_indexes()] == [{b"1", b"2"}]
     client.delete("u/2")
     assert run(*create, "-o", "plain").out.endswith(b"\tunique\n")
     assert b"e (unique)" in run("index", "list").out
@@ -199,7 +199,7 @@ def test_a_backup_taken_during_swaps_is_unique_in_another_cluster(client, tmp_pa
         Client(node.grpc, timeout=60) as other,
     ):
         assert backup.run_restore(other, backup.plan_restore(other, destination)).rejected == 0
-        assert [(each.name, each.state, each.unique) for each in other.index_definitions()] == [("u", "READY", True)]
+        assert [(each.name, each.state, each.unique) for each in other.list_indexes()] == [("u", "READY", True)]
         restored = values_in(other)
         assert sorted(restored.values()) == keys
         for key, e in restored.items():

@@ -308,8 +308,8 @@ class ListIndexes(QuietQuery):
         return cls()
 
     async def send(self, session: Session) -> Any:
-        sizes = [(name, size.entries) for name, size in (await session.client.indexes()).items()]
-        declared = await session.client.index_definitions()
+        sizes = [(name, size.entries) for name, size in (await session.client.index_sizes()).items()]
+        declared = await session.client.list_indexes()
         return sizes, sorted(
             (each.name, each.prefix, each.fields, each.unique, str(each.state.value)) for each in declared
         )

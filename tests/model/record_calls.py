@@ -276,7 +276,7 @@ class GetMany(Call):
         return cls(tuple(palette.key() for _ in range(palette.dice.randint(2, 4))), palette.dice.chance(0.8))
 
     async def send(self, session: Session) -> Any:
-        return await session.client.get_many(self.keys, consistent=self.consistent)
+        return await session.client.get_many(self.keys, atomic=self.consistent)
 
     def expect(self, model: Model, world: World) -> Any:
         return tuple(map(model.get, self.keys))

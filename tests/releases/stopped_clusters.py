@@ -102,7 +102,7 @@ class StoppedCluster:
             by_key = {key: noted(client.get(bytes.fromhex(key))) for key in notes["records"]}
             assert by_key == notes["records"]
             assert client.count() == len(notes["records"])
-            assert client.indexes().keys() == {*entries, *notes.get("declared", ())}
+            assert client.index_sizes().keys() == {*entries, *notes.get("declared", ())}
             for name, expected in entries.items():
                 found = client.find(name, prefix=b"", with_records=False)
                 assert [(match.index_value, match.key) for match in found] == sorted(expected)

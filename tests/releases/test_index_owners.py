@@ -77,6 +77,6 @@ def test_a_program_of_release_0_2_keeps_its_indexes_and_its_names(tmp_path):
                 analyst.create_index("an_new", prefix="b/", fields=["a"])
             with pytest.raises(AccessDenied, match="belongs to another user"):
                 writer.set("w/1", "", {"b_new": "x"})
-            assert [each.name for each in owner.index_definitions()] == ["an_day", "an_email"]
+            assert [each.name for each in owner.list_indexes()] == ["an_day", "an_email"]
             assert analyst.drop_index("an_day")
             assert owner.drop_index("an_email")

@@ -99,7 +99,7 @@ def index_contents(client: Client) -> dict[str, list[tuple[bytes, bytes]]]:
     """All entries of all indexes, as queries return them."""
     return {
         name: [(match.index_value, match.key) for match in client.find(name, with_records=False, page_size=1_000)]
-        for name in client.indexes()
+        for name in client.index_sizes()
     }
 
 

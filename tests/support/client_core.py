@@ -127,5 +127,5 @@ def keys_of(request: Any) -> list[bytes]:
 def set_request(key: str | bytes, value: str | bytes, indexes: Any) -> kv_pb2.SetRequest:
     """The request that the client sends for a Set."""
     request = kv_pb2.SetRequest()
-    Set(key, value, indexes).fill(request)
+    Set(key, value, indexes)._fill(request)
     return request

@@ -9,6 +9,7 @@ import sys
 import warnings
 from contextlib import contextmanager
 from pathlib import Path
+from unittest import mock
 
 import grpc
 import pytest
@@ -16,7 +17,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.command_line import runner_for
 from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes
 from support.ports import free_ports
-from support.releases import FORMAT_1, FORMAT_2
+from support.releases import FORMAT_1, FORMAT_2, FORMAT_3
 
 import ringhold
 from ringhold import AsyncClient, Change, Client, ClientConfig, InDoubt, Match, MutationResult, RequestOutcome
@@ -27,6 +28,7 @@ from ringhold.node.server import deprecated as server_aliases
 from ringhold.node.server.metrics.metric_families import gauge, texts_of
 
 OLD_PROGRAM = Path(__file__).with_name("deprecated_program.py")
+MODELS_PROGRAM = Path(__file__).with_name("deprecated_models_program.py")
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "deprecated.md"
 
 
@@ -49,22 +51,26 @@ def warns_once(message):
     assert [each.filename for each in caught] == [__file__]
 
 
-def test_an_old_program_runs_with_this_library(node):
+@pytest.mark.parametrize(("program", "key"), [(OLD_PROGRAM, "new"), (MODELS_PROGRAM, "users_new")])
+def test_an_old_program_runs_with_this_library(node, program, key):
     """Each of its warnings points at one of its own lines."""
     done = subprocess.run(
-        [sys.executable, "-Walways::DeprecationWarning", OLD_PROGRAM, node.grpc, "new"],
+        [sys.executable, "-Walways::DeprecationWarning", program, node.grpc, key],
         capture_output=True,
         text=True,
         check=False,
     )
     assert (done.returncode, done.stdout) == (0, "done\n"), done.stderr
     places = [line.partition(":")[0] for line in done.stderr.splitlines() if "DeprecationWarning" in line]
-    assert set(places) == {str(OLD_PROGRAM)}
+    assert set(places) == {str(program)}
 
 
-def test_an_old_program_runs_with_its_own_library(node):
-    """The client and the stubs of 21e0793 work with today's node. This also shows that the program is an old one."""
-    done = FORMAT_1.python(str(OLD_PROGRAM), node.grpc, "old")
+@pytest.mark.parametrize(
+    ("release", "program", "key"), [(FORMAT_1, OLD_PROGRAM, "old"), (FORMAT_3, MODELS_PROGRAM, "users_old")]
+)
+def test_an_old_program_runs_with_its_own_library(node, release, program, key):
+    """The client and the stubs of a release work with today's node. This shows that the program is an old one."""
+    done = release.python(str(program), node.grpc, key)
     assert (done.returncode, done.stdout, done.stderr) == (0, "done\n", "")
 
 
@@ -80,6 +86,30 @@ def test_an_old_name_warns_once():
     assert KeepNode is ringhold.RecommissionNode
     with warns_once("use with_key"):
         assert InDoubt("IN_DOUBT", "").about(b"k").key == b"k"
+
+
+@pytest.mark.filterwarnings("ignore:.* is internal:DeprecationWarning")  # a mock reads every attribute of an object
+def test_old_members_are_not_offered_but_can_be_mocked(node):
+    """The tests of an old program mock them, with a class or an object as the `spec`."""
+    with Client(node.grpc) as client:
+        users = client.collection(dataclasses.make_dataclass("User", ["name"]), prefix="u/")
+        for owner, old in [(client, "status"), (client, "indexes"), (users, "put"), (client.find("i"), "next_page")]:
+            assert old not in dir(owner)
+            assert hasattr(mock.Mock(spec=owner), old)
+            assert hasattr(mock.Mock(spec=type(owner)), old)
+            setattr(owner, old, lambda: "replaced")
+            assert getattr(owner, old)() == "replaced"
+
+
+def test_a_subclass_may_have_a_present_name_already(node):
+    """Its own `list_indexes`, written for 0.2.0, keeps its result."""
+
+    class Own(Client):
+        def list_indexes(self):
+            return {each.name for each in self.index_definitions()}
+
+    with Own(node.grpc) as client, warns_once("Client.index_definitions is deprecated: use list_indexes"):
+        assert isinstance(client.list_indexes(), set)
 
 
 def test_importing_all_names_gives_the_old_ones_without_a_warning():

@@ -80,7 +80,7 @@ def list_definitions(options: ClientOptions) -> None:
     `ringhold indexes` counts the entries of all indexes, also of explicit ones.
     """
     with options.connect() as client:
-        options.show(definitions_view(client.index_definitions()))
+        options.show(definitions_view(client.list_indexes()))
 
 
 @index.subcommand("drop", "ringhold index drop by_city", "ringhold index drop by_city --yes --wait")
@@ -104,7 +104,7 @@ def drop_index(
 
 
 def definition_of(client: "Client", name: str) -> "DeclaredIndex | None":
-    return next((each for each in client.index_definitions() if each.name == name), None)
+    return next((each for each in client.list_indexes() if each.name == name), None)
 
 
 def wait_for_end(client: "Client", first: "DeclaredIndex") -> "DeclaredIndex | None":

@@ -312,4 +312,4 @@ def list_indexes(options: ClientOptions) -> None:
     The nodes count every entry, so this takes longer the more there are. `ringhold index list` shows definitions.
     """
     with options.connect() as client:
-        options.show(indexes_view(client.indexes()))
+        options.show(indexes_view(client.index_sizes()))

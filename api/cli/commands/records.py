@@ -165,7 +165,7 @@ def get_records(
         if len(names) == 1:
             options.show(record_view(client.get(names[0], consistency=consistency_of(stale))))
             return
-        records = client.get_many(names, consistent=consistent, consistency=consistency_of(stale))
+        records = client.get_many(names, atomic=consistent, consistency=consistency_of(stale))
     found = [record for record in records if record is not None]
     if options.output is not OutputFormat.TABLE:
         for record in found:

@@ -56,13 +56,13 @@ class ClusterNames:
     def declared_indexes(self) -> list[str]:
         """These may have no entries."""
         try:
-            return [each.name for each in self._client.index_definitions(timeout=self._wait_s)]
+            return [each.name for each in self._client.list_indexes(timeout=self._wait_s)]
         except RingholdError:
             return []
 
     def _list_indexes(self) -> None:
         try:
-            self._indexes = list(self._client.indexes())
+            self._indexes = list(self._client.index_sizes())
         except (RingholdError, ValueError):  # ValueError: the shell has ended and closed the client
             self._indexes = []
 

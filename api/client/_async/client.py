@@ -95,7 +95,6 @@ from ..results import (
 )
 from .admin import AsyncAdmin
 from .connections import AsyncConnections
-from .deprecated import AsyncOldAdminMethods
 from .iterators import AsyncMatches, AsyncResults
 from .recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
 from .run import Result
@@ -120,7 +119,7 @@ PAUSE_S_MAX = 1.0
 """The pauses of a call that waits for an index. They grow, because each list of the indexes asks all partitions."""
 
 
-class AsyncClient(AsyncOldAdminMethods):
+class AsyncClient:
     """A client for asyncio. The tasks of an event loop can share one client, and should keep it while they run.
 
     `endpoints` are the gRPC addresses (host:port) of two or more nodes. The client learns the others from the cluster.
@@ -167,8 +166,8 @@ class AsyncClient(AsyncOldAdminMethods):
         return self._core.call_timeout_s(None)
 
     @property
-    def transaction_turns(self) -> "AsyncTurns":
-        """Not for programs: the turns of transactions, which the views of a client share."""
+    def _transaction_turns(self) -> "AsyncTurns":
+        """The turns of transactions, which the views of a client share."""
         from .turns import AsyncTurns
 
         # Not stored: a reference cycle would keep the connections of a dropped client until a garbage collection.
@@ -248,18 +247,18 @@ class AsyncClient(AsyncOldAdminMethods):
         self,
         keys: Iterable[Text],
         *,
-        consistent: bool = False,
+        atomic: bool = False,
         consistency: Consistency = "linearizable",
         timeout: Duration | None = None,
     ) -> list[Record | None]:
         """Returns the record of each key, in the order of the keys. It is None if the key does not exist.
 
         The keys are read in batches, each within `timeout`. Raises an error if one of the keys can't be read.
-        With `consistent` all records are of one instant, so they show all of a transaction or nothing of it. That is a
+        With `atomic` all records are of one instant, so they show all of a transaction or nothing of it. That is a
         transaction itself: it reads at most 96 keys and 2 MiB.
         """
         whole_keys = [to_bytes("a key", key) for key in check_keys(keys)]
-        if check_bool("consistent", consistent) and (distinct := list(dict.fromkeys(whole_keys))):
+        if check_bool("atomic", atomic) and (distinct := list(dict.fromkeys(whole_keys))):
             done = await self._run(self._core.get_together(distinct, consistency, timeout))
             found = {each.key: each for each in done.results if isinstance(each, Record)}
             return [found.get(key) for key in whole_keys]
@@ -524,7 +523,7 @@ class AsyncClient(AsyncOldAdminMethods):
         """In a merge patch a dot is a part of the name, unlike in `add` and in indexes."""
         from .._core import hints
 
-        if not (paths := [each for each in hints.dotted_names(merge) if self.suspicions.take("dotted name", each)]):
+        if not (paths := [each for each in hints.dotted_names(merge) if self._suspicions.take("dotted name", each)]):
             return
         document = None
         with suppress(RingholdError, ValueError, RecursionError):  # the patch itself reports what concerns it
@@ -695,12 +694,12 @@ class AsyncClient(AsyncOldAdminMethods):
         pages.begin(page_token)
         matches: AsyncMatches[Any] = AsyncMatches(pages, lambda: self._page(pages, page_timeout_s))
         if where:
-            matches.after_empty_page(lambda: self._explain_no_matches(where))
+            matches._after_empty_page(lambda: self._explain_no_matches(where))
         return matches
 
     @cached_property
-    def suspicions(self) -> "Suspicions":
-        """Not for programs: what the client has looked into for a warning. Its module is loaded on first use."""
+    def _suspicions(self) -> "Suspicions":
+        """What the client has looked into for a warning. Its module is loaded on first use."""
         from .._core.hints import Suspicions
 
         return Suspicions()
@@ -710,7 +709,7 @@ class AsyncClient(AsyncOldAdminMethods):
         from .._core.hints import PROBE_TIMEOUT_S, warn_program
 
         for name in where or ():
-            if self.suspicions.take("condition", name) and await self._is_no_index(name, PROBE_TIMEOUT_S):
+            if self._suspicions.take("condition", name) and await self._is_no_index(name, PROBE_TIMEOUT_S):
                 warn_program(
                     f"the query finds nothing, because {name!r} in its conditions is no declared index and has no "
                     "entries. A condition names an index, not a field: declare an index on the field"
@@ -720,7 +719,7 @@ class AsyncClient(AsyncOldAdminMethods):
         """False if that is not known: the query has succeeded, and must not fail for a warning."""
         with suppress(RingholdError):
             matches = self.find(name, limit=1, with_records=False, timeout=timeout_s)
-            if not await matches.next_page() and matches.next_page_token is None:
+            if not await matches._next_page() and matches.next_page_token is None:
                 declared = await self._run(self._core.bulk_read(ListDefinitionsRequest(), timeout_s))
                 return all(each.definition.name != name for each in declared.indexes)
         return False
@@ -879,7 +878,7 @@ class AsyncClient(AsyncOldAdminMethods):
             await self._explain_no_matches(options.get("where"))
         return count
 
-    async def indexes(self, *, timeout: Duration | None = None) -> dict[str, IndexSize]:
+    async def index_sizes(self, *, timeout: Duration | None = None) -> dict[str, IndexSize]:
         """Returns the indexes that have entries, by name. All entries are counted, like the records of `count`."""
         sizes: dict[str, IndexSize] = {}
         async for page in self._all_pages(ListIndexesRequest(), timeout):
@@ -958,7 +957,7 @@ class AsyncClient(AsyncOldAdminMethods):
                 break
         return bool(response.existed)
 
-    async def index_definitions(self, *, timeout: Duration | None = None) -> list[DeclaredIndex]:
+    async def list_indexes(self, *, timeout: Duration | None = None) -> list[DeclaredIndex]:
         """Returns the declared indexes that the user may query or manage, and those on keys that it may write."""
         response = await self._run(self._core.bulk_read(ListDefinitionsRequest(), timeout))
         return [declared_index_of(each) for each in response.indexes]
@@ -967,7 +966,7 @@ class AsyncClient(AsyncOldAdminMethods):
         self, name: str, pauses: Iterator[float], timeout: Duration | None
     ) -> DeclaredIndex | None:
         await asyncio.sleep(next(pauses, PAUSE_S_MAX))
-        indexes = await self.index_definitions(timeout=timeout)
+        indexes = await self.list_indexes(timeout=timeout)
         return next((each for each in indexes if each.name == name), None)
 
     async def watch(
@@ -1004,9 +1003,9 @@ class AsyncClient(AsyncOldAdminMethods):
             run_stream=lambda: self._run(self._core.watch_stream(self._connections.watches)),
             timeout_s=self._core.call_timeout_s(timeout),
             outlasts_failures=timeout is None,
-        ).started()
+        )._started()
         if has_present:
-            watch.begin_with(self._present_pages(request, timeout))
+            watch._begin_with(self._present_pages(request, timeout))
         return watch
 
     async def whoami(self, *, timeout: Duration | None = None) -> AuthenticatedUser:
@@ -1067,11 +1066,11 @@ class AsyncClient(AsyncOldAdminMethods):
     def _present_pages(self, watched: WatchRequest, timeout: Duration | None) -> Callable[[], Awaitable[PresentPage]]:
         """The function that reads the next page of the records that a watch selects, also after an error."""
         if watched.HasField("prefix"):
-            return self.scan(prefix=watched.prefix, timeout=timeout).next_page
+            return self.scan(prefix=watched.prefix, timeout=timeout)._next_page
         if watched.HasField("index"):
             value = UntypedText(watched.index.value) if watched.infer_types else watched.index.value
             matches = self.find(watched.index.name, value, timeout=timeout)
-            return matches.converted(lambda match: match.record).next_page
+            return matches._converted(lambda match: match.record)._next_page
         is_read = False
 
         async def only_page() -> PresentPage:

@@ -16,9 +16,9 @@ Item = TypeVar("Item", covariant=True)  # noqa: PLC0105 (programs see the name)
 class AsyncResults(AsyncIterator[Item]):
     """An iterator over the results of a query or a scan. It fetches them in pages."""
 
-    def __init__(self, pages: Pages, next_page: Callable[[], Awaitable[list[Any] | None]]) -> None:
+    def __init__(self, pages: Pages, fetch: Callable[[], Awaitable[list[Any] | None]]) -> None:
         self._pages = pages
-        self._next_page = next_page
+        self._fetch = fetch
         self._fetched: deque[Any] = deque()
         self._convert: Callable[[Any], Item] | None = None
 
@@ -48,7 +48,7 @@ class AsyncResults(AsyncIterator[Item]):
         """
         return self._pages.token_at(self._fetched[0]) if self._fetched else self._pages.token_after_page()
 
-    def converted(self, convert: Callable[[Any], Any]) -> "AsyncResults[Any]":
+    def _converted(self, convert: Callable[[Any], Any]) -> "AsyncResults[Any]":
         """From now on returns what `convert` makes of each result. Views use it.
 
         A result of which it makes None is left out.
@@ -56,21 +56,21 @@ class AsyncResults(AsyncIterator[Item]):
         self._convert = convert
         return self
 
-    def after_empty_page(self, check: Callable[[], Awaitable[None]]) -> None:
+    def _after_empty_page(self, check: Callable[[], Awaitable[None]]) -> None:
         """From now on calls `check` after each page without results. The client uses it."""
-        fetch = self._next_page
+        fetch = self._fetch
 
         async def checked_page() -> list[Any] | None:
             if (page := await fetch()) == []:
                 await check()
             return page
 
-        self._next_page = checked_page
+        self._fetch = checked_page
 
-    async def next_page(self) -> list[Item] | None:
+    async def _next_page(self) -> list[Item] | None:
         """Returns the next results, with one call at most. The list may be empty. Returns None after the last one."""
         if not self._fetched:
-            if (page := await self._next_page()) is None:
+            if (page := await self._fetch()) is None:
                 return None
             self._fetched.extend(page)
         rest = list(self._fetched)
@@ -82,7 +82,7 @@ class AsyncResults(AsyncIterator[Item]):
     async def __anext__(self) -> Item:
         while True:
             while not self._fetched:
-                page = await self._next_page()
+                page = await self._fetch()
                 if page is None:
                     raise StopAsyncIteration
                 self._fetched.extend(page)
@@ -104,7 +104,7 @@ class AsyncMatches(AsyncResults[Match[Found]]):
         """Whether the index is declared with several fields. False before the first page."""
         return self._pages.is_compound
 
-    def within(self, prefix: bytes, page_token: str | None, convert: Callable[[Any], Any]) -> "AsyncMatches[Any]":
+    def _within(self, prefix: bytes, page_token: str | None, convert: Callable[[Any], Any]) -> "AsyncMatches[Any]":
         """Restricts a new query to the keys of a view, which also its tokens then belong to."""
         self._pages.begin(page_token, prefix)
         self._convert = convert

@@ -14,10 +14,10 @@ if TYPE_CHECKING:
 
 async def warn_of_missing_unique(client: "AsyncClient", model: type, wanted: Iterable[IndexDefinition]) -> None:
     """Before a write through a model that has these unique indexes."""
-    if not (new := [each for each in wanted if client.suspicions.take("unique index", each)]):
+    if not (new := [each for each in wanted if client._suspicions.take("unique index", each)]):
         return
     try:
-        existing = {each.name: each for each in await client.index_definitions(timeout=PROBE_TIMEOUT_S)}
+        existing = {each.name: each for each in await client.list_indexes(timeout=PROBE_TIMEOUT_S)}
     except RingholdError:  # the write may need fewer partitions and rights than the list
         return
     for definition in new:

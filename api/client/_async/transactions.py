@@ -10,6 +10,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, overload
 
 from ..._internal.arguments import Duration, NoDefault, Text, check_keys, check_seconds, wrong_type
+from ..._internal.deprecated import add_methods
 from ...errors import (
     TRANSIENT_ERRORS,
     InDoubt,
@@ -50,11 +51,11 @@ class AsyncKeySpace(Protocol[Decoded]):
 
     def decoded(self, record: Record) -> Record[Decoded]: ...
 
-    def encoded(self, value: Decoded, stored: bytes | None) -> bytes: ...
+    def _encoded(self, value: Decoded, stored: bytes | None) -> bytes: ...
 
-    async def before_write(self) -> None: ...
+    async def _before_write(self) -> None: ...
 
-    def patched(self, record: Record, changes: Any, add: Any) -> bytes: ...
+    def _patched(self, record: Record, changes: Any, add: Any) -> bytes: ...
 
 
 class AsyncTransactionScope(Generic[Decoded]):
@@ -138,14 +139,10 @@ class AsyncTransactionScope(Generic[Decoded]):
         In a collection, a record that the run has read keeps the fields that the model does not know.
         """
         whole_key = self._space.key(key)
-        encoded = self._space.encoded(value, self._reads.known_value(whole_key))
+        encoded = self._space._encoded(value, self._reads.known_value(whole_key))
         entries = {} if indexes is None else indexes
         self._reads.write(whole_key, Set(whole_key, encoded, entries, ttl=ttl, keep_ttl=keep_ttl))
-        self._reads.before_commit[self._space.before_write] = None
-
-    def put(self, key: Text, value: Decoded, *, ttl: Duration | None = None, keep_ttl: bool = False) -> None:
-        """Is `set`, by the name that it has in a collection."""
-        self.set(key, value, ttl=ttl, keep_ttl=keep_ttl)
+        self._reads.before_commit[self._space._before_write] = None
 
     def delete(self, key: Text) -> None:
         """Removes `key` at the commit, if it has a record."""
@@ -158,14 +155,14 @@ class AsyncTransactionScope(Generic[Decoded]):
         Raises KeyNotFound without a record. The record keeps its TTL and its explicit index entries.
         """
         record = await self._whole_record(key)
-        value = self._space.patched(record, changes, add)
+        value = self._space._patched(record, changes, add)
         self._reads.write(record.key, Set(record.key, value, record.indexes, keep_ttl=True))
-        self._reads.before_commit[self._space.before_write] = None
+        self._reads.before_commit[self._space._before_write] = None
 
     async def increment(self, key: Text, by: int = 1, *, ttl: Duration | None = None) -> int:
         """Reads the number under `key`, and adds `by` at the commit like `AsyncClient.increment`. Returns the sum."""
         whole_key = self._space.key(key)
-        Increment(whole_key, by, ttl=ttl).fill(IncrementRequest())  # checks the arguments
+        Increment(whole_key, by, ttl=ttl)._fill(IncrementRequest())  # checks the arguments
         (record,) = await self._whole_records([key])
         if record is None:
             self._reads.write(whole_key, Set(whole_key, b"%d" % by, ttl=ttl))
@@ -202,7 +199,7 @@ async def run_transaction(
     timeout_s = client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
     deadline = now_s() + timeout_s
     newer: Records | None = None
-    turn = client.transaction_turns.new(deadline, timeout_s)
+    turn = client._transaction_turns.new(deadline, timeout_s)
     try:
         for runs in count(1):
             reads, started_at = ReadSet(newer or {}), now_s()
@@ -263,7 +260,7 @@ async def validate(client: "AsyncClient", reads: ReadSet, timeout: Duration | No
             return (
                 None if (await client.transact().when(*reads.comparisons()).commit(timeout=timeout)).succeeded else {}
             )
-        records = await client.get_many(reads.read, consistent=True, timeout=timeout)
+        records = await client.get_many(reads.read, atomic=True, timeout=timeout)
     except InDoubt as error:
         raise without_doubt(error) from error
     except InvalidRequest as error:
@@ -272,3 +269,6 @@ async def validate(client: "AsyncClient", reads: ReadSet, timeout: Duration | No
         return {}
     present = dict(zip(reads.read, records, strict=True))
     return None if reads.agrees_with(present) else present
+
+
+add_methods(AsyncTransactionScope, put="set")

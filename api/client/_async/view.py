@@ -104,14 +104,14 @@ class AsyncView(Generic[Decoded]):
         """Returns a record that the client has read under `key(…)` as the view would."""
         return replace(record, key=record.key.removeprefix(self.prefix), value=self._decode(record.key, record.value))
 
-    def encoded(self, value: Decoded, stored: bytes | None) -> bytes:
+    def _encoded(self, value: Decoded, stored: bytes | None) -> bytes:
         """Returns what a transaction writes for `value`. Only a collection keeps something of the `stored` value."""
         return self.codec.encode(value)
 
-    async def before_write(self) -> None:
+    async def _before_write(self) -> None:
         """Does nothing: only a collection has something to check before a transaction writes."""
 
-    def patched(self, record: Record, changes: Fields | None, add: Sums | None) -> bytes:
+    def _patched(self, record: Record, changes: Fields | None, add: Sums | None) -> bytes:
         """Returns the value that `patch` makes of a record that the client has read. Transactions use it."""
         from .._core.record_changes import patched_value
 
@@ -149,14 +149,14 @@ class AsyncView(Generic[Decoded]):
 
     async def drop_index(self, name: str, *, wait: bool = True, timeout: Duration | None = None) -> bool:
         """Drops a declared index if its prefix is within the view, and returns whether there was such an index."""
-        indexes = await self.index_definitions(timeout=timeout)
+        indexes = await self.list_indexes(timeout=timeout)
         return any(each.name == name for each in indexes) and await self.client.drop_index(
             name, wait=wait, timeout=timeout
         )
 
-    async def index_definitions(self, *, timeout: Duration | None = None) -> list[DeclaredIndex]:
+    async def list_indexes(self, *, timeout: Duration | None = None) -> list[DeclaredIndex]:
         """Returns the declared indexes whose prefixes are within the view."""
-        indexes = await self.client.index_definitions(timeout=timeout)
+        indexes = await self.client.list_indexes(timeout=timeout)
         return [self._index(each) for each in indexes if each.prefix.startswith(self.prefix)]
 
     def _index(self, index: DeclaredIndex) -> DeclaredIndex:
@@ -305,12 +305,12 @@ class AsyncView(Generic[Decoded]):
     def scan(self, **options: Unpack[ScanOptions]) -> AsyncResults[Record[Decoded]]:
         """Returns the records of the view in the order of their keys. See `AsyncClient.scan` for options."""
         self._select(options)
-        return self.client.scan(keys_only=False, **options).converted(self.decoded)
+        return self.client.scan(keys_only=False, **options)._converted(self.decoded)
 
     def keys(self, **options: Unpack[ScanOptions]) -> AsyncResults[bytes]:
         """Returns the keys of the view in their order. It takes the options of `scan`."""
         self._select(options)
-        return self.client.scan(keys_only=True, **options).converted(lambda key: key.removeprefix(self.prefix))
+        return self.client.scan(keys_only=True, **options)._converted(lambda key: key.removeprefix(self.prefix))
 
     async def count(self, **options: Unpack[RangeOptions]) -> int:
         """Returns the number of records in the view, or in a `prefix` or a range of it."""
@@ -332,7 +332,7 @@ class AsyncView(Generic[Decoded]):
         All namespaces share the indexes. The matches of others are fetched, too, and are left out here.
         """
         token = options.pop("page_token", None)
-        return self.client.find(name, value, with_records=True, **options).within(self.prefix, token, self._match)
+        return self.client.find(name, value, with_records=True, **options)._within(self.prefix, token, self._match)
 
     async def count_matches(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]
@@ -404,7 +404,7 @@ class AsyncView(Generic[Decoded]):
         if prefix is not None or (only is None and options.get("index") is None):
             prefix = self.key(b"" if prefix is None else prefix)
         whole_key = NoDefault.NO_DEFAULT if only is None else self.key(only)
-        return (await self.client.watch(whole_key, prefix=prefix, **options)).converted(self._change)
+        return (await self.client.watch(whole_key, prefix=prefix, **options))._converted(self._change)
 
     def _select(self, options: RangeOptions) -> None:
         """Turn a selection within the namespace into one of whole keys."""

@@ -96,7 +96,6 @@ from ..results import (
 )
 from .admin import Admin
 from .connections import BlockingConnections
-from .deprecated import OldAdminMethods
 from .iterators import Matches, Results
 from .mapping import RecordMapping
 from .recipes import Counter, Election, Lock, RateLimiter
@@ -122,7 +121,7 @@ PAUSE_S_MAX = 1.0
 """The pauses of a call that waits for an index. They grow, because each list of the indexes asks all partitions."""
 
 
-class Client(OldAdminMethods):
+class Client:
     """A client for programs with threads. Threads can share one client, and should keep it while they run.
 
     `endpoints` are the gRPC addresses (host:port) of two or more nodes. The client learns the others from the cluster.
@@ -169,8 +168,8 @@ class Client(OldAdminMethods):
         return self._core.call_timeout_s(None)
 
     @property
-    def transaction_turns(self) -> "Turns":
-        """Not for programs: the turns of transactions, which the views of a client share."""
+    def _transaction_turns(self) -> "Turns":
+        """The turns of transactions, which the views of a client share."""
         from .turns import Turns
 
         # Not stored: a reference cycle would keep the connections of a dropped client until a garbage collection.
@@ -248,18 +247,18 @@ class Client(OldAdminMethods):
         self,
         keys: Iterable[Text],
         *,
-        consistent: bool = False,
+        atomic: bool = False,
         consistency: Consistency = "linearizable",
         timeout: Duration | None = None,
     ) -> list[Record | None]:
         """Returns the record of each key, in the order of the keys. It is None if the key does not exist.
 
         The keys are read in batches, each within `timeout`. Raises an error if one of the keys can't be read.
-        With `consistent` all records are of one instant, so they show all of a transaction or nothing of it. That is a
+        With `atomic` all records are of one instant, so they show all of a transaction or nothing of it. That is a
         transaction itself: it reads at most 96 keys and 2 MiB.
         """
         whole_keys = [to_bytes("a key", key) for key in check_keys(keys)]
-        if check_bool("consistent", consistent) and (distinct := list(dict.fromkeys(whole_keys))):
+        if check_bool("atomic", atomic) and (distinct := list(dict.fromkeys(whole_keys))):
             done = self._run(self._core.get_together(distinct, consistency, timeout))
             found = {each.key: each for each in done.results if isinstance(each, Record)}
             return [found.get(key) for key in whole_keys]
@@ -524,7 +523,7 @@ class Client(OldAdminMethods):
         """In a merge patch a dot is a part of the name, unlike in `add` and in indexes."""
         from .._core import hints
 
-        if not (paths := [each for each in hints.dotted_names(merge) if self.suspicions.take("dotted name", each)]):
+        if not (paths := [each for each in hints.dotted_names(merge) if self._suspicions.take("dotted name", each)]):
             return
         document = None
         with suppress(RingholdError, ValueError, RecursionError):  # the patch itself reports what concerns it
@@ -695,12 +694,12 @@ class Client(OldAdminMethods):
         pages.begin(page_token)
         matches: Matches[Any] = Matches(pages, lambda: self._page(pages, page_timeout_s))
         if where:
-            matches.after_empty_page(lambda: self._explain_no_matches(where))
+            matches._after_empty_page(lambda: self._explain_no_matches(where))
         return matches
 
     @cached_property
-    def suspicions(self) -> "Suspicions":
-        """Not for programs: what the client has looked into for a warning. Its module is loaded on first use."""
+    def _suspicions(self) -> "Suspicions":
+        """What the client has looked into for a warning. Its module is loaded on first use."""
         from .._core.hints import Suspicions
 
         return Suspicions()
@@ -710,7 +709,7 @@ class Client(OldAdminMethods):
         from .._core.hints import PROBE_TIMEOUT_S, warn_program
 
         for name in where or ():
-            if self.suspicions.take("condition", name) and self._is_no_index(name, PROBE_TIMEOUT_S):
+            if self._suspicions.take("condition", name) and self._is_no_index(name, PROBE_TIMEOUT_S):
                 warn_program(
                     f"the query finds nothing, because {name!r} in its conditions is no declared index and has no "
                     "entries. A condition names an index, not a field: declare an index on the field"
@@ -720,7 +719,7 @@ class Client(OldAdminMethods):
         """False if that is not known: the query has succeeded, and must not fail for a warning."""
         with suppress(RingholdError):
             matches = self.find(name, limit=1, with_records=False, timeout=timeout_s)
-            if not matches.next_page() and matches.next_page_token is None:
+            if not matches._next_page() and matches.next_page_token is None:
                 declared = self._run(self._core.bulk_read(ListDefinitionsRequest(), timeout_s))
                 return all(each.definition.name != name for each in declared.indexes)
         return False
@@ -879,7 +878,7 @@ class Client(OldAdminMethods):
             self._explain_no_matches(options.get("where"))
         return count
 
-    def indexes(self, *, timeout: Duration | None = None) -> dict[str, IndexSize]:
+    def index_sizes(self, *, timeout: Duration | None = None) -> dict[str, IndexSize]:
         """Returns the indexes that have entries, by name. All entries are counted, like the records of `count`."""
         sizes: dict[str, IndexSize] = {}
         for page in self._all_pages(ListIndexesRequest(), timeout):
@@ -958,14 +957,14 @@ class Client(OldAdminMethods):
                 break
         return bool(response.existed)
 
-    def index_definitions(self, *, timeout: Duration | None = None) -> list[DeclaredIndex]:
+    def list_indexes(self, *, timeout: Duration | None = None) -> list[DeclaredIndex]:
         """Returns the declared indexes that the user may query or manage, and those on keys that it may write."""
         response = self._run(self._core.bulk_read(ListDefinitionsRequest(), timeout))
         return [declared_index_of(each) for each in response.indexes]
 
     def _index_after_pause(self, name: str, pauses: Iterator[float], timeout: Duration | None) -> DeclaredIndex | None:
         time.sleep(next(pauses, PAUSE_S_MAX))
-        indexes = self.index_definitions(timeout=timeout)
+        indexes = self.list_indexes(timeout=timeout)
         return next((each for each in indexes if each.name == name), None)
 
     def watch(
@@ -1002,9 +1001,9 @@ class Client(OldAdminMethods):
             run_stream=lambda: self._run(self._core.watch_stream(self._connections.watches)),
             timeout_s=self._core.call_timeout_s(timeout),
             outlasts_failures=timeout is None,
-        ).started()
+        )._started()
         if has_present:
-            watch.begin_with(self._present_pages(request, timeout))
+            watch._begin_with(self._present_pages(request, timeout))
         return watch
 
     def whoami(self, *, timeout: Duration | None = None) -> AuthenticatedUser:
@@ -1067,11 +1066,11 @@ class Client(OldAdminMethods):
     def _present_pages(self, watched: WatchRequest, timeout: Duration | None) -> Callable[[], PresentPage]:
         """The function that reads the next page of the records that a watch selects, also after an error."""
         if watched.HasField("prefix"):
-            return self.scan(prefix=watched.prefix, timeout=timeout).next_page
+            return self.scan(prefix=watched.prefix, timeout=timeout)._next_page
         if watched.HasField("index"):
             value = UntypedText(watched.index.value) if watched.infer_types else watched.index.value
             matches = self.find(watched.index.name, value, timeout=timeout)
-            return matches.converted(lambda match: match.record).next_page
+            return matches._converted(lambda match: match.record)._next_page
         is_read = False
 
         def only_page() -> PresentPage:

@@ -3,6 +3,7 @@
 
 import time
 from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -25,7 +26,7 @@ from .._core.conflicts import conflict_pauses
 from .._core.declared_indexes import DeclaredIndex
 from .._core.hints import warn_program
 from .._core.model_checks import MissedRecords, RecordChecker, RecordProblem
-from .._core.model_indexes import ModelIndex, ModelQueryOptions, ModelSelection, RecordPage, indexes_of_model
+from .._core.model_indexes import ModelIndex, ModelQueryOptions, ModelSelection, indexes_of_model
 from .._core.model_migrations import Migration, MigrationFunction, MigrationProgress
 from .._core.model_patches import Amount, ModelPatch
 from .._core.model_writes import ModelWriter, OnLoss
@@ -34,6 +35,7 @@ from .._core.value_codecs import Codec, Model
 from .._transport.channels import now_s
 from ..operations import DeleteOptions, GetManyOptions, ReadOptions, SetOptions
 from ..results import Record
+from .deprecated import add_to_collection
 from .iterators import Results
 from .migrations import PageMigration
 from .probes import warn_of_missing_unique
@@ -92,7 +94,7 @@ class Collection(Generic[Model]):
         that it reads all records after a build, and otherwise the first 200.
         """
         check_bool("check_records", check_records)
-        existing = {each.name: each for each in self.client.index_definitions(timeout=timeout)}
+        existing = {each.name: each for each in self.client.list_indexes(timeout=timeout)}
         for index in self._indexes.values():
             if found := existing.get(index.definition.name):
                 index.check_definition(found)
@@ -119,7 +121,7 @@ class Collection(Generic[Model]):
         missed = MissedRecords(self._checker)
         records = self.client.scan(prefix=self.prefix, limit=limit, timeout=timeout)
         with suppress(RingholdError):  # the indexes are ready, also for a user who may not scan
-            while (page := records.next_page()) is not None:
+            while (page := records._next_page()) is not None:
                 missed.add(page)
         missed.warn()
 
@@ -162,13 +164,13 @@ class Collection(Generic[Model]):
         migration = Migration(writer=self._writer, function=function)
         records = self.client.scan(prefix=self.prefix, page_size=page_size, page_token=resume_token, timeout=timeout)
         progress = MigrationProgress()
-        while (page := records.next_page()) is not None:
+        while (page := records._next_page()) is not None:
             step = PageMigration(client=self.client, prefix=self.prefix, migration=migration, timeout=timeout)
             if dry_run:
                 step.rehearse(page)
             else:
                 step.run(page)
-            progress = progress.after(len(page), step.rewritten, step.problems, records.next_page_token)
+            progress = progress._after(len(page), step.rewritten, step.problems, records.next_page_token)
             if on_progress is not None:
                 on_progress(progress)
         if progress.failed and not dry_run:
@@ -184,11 +186,11 @@ class Collection(Generic[Model]):
         value = load_model(self.model, record.value, record.key)
         return replace(record, key=record.key.removeprefix(self.prefix), value=value)
 
-    def encoded(self, value: Model, stored: bytes | None) -> bytes:
+    def _encoded(self, value: Model, stored: bytes | None) -> bytes:
         """Returns what a transaction writes for an object: its JSON, with the unknown fields of a `stored` value."""
         return self._writer.encode(value) if stored is None else self._writer.encode_over(stored, value)
 
-    def patched(self, record: Record, changes: Mapping[str, object] | None, add: Mapping[str, Amount] | None) -> bytes:
+    def _patched(self, record: Record, changes: Mapping[str, object] | None, add: Mapping[str, Amount] | None) -> bytes:
         """Returns the value that `patch` makes of a record that the client has read. Transactions use it."""
         return ModelPatch(writer=self._writer, changes=changes, amounts=add).applied_to(record.key, record.value)
 
@@ -208,16 +210,16 @@ class Collection(Generic[Model]):
         records = self.client.get_many(map(self.key, check_keys(keys)), **options)
         return [None if each is None else self.decoded(each) for each in records]
 
-    def put(self, key: Text, value: Model, **options: Unpack[SetOptions]) -> int:
+    def set(self, key: Text, value: Model, **options: Unpack[SetOptions]) -> int:
         """Stores an object under `key`, and returns the new version. See `Client.set` for conditions and TTLs.
 
         Raises ModelMismatch if `get` would return another object. It replaces the whole record.
         """
         whole_key, encoded = self.key(key), self._writer.encode(value)
-        self.before_write()
+        self._before_write()
         return self.client.set(whole_key, encoded, **options)
 
-    def before_write(self) -> None:
+    def _before_write(self) -> None:
         """Warns, once for each client, if a unique index of the model is missing. Transactions use it."""
         if unsure := [it.definition for it in self._unique_indexes if it not in self._known_to_exist]:
             warn_of_missing_unique(self.client, self.model, unsure)
@@ -239,7 +241,7 @@ class Collection(Generic[Model]):
         """
         whole_key = self.key(key)
         patch = ModelPatch(writer=self._writer, changes=changes, amounts=add)
-        self.before_write()
+        self._before_write()
         if (parts := patch.for_cluster()) is not None:
             merge, sums = parts
             try:
@@ -306,7 +308,7 @@ class Collection(Generic[Model]):
             raise wrong_type("where", "a mapping from the names of indexes", where)
         conditions = {self._index(other): wanted for other, wanted in where.items()}
         for other in conditions:  # `_check_existence` raises an error where the client would warn
-            self.client.suspicions.take("condition", other.definition.name)
+            self.client._suspicions.take("condition", other.definition.name)
         matches = self.client.find(
             index.definition.name,
             value if isinstance(value, NoDefault) else index.selection(value),
@@ -315,9 +317,9 @@ class Collection(Generic[Model]):
             with_records=True,
             **query,
         )
-        matches.within(self.prefix, token, lambda match: match)
-        matches.after_empty_page(partial(self._check_existence, {index, *conditions}, options.get("timeout")))
-        return matches.converted(lambda match: self._fitting(match.record, on_mismatch))
+        matches._within(self.prefix, token, lambda match: match)
+        matches._after_empty_page(partial(self._check_existence, {index, *conditions}, options.get("timeout")))
+        return matches._converted(lambda match: self._fitting(match.record, on_mismatch))
 
     def _fitting(self, record: Record, on_mismatch: Callable[[ModelMismatch], object] | None) -> Record[Model] | None:
         try:
@@ -328,33 +330,21 @@ class Collection(Generic[Model]):
             on_mismatch(error)
             return None
 
-    def page(
-        self,
-        name: str,
-        value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT,
-        *,
-        limit: int = 100,
-        **options: Unpack[ModelQueryOptions],
-    ) -> RecordPage[Model]:
-        """Returns the first `limit` records of `find`, or those after `page_token`, with the token of the next page."""
-        results = self.find(name, value, limit=check_int("limit", limit), **options)
-        records: list[Record[Model]] = []
-        while (fetched := results.next_page()) is not None:
-            records += fetched
-        return RecordPage(records, results.next_page_token)
-
     def _index(self, name: str) -> ModelIndex:
         if check_str("name", name) not in self._indexes:
             raise ModelMismatch(f"{self.model.__name__} has no index {name!r}{suggestion(name, self._indexes)}")
         return self._indexes[name]
 
-    def _check_existence(self, indexes: set[ModelIndex], timeout: Duration | None) -> None:
+    def _check_existence(self, indexes: AbstractSet[ModelIndex], timeout: Duration | None) -> None:
         """To the cluster an undeclared name is an index without entries, so a query of it would find nothing."""
         if indexes <= self._known_to_exist:
             return
-        existing = {each.name: each for each in self.client.index_definitions(timeout=timeout)}
+        existing = {each.name: each for each in self.client.list_indexes(timeout=timeout)}
         for index in indexes:
             if (name := index.definition.name) not in existing:
                 raise Conflict(Reason.INDEX_NOT_READY, f"index {name!r} does not exist: call ensure_indexes() first")
             index.check_definition(existing[name])
         self._known_to_exist |= indexes
+
+
+add_to_collection(Collection)

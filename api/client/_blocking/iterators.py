@@ -17,9 +17,9 @@ Item = TypeVar("Item", covariant=True)  # noqa: PLC0105 (programs see the name)
 class Results(Iterator[Item]):
     """An iterator over the results of a query or a scan. It fetches them in pages."""
 
-    def __init__(self, pages: Pages, next_page: Callable[[], list[Any] | None]) -> None:
+    def __init__(self, pages: Pages, fetch: Callable[[], list[Any] | None]) -> None:
         self._pages = pages
-        self._next_page = next_page
+        self._fetch = fetch
         self._fetched: deque[Any] = deque()
         self._convert: Callable[[Any], Item] | None = None
 
@@ -49,7 +49,7 @@ class Results(Iterator[Item]):
         """
         return self._pages.token_at(self._fetched[0]) if self._fetched else self._pages.token_after_page()
 
-    def converted(self, convert: Callable[[Any], Any]) -> "Results[Any]":
+    def _converted(self, convert: Callable[[Any], Any]) -> "Results[Any]":
         """From now on returns what `convert` makes of each result. Views use it.
 
         A result of which it makes None is left out.
@@ -57,21 +57,21 @@ class Results(Iterator[Item]):
         self._convert = convert
         return self
 
-    def after_empty_page(self, check: Callable[[], None]) -> None:
+    def _after_empty_page(self, check: Callable[[], None]) -> None:
         """From now on calls `check` after each page without results. The client uses it."""
-        fetch = self._next_page
+        fetch = self._fetch
 
         def checked_page() -> list[Any] | None:
             if (page := fetch()) == []:
                 check()
             return page
 
-        self._next_page = checked_page
+        self._fetch = checked_page
 
-    def next_page(self) -> list[Item] | None:
+    def _next_page(self) -> list[Item] | None:
         """Returns the next results, with one call at most. The list may be empty. Returns None after the last one."""
         if not self._fetched:
-            if (page := self._next_page()) is None:
+            if (page := self._fetch()) is None:
                 return None
             self._fetched.extend(page)
         rest = list(self._fetched)
@@ -83,7 +83,7 @@ class Results(Iterator[Item]):
     def __next__(self) -> Item:
         while True:
             while not self._fetched:
-                page = self._next_page()
+                page = self._fetch()
                 if page is None:
                     raise StopIteration
                 self._fetched.extend(page)
@@ -105,7 +105,7 @@ class Matches(Results[Match[Found]]):
         """Whether the index is declared with several fields. False before the first page."""
         return self._pages.is_compound
 
-    def within(self, prefix: bytes, page_token: str | None, convert: Callable[[Any], Any]) -> "Matches[Any]":
+    def _within(self, prefix: bytes, page_token: str | None, convert: Callable[[Any], Any]) -> "Matches[Any]":
         """Restricts a new query to the keys of a view, which also its tokens then belong to."""
         self._pages.begin(page_token, prefix)
         self._convert = convert

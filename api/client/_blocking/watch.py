@@ -69,7 +69,7 @@ class Watch(Iterator[Change[Value]], Generic[Value]):
         is_exact = self._present is None or (self._read_present is None and self._present.are_before(token))
         return token if is_exact else b""
 
-    def started(self) -> Self:
+    def _started(self) -> Self:
         """Returns when the watch has a position. The client calls it."""
         try:
             if not self._state.token:
@@ -78,11 +78,11 @@ class Watch(Iterator[Change[Value]], Generic[Value]):
             self._state.is_closed = not self._state.token
         return self
 
-    def begin_with(self, read_present: Callable[[], PresentPage]) -> None:
-        """Returns the records of these pages first. The client calls it after `started`."""
+    def _begin_with(self, read_present: Callable[[], PresentPage]) -> None:
+        """Returns the records of these pages first. The client calls it after `_started`."""
         self._present, self._read_present = PresentRecords(self.token), read_present
 
-    def converted(self, convert: Callable[[Change], Change[Any] | None]) -> "Watch[Any]":
+    def _converted(self, convert: Callable[[Change], Change[Any] | None]) -> "Watch[Any]":
         """From now on returns what `convert` makes of each change, unless that is None. Views use it."""
         self._convert = convert
         return self

@@ -107,8 +107,8 @@ class ClientCore:
     def mutate(
         self, mutation: Mutation, timeout: Duration | None = None, return_previous: bool = False
     ) -> Call[int | WithPrevious]:
-        request: Any = mutation.request_type()
-        mutation.fill(request)
+        request: Any = mutation._request_type()
+        mutation._fill(request)
         fill_condition(request, mutation.if_absent, mutation.if_present, mutation.if_version)
         return self.mutation_call(request, mutation.request_id, mutation.anchor, timeout, return_previous)
 
@@ -117,7 +117,7 @@ class ClientCore:
         if not check_bool("return_record", return_record):
             return cast("Call[int | Record]", self.mutate(patch, timeout))
         request = kv_pb2.PatchRequest(return_record=True)
-        patch.fill(request)
+        patch._fill(request)
         fill_condition(request, patch.if_absent, patch.if_present, patch.if_version)
         timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(patch.request_id)
         return PreviousRecordCall(
@@ -158,7 +158,7 @@ class ClientCore:
     ) -> Call[TransactionResult]:
         """A transaction that only reads. It has no request id, so each attempt reads again, and none is in doubt."""
         if consistency_of(consistency) == kv_pb2.CONSISTENCY_STALE:
-            message = 'stale reads are not of one instant: give either consistent=True or consistency="stale"'
+            message = 'stale reads are not of one instant: give either atomic=True or consistency="stale"'
             raise InvalidRequest(Reason.CONSISTENCY_INVALID, message)
         if len(keys) > MUTATIONS_PER_COMMAND_MAX:
             message = f"at most {MUTATIONS_PER_COMMAND_MAX} keys can be read at one instant, these are {len(keys)}"

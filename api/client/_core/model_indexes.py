@@ -47,7 +47,7 @@ INDEXED_AS_THEY_ARE = (str, *NUMBERS, date, UUID)
 
 
 class ModelQueryOptions(TypedDict, total=False):
-    """The options of `find` and `page` that they have in common."""
+    """The options of `Collection.find`."""
 
     where: Mapping[str, ModelSelection] | None
     on_mismatch: Callable[[ModelMismatch], object] | None

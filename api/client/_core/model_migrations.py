@@ -40,7 +40,7 @@ class MigrationProgress:
     problems: tuple[RecordProblem, ...] = ()
     resume_token: str | None = None
 
-    def after(self, examined: int, rewritten: int, problems: Sequence[RecordProblem], token: str | None) -> Self:
+    def _after(self, examined: int, rewritten: int, problems: Sequence[RecordProblem], token: str | None) -> Self:
         """Returns the progress after a further page. The client calls it."""
         listed = (*self.problems, *problems)[:PROBLEMS_MAX]
         return type(self)(

@@ -60,7 +60,7 @@ class ReadSet:
             return self.read[key]
         if isinstance(write, Delete):
             return None
-        write.fill(request := SetRequest())
+        write._fill(request := SetRequest())
         ttl_s = None if write.ttl is None else check_seconds("ttl", write.ttl)
         if write.keep_ttl and (before := self.read.get(key)):
             ttl_s = before.ttl_s
@@ -76,7 +76,7 @@ class ReadSet:
         earlier = self.writes.get(key)
         self._check_room(earlier is None)
         if isinstance(write, Set):
-            write.fill(request := SetRequest())  # so that a wrong argument fails in the line that has it
+            write._fill(request := SetRequest())  # so that a wrong argument fails in the line that has it
             write = replace(write, indexes=indexes_of(request.indexes))
             if write.keep_ttl and isinstance(earlier, Set):
                 write = replace(write, ttl=earlier.ttl, keep_ttl=earlier.keep_ttl)

@@ -11,7 +11,7 @@ DIGITS_MAX = 20
 
 def patched_value(stored: bytes, patch: Patch) -> bytes:
     """Raises InvalidRequest for a wrong patch, and Conflict if it does not fit the value."""
-    patch.fill(request := PatchRequest())
+    patch._fill(request := PatchRequest())
     check_patch(request.merge, request.add)
     try:
         return Patcher().patched(stored, request.merge, request.add)

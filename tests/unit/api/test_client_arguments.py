@@ -49,11 +49,11 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
     "count_matches": {"name": "i"},
     "create_index": {"name": "i", "fields": ["a"]},
     "drop_index": {"name": "i"},
-    "index_definitions": {},
+    "list_indexes": {},
     "count_by_value": {"name": "i"},
     "explain_query": {"name": "i"},
     "delete_matches": {"name": "i", "value": "v"},
-    "indexes": {},
+    "index_sizes": {},
     "delete_range": {},
     "watch": {},
     "namespace": {"prefix": "p"},
@@ -94,9 +94,9 @@ def cluster() -> Iterator[FakeCluster]:
 
 
 def methods() -> dict[str, Any]:
-    """Those of Client, except `mapping`, which AsyncClient can't have; `keep` is an old name. Then those of Admin."""
-    public = {name: each for kind in (Client, Admin) for name, each in inspect.getmembers(kind, inspect.isfunction)}
-    return {name: each for name, each in public.items() if not name.startswith("_") and name not in {"mapping", "keep"}}
+    """Those of Client, except its old names and `mapping`, which AsyncClient can't have. Then those of Admin."""
+    own = {name: each for name, each in vars(Client).items() if name not in {"mapping", *Client._old_members}}
+    return {name: each for name, each in (own | vars(Admin)).items() if name[0] != "_" and inspect.isfunction(each)}
 
 
 def named_arguments() -> list[tuple[str, str]]:

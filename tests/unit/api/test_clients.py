@@ -620,11 +620,16 @@ def test_a_finished_call_is_freed_without_the_garbage_collector(cluster: FakeClu
 
 
 def test_results_are_read_in_pages(cluster: FakeCluster) -> None:
-    """`next_page` continues where the iterator is."""
+    """`_next_page` continues where the iterator is."""
     with Client(cluster.endpoints) as client:
         client.batch([Set(key, "v") for key in "abcd"])
         keys = client.scan(keys_only=True, page_size=3)
-        assert [next(keys), keys.next_page(), keys.next_page(), keys.next_page()] == [b"a", [b"b", b"c"], [b"d"], None]
+        assert [next(keys), keys._next_page(), keys._next_page(), keys._next_page()] == [
+            b"a",
+            [b"b", b"c"],
+            [b"d"],
+            None,
+        ]
 
 
 async def test_count_adds_the_numbers_of_all_pages(client: Any, cluster: FakeCluster) -> None:

@@ -59,7 +59,7 @@ def exact_sum(field: FieldPlan, present: Any, amount: Any) -> Any:
 
 def patched_by_cluster(stored: bytes, merge: bytes, sums: dict[str, Any]) -> bytes:
     """With the code of the nodes. Raises NotPatchable, after which a collection patches the loaded record."""
-    Patch("key", merge, add=sums).fill(request := PatchRequest())
+    Patch("key", merge, add=sums)._fill(request := PatchRequest())
     check_patch(request.merge, request.add)
     return Patcher().patched(stored, request.merge, request.add)
 

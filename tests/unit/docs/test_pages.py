@@ -85,8 +85,8 @@ def test_every_page_is_listed(contents: Path) -> None:
 def test_every_method_is_listed(kind: type) -> None:
     """Without the site, the page of the Python client still names each method that is not deprecated."""
     page = (ROOT / "docs" / "reference" / "python.md").read_text()
-    present = [base for base in kind.__mro__ if not base.__module__.endswith(".deprecated")]
-    methods = {name for base in present for name, member in vars(base).items() if callable(member) and name[0] != "_"}
+    methods = {name for name, member in vars(kind).items() if callable(member) and name[0] != "_"}
+    methods -= getattr(kind, "_old_members", set())
     assert methods
     assert sorted(name for name in methods if not re.search(rf"`{name}[`(]", page)) == []
 

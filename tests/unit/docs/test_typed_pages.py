@@ -45,9 +45,7 @@ def texts(client: Client, wanted: bool) -> list[str]:
 
 async def old_and_new(blocking: Client, client: AsyncClient, error: KeyNotFound) -> bool:
     assert_type(blocking.admin.status(), ClusterStatus)
-    assert_type(blocking.status(timeout=1), ClusterStatus)
     assert_type(await client.admin.create_user("ann"), str)
-    assert_type(await client.create_user("ann", roles=["admin"]), str)
     assert_type(Fate("applied"), RequestOutcome)
     return error.reason == Reason.KEY_NOT_FOUND
 
@@ -65,7 +63,7 @@ from dataclasses import dataclass
 
 from typing_extensions import assert_type
 
-from ringhold import AsyncClient, Client, Record, RecordPage
+from ringhold import AsyncClient, Client, Record
 
 
 @dataclass
@@ -77,7 +75,7 @@ async def users(blocking: Client, client: AsyncClient) -> None:
     assert_type(blocking.collection(User, prefix="u/").get("k").value, User)
     assert_type(next(blocking.namespace("u/").collection(User).find("i")), Record[User])
     assert_type(await client.collection(User, prefix="u/").get("k", default=None), Record[User] | None)
-    assert_type(await client.collection(User, prefix="u/").page("i"), RecordPage[User])
+    assert_type(await client.collection(User, prefix="u/").get("k"), Record[User])
 """
 
 
