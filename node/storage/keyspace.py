@@ -26,6 +26,7 @@ before every possible continuation. Numbers have 8 bytes, big-endian.
     PREPARED   id of the part                        PreparedPart
     DECISION   id of the attempt                     Decision
     CLAIM      name and value, both escaped          Claim
+    POSTPONED  key                                   the entries that the index still has (statemachine/index_rows.py)
 
 For example, the index entry city = Paris of the key user:1 in group 7 is:
 
