@@ -49,6 +49,7 @@ ONE_PARAMETER_PER_CONDITION = {
 }
 """Queries and mutations, whose callers give any of the conditions by name. Typer makes an option of each parameter."""
 POSITIONAL_CONSTRUCTORS = {
+    "api/backup/destination.py: BackupDestination",  # as version 0.2.0 has it
     "api/client/_async/client.py: AsyncClient",
     "api/client/_blocking/client.py: Client",
     "api/client/_core/batch.py: BatchCall",

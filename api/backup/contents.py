@@ -34,10 +34,18 @@ Amount = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 BackupId = Annotated[str, msgspec.Meta(pattern=rf"\A{BACKUP_ID.pattern}\Z")]
 
 
+class BackupOrigin(msgspec.Struct, frozen=True):
+    """The cluster of a backup. If it `took_over` the destination, the backups without an origin are not its own."""
+
+    cluster_id: str
+    took_over: bool = False
+
+
 class BackupManifest(msgspec.Struct, frozen=True):
     """What can be known of a backup without its key. A backup is finished when this file exists.
 
-    The cluster had `records` at the instant. The chunks of this backup alone take `size` bytes.
+    The cluster had `records` at the instant. The chunks of this backup alone take `size` bytes. Version 0.2.0
+    recorded no `origin`, and ignores it.
     """
 
     id: BackupId
@@ -46,6 +54,7 @@ class BackupManifest(msgspec.Struct, frozen=True):
     encrypted: bool
     records: Amount = 0
     size: Amount = 0
+    origin: BackupOrigin | None = None
 
     def __post_init__(self) -> None:
         if self.parent is not None and self.parent >= self.id:  # so a chain has no circle

@@ -1,5 +1,6 @@
 """Makes a backup: begins an instant, writes the records of each partition as chunks, and then the manifest."""
 
+import dataclasses
 import secrets
 import time
 from collections.abc import Callable, Iterator
@@ -32,13 +33,24 @@ from .contents import (
     ArchivedRecord,
     BackupInventory,
     BackupManifest,
+    BackupOrigin,
     BackupSegment,
     chunk_name,
     encode_chunk,
 )
 from .destination import BackupDestination, BackupFiles
-from .errors import BackupDamaged, BackupError, BackupInterrupted, BackupNotFound, BackupStopped, DestinationFailed
+from .errors import (
+    BackupDamaged,
+    BackupError,
+    BackupInterrupted,
+    BackupNotFound,
+    BackupStopped,
+    DestinationFailed,
+    DestinationTaken,
+    WrongBackupKey,
+)
 from .instants import LEASE_S, LeasedInstant, begin_instant, records_in_page
+from .origins import continued_origin
 from .workers import BackupEvents, SegmentWorkers
 
 CHUNK_BYTES = 1 * MIB
@@ -48,6 +60,9 @@ writes it, and two processes that resume one backup write the same chunks."""
 SAVE_INTERVAL_S = 2.0
 ID_TIME = "%Y%m%d-%H%M%S-%f"
 HOW_TO_RESUME = f"the backup is unfinished: add --resume within {LEASE_S / 60:.0f} minutes to continue it"
+HOW_TO_TAKE_OVER = (
+    "if this cluster replaces that one, restore it first, and then add --new-cluster once; otherwise use another place"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,12 +70,14 @@ class BackupOptions:
     """With `incremental`, a backup has only the changes since the newest one, unless that has a chain of `chain_max`.
 
     `resume` continues the newest backup if it is unfinished. `bytes_per_s_max` limits what is read from the nodes.
+    `new_cluster` allows a destination whose newest backup is of another cluster.
     """
 
     incremental: bool = False
     chain_max: int = 30
     resume: bool = False
     bytes_per_s_max: int | None = None
+    new_cluster: bool = False
 
 
 class SegmentPosition(msgspec.Struct, frozen=True, array_like=True):
@@ -83,7 +100,7 @@ class SavedBackup(msgspec.Struct):
 
 
 class ParentDamaged(Exception):
-    """An increment has met damage in its chain, and was removed."""
+    """An increment has met damage in its chain, and was given up."""
 
 
 def create_backup(
@@ -106,7 +123,11 @@ def create_backup(
         manifest = writer.write()
     except ParentDamaged as error:  # a failure would be repeated by every later run, and leave no good backup
         events.note(f"warning: making a full backup: {error}")
-        return create_backup(client, destination, BackupOptions(bytes_per_s_max=options.bytes_per_s_max), events)
+        try:
+            destination.backup(saved.inventory.manifest.id).remove()
+        except DestinationFailed as failure:  # making backups needs no right to delete
+            events.note(f"the unfinished increment stays until it is pruned: {failure}")
+        return create_backup(client, destination, dataclasses.replace(options, incremental=False, resume=False), events)
     except RingholdError as error:
         if error.reason != Reason.INSTANT_LOST:
             raise BackupStopped(error, HOW_TO_RESUME) from error
@@ -137,11 +158,17 @@ def resumable(client: Client, destination: BackupDestination, note: Callable[[st
     except BackupDamaged as error:  # a schedule may always ask to resume, and must still get its backups
         note(f"warning: {error}")
         saved = None
+    except WrongBackupKey as error:
+        if destination.key is None:  # a forgotten key must not lead to a backup that anybody can read
+            raise
+        note(f"warning: {error}")
+        saved = None
     if newest is None or saved is None:
         note("nothing to resume")
         return None
     if saved.inventory.manifest.id != newest.id or len(saved.positions) != len(saved.inventory.segments):
-        raise BackupDamaged(f"{newest.id}/{PROGRESS} is damaged: it does not fit its backup")
+        note(f"warning: nothing to resume: {newest.id}/{PROGRESS} does not fit its backup")
+        return None
     try:
         LeasedInstant(client, saved.instant).keep()
     except RingholdError as error:
@@ -159,13 +186,21 @@ def begin_backup(
     """Begin an instant, and save what is needed to resume."""
     parent = choose_parent(destination, options.chain_max, note) if options.incremental else None
     backup_id = next_id([each.id for each in destination.backups()])
+    cluster_id = client.admin.topology().cluster_id
     begun = begin_instant(client)
     try:
+        origin = continued_origin(destination, cluster_id, begun.partitions)
+        if origin is None:
+            if not options.new_cluster:
+                raise DestinationTaken(f"the newest backup in {destination} is of another cluster; {HOW_TO_TAKE_OVER}")
+            note("making a full backup: the newest one is of another cluster")
+            origin = BackupOrigin(cluster_id, took_over=True)
+            parent = None
         if parent is not None and len(parent.segments) != len(begun.partitions):
-            note(f"making a full backup: {parent.manifest.id} is of a cluster with another number of partitions")
+            note(f"making a full backup: {parent.manifest.id} has another number of partitions")
             parent = None
         parent_id = None if parent is None else parent.manifest.id
-        manifest = BackupManifest(backup_id, parent_id, now_ms(), encrypted=destination.key is not None)
+        manifest = BackupManifest(backup_id, parent_id, now_ms(), encrypted=destination.key is not None, origin=origin)
         estimate, positions = sum(each.keys for each in begun.partitions), [SegmentPosition()] * len(begun.partitions)
         saved = SavedBackup(begun.instant, estimate, first_inventory(manifest, begun), positions)
         files = destination.backup(backup_id)
@@ -188,6 +223,11 @@ def choose_parent(
         return None
     except BackupDamaged as error:
         note(f"warning: making a full backup: {error}")
+        return None
+    except WrongBackupKey as error:
+        if destination.key is None:  # a forgotten key must not lead to a backup that anybody can read
+            raise
+        note(f"warning: making a full backup with the new key: {error}")
         return None
     if len(chain.links) >= chain_max:
         note(f"making a full backup: the chain has {len(chain.links)} backups")
@@ -249,7 +289,6 @@ class BackupWriter:
             self._workers.run(self._write_segment, segments, self._tick)
         except BackupDamaged as error:
             self._instant.end()
-            self._files.remove()
             raise ParentDamaged(error) from error
         except (RingholdError, KeyboardInterrupt):
             self._files.write_document(PROGRESS, self._saved)
@@ -310,5 +349,8 @@ class BackupWriter:
             raise BackupDamaged(f"files that backup {manifest.id} needs were removed while it ran: start another one")
         self._files.write_document(INVENTORY, replace(inventory, manifest=manifest, segments=segments))
         self._files.write_document(MANIFEST, manifest)
-        self._files.remove_files(PROGRESS, BEGUN)
+        try:
+            self._files.mark_finished()
+        except DestinationFailed as error:
+            self._events.note(f"the backup is complete, but two small files stay until it is pruned: {error}")
         return manifest

@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import msgspec
@@ -15,6 +15,7 @@ from .contents import (
     INVENTORY,
     MANIFEST,
     OWN_FILE,
+    PROGRESS,
     BackupInventory,
     BackupManifest,
     Document,
@@ -26,11 +27,14 @@ from .errors import BackupDamaged, BackupNotFound, DestinationFailed, InvalidBac
 from .stores import BackupStore, FolderStore, StoredFile
 
 URL = re.compile(r"([A-Za-z][A-Za-z0-9+.-]+)://([^/]*)(.*)", re.DOTALL)
+MISTYPED_URL = re.compile(r"""[\s"']*((s3[an]?|gs|gcs|az|azure|b2|minio|https?|sftp|file):|s3;?//)""", re.IGNORECASE)
+"""Other tools write `s3:bucket`, and `Path` turns `s3://` into `s3:/`. Such a folder is lost with its machine."""
+
 NEVER_ENCRYPTED = (MANIFEST, BEGUN)
 """`list` and `prune` need no key."""
 
 
-def open_store(place: str | os.PathLike[str]) -> BackupStore:
+def open_store(place: str | os.PathLike[str], note: Callable[[str], object] = lambda _text: None) -> BackupStore:
     """The store for a path or `s3://BUCKET/PREFIX`. Raises InvalidBackupOptions and DestinationFailed."""
     text = os.fspath(place)
     if not text or text == "-":
@@ -38,6 +42,8 @@ def open_store(place: str | os.PathLike[str]) -> BackupStore:
     if BACKUP_ID.fullmatch(last := Path(text).name):
         raise InvalidBackupOptions(f"{text} is a single backup: name the folder above it, and choose it by --id {last}")
     url = URL.fullmatch(text)
+    if url is None and MISTYPED_URL.match(text):
+        raise InvalidBackupOptions("a URL for backups is s3://BUCKET/PREFIX; for a folder of this name, begin with ./")
     if url is None:
         return FolderStore(Path(text))
     if url[1].lower() != "s3" or not re.fullmatch(r"[\w.-]+", url[2], re.ASCII):
@@ -47,21 +53,30 @@ def open_store(place: str | os.PathLike[str]) -> BackupStore:
         from .s3 import S3Store
     except ImportError as error:
         raise DestinationFailed(f"S3 needs the extra `s3`: {install_command('s3')}") from error
-    return S3Store(url[2], url[3].strip("/"))
+    return S3Store(bucket=url[2], prefix=url[3].strip("/"), note=note)
 
 
 class BackupDestination:
-    """The backups in a folder or below `s3://BUCKET/PREFIX`, with the key that encrypts them, if any."""
+    """The backups in a folder or below `s3://BUCKET/PREFIX`, with the key that encrypts them, if any.
 
-    def __init__(self, place: str | os.PathLike[str], key: BackupKey | None = None) -> None:
-        self.store = open_store(place)
+    `note` is told, in any thread, when a request waits for a server that fails.
+    """
+
+    def __init__(
+        self,
+        place: str | os.PathLike[str],
+        key: BackupKey | None = None,
+        *,
+        note: Callable[[str], object] = lambda _text: None,
+    ) -> None:
+        self.store = open_store(place, note)
         self.key = key
 
     def __str__(self) -> str:
         return str(self.store)
 
     def backups(self) -> list["BackupFiles"]:
-        """All, finished or not, the oldest first."""
+        """All, finished or not, the oldest first. A versioned bucket also lists removed ones, which have no file."""
         return [self.backup(name) for name in sorted(self.store.folders()) if BACKUP_ID.fullmatch(name)]
 
     def backup(self, backup_id: str) -> "BackupFiles":
@@ -70,14 +85,15 @@ class BackupDestination:
     def finished(self, backup_id: str | None = None) -> "BackupFiles":
         """The backup with this id, or the newest finished one. Raises BackupNotFound and BackupDamaged."""
         found = [each for each in self.backups() if backup_id in (None, each.id)]
-        if not found:
-            raise BackupNotFound(f"{self} has no backup{'' if backup_id is None else f' {backup_id}'}")
         for backup in reversed(found):
             if backup.manifest() is not None:
                 return backup
             if backup.has_lost_manifest():  # an older backup must not silently stand in for it
                 raise BackupDamaged(f"{backup.id}/{MANIFEST} is missing")
-        raise BackupNotFound(f"backup {found[-1].id} in {self} is unfinished: it has no manifest")
+        unfinished = next((each for each in reversed(found) if each.exists()), None)
+        if unfinished is None:
+            raise BackupNotFound(f"{self} has no backup{'' if backup_id is None else f' {backup_id}'}")
+        raise BackupNotFound(f"backup {unfinished.id} in {self} is unfinished: it has no manifest")
 
 
 class BackupFiles:
@@ -124,11 +140,13 @@ class BackupFiles:
 
     def has_lost_manifest(self) -> bool:
         """Whether the backup was finished once. While one is written or removed, it has the file BEGUN."""
-        has_content = False
-        for file in self.stored():
-            if file.name in (BEGUN, MANIFEST):
-                return False
-            has_content |= file.name == INVENTORY or file.name.endswith(CHUNK_SUFFIX)
+        sizes = {file.name: file.size for file in self.stored()}
+        is_being_removed = sizes.get(BEGUN) == 0
+        is_marked_finished = INVENTORY in sizes and sizes.get(PROGRESS) == 0
+        is_being_written = BEGUN in sizes and not is_marked_finished
+        if MANIFEST in sizes or is_being_removed or is_being_written:
+            return False
+        has_content = any(name == INVENTORY or name.endswith(CHUNK_SUFFIX) for name in sizes)
         return has_content and self.manifest() is None  # it may have been finished during the listing
 
     def inventory(self) -> BackupInventory:
@@ -143,6 +161,16 @@ class BackupFiles:
 
     def stored(self) -> Iterator[StoredFile]:
         return (each for each in self._store.files(self.id) if OWN_FILE.fullmatch(each.name))
+
+    def exists(self) -> bool:
+        return any(self.stored())
+
+    def mark_finished(self) -> None:
+        """Remove the files of a running backup. Without the right to delete, an empty PROGRESS says the same."""
+        try:
+            self.remove_files(PROGRESS, BEGUN)
+        except DestinationFailed:
+            self._store.write(f"{self.id}/{PROGRESS}", b"")
 
     def remove_files(self, *names: str) -> None:
         self._store.remove(self.id, names)

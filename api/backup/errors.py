@@ -31,6 +31,10 @@ class DestinationFailed(BackupError):
     """The folder or the bucket could not be read or written."""
 
 
+class DestinationTaken(BackupError):
+    """The newest backup in the destination is of another cluster. Nothing was written."""
+
+
 class RestoreRefused(BackupError):
     """The cluster has something that the restore would replace, or lacks something that it needs. It is unchanged."""
 

@@ -1,16 +1,19 @@
 """Lists the backups of a destination, and removes those that are no longer needed. Neither needs the key."""
 
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from enum import StrEnum
 from operator import attrgetter
 
+from .chains import verify_backup
 from .contents import BEGUN, CHUNK_SUFFIX, MANIFEST, BackupManifest
 from .destination import BackupDestination, BackupFiles
 from .errors import BackupDamaged, BackupTooNew, InvalidBackupOptions, WrongBackupKey
+from .origins import is_of_other_cluster
+from .workers import BackupEvents
 
 ABANDONED_AFTER = timedelta(hours=1)
 """A running backup writes a file every few seconds. The rest is room for clocks that differ."""
@@ -44,7 +47,8 @@ def list_backups(destination: BackupDestination) -> list[ListedBackup]:
     """All backups, the oldest first. Raises DestinationFailed."""
     listed: dict[str, ListedBackup] = {}
     for backup in destination.backups():
-        listed[backup.id] = describe_backup(backup, listed)
+        if backup.exists():
+            listed[backup.id] = describe_backup(backup, listed)
     return list(listed.values())
 
 
@@ -85,35 +89,115 @@ def prunable_backups(
     keep: int = 1,
     keep_within: timedelta | None = None,
     abandoned_after: timedelta = ABANDONED_AFTER,
+    all_clusters: bool = False,
+    events: BackupEvents | None = None,
 ) -> list[ListedBackup]:
     """The backups that `remove_backups` may remove, the newest first. Raises BackupError.
 
     These stay: the newest `keep` complete backups, those of the last `keep_within`, unfinished ones that were written
-    within `abandoned_after`, and all that one of these builds on. A damaged backup stays until `keep` complete ones
-    are newer, because it may have the only copy of some records.
+    within `abandoned_after`, links, and all that one of these builds on. So do those of other clusters than that of the
+    newest backup, unless `all_clusters` is set. A damaged backup stays until `keep` complete ones are newer, because it
+    may have the only copy of some records. If a finished backup is returned, a newer one that stays was verified.
     """
     if keep < 1:
         raise InvalidBackupOptions("--keep is at least 1")
-    backups, now_s = list_backups(destination), time.time()
-    since_s = now_s - keep_within.total_seconds() if keep_within else float("inf")
-    needed: set[str | None] = set()
-    prunable, newer = [], 0
-    for backup in reversed(backups):
+    events = events or BackupEvents()
+    backups = list_backups(destination)
+    for backup in backups:
         if backup.state is BackupState.TOO_NEW:
             raise BackupTooNew(f"{backup.problem}: prune with the later release")
-        if backup.state is BackupState.UNFINISHED:
-            is_kept = backup.written_s > now_s - abandoned_after.total_seconds()
+    exempt = {each.id for each in backups if destination.store.is_link(each.id)}
+    for link in sorted(exempt):
+        events.note(f"{link} stays, because it is a link")
+    if not all_clusters and (others := of_other_clusters([each for each in backups if each.id not in exempt])):
+        events.note(
+            f"the backups of other clusters stay, {len(others)} up to {max(others)}; --all-clusters prunes them"
+        )
+        exempt |= others
+    now_s = time.time()
+    rule = RetentionRule(
+        keep=keep,
+        created_since_s=now_s - keep_within.total_seconds() if keep_within else float("inf"),
+        written_since_s=now_s - abandoned_after.total_seconds(),
+        exempt=exempt,
+    )
+    if any(each.state is not BackupState.UNFINISHED for each in rule.prunable(backups)):
+        backups = with_newest_verified(destination, backups, exempt, events)
+    return rule.prunable(backups)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RetentionRule:
+    """The backups whose ids are `exempt` stay, and do not count towards `keep`."""
+
+    keep: int
+    created_since_s: float
+    written_since_s: float
+    exempt: set[str]
+
+    def prunable(self, backups: Sequence[ListedBackup]) -> list[ListedBackup]:
+        needed: set[str | None] = set()
+        prunable = []
+        newer = 0
+        for backup in reversed(backups):
+            if backup.id in self.exempt:
+                is_kept = True
+            elif backup.state is BackupState.UNFINISHED:
+                is_kept = backup.written_s > self.written_since_s
+            else:
+                created_s = backup.manifest.created_ms / 1000 if backup.manifest else backup.written_s
+                is_kept = newer < self.keep or created_s > self.created_since_s
+                newer += backup.state is BackupState.COMPLETE
+            if not is_kept and backup.id not in needed:
+                prunable.append(backup)
+            elif backup.manifest is not None:
+                needed.add(backup.manifest.parent)
+            elif backup.state is BackupState.DAMAGED:  # it may build on any older one
+                needed.update(each.id for each in backups if each.state is not BackupState.UNFINISHED)
+        return prunable
+
+
+def of_other_clusters(backups: Sequence[ListedBackup]) -> set[str]:
+    """The ids of the finished backups that are not of the cluster of the newest one."""
+    finished = [each for each in backups if each.state is not BackupState.UNFINISHED]
+    origins = [each.manifest.origin for each in finished if each.manifest and each.manifest.origin]
+    return {each.id for each in finished if origins and is_of_other_cluster(each.manifest, origins[-1])}
+
+
+def with_newest_verified(
+    destination: BackupDestination, backups: Sequence[ListedBackup], exempt: set[str], events: BackupEvents
+) -> list[ListedBackup]:
+    """Read the complete backups, from the newest to the first that is intact, and mark the others as damaged."""
+    checked = {each.id: each for each in backups}
+    for backup in reversed(backups):
+        if backup.state is not BackupState.COMPLETE or backup.id in exempt:
+            continue
+        try:
+            verify_with_any_key(destination, backup.id, events)
+        except BackupDamaged as error:
+            events.note(f"warning: backup {backup.id} does not count, so older ones stay: {error}")
+            checked[backup.id] = replace(backup, state=BackupState.DAMAGED, problem=str(error))
         else:
-            created_s = backup.manifest.created_ms / 1000 if backup.manifest else backup.written_s
-            is_kept = newer < keep or created_s > since_s
-        newer += backup.state is BackupState.COMPLETE
-        if not is_kept and backup.id not in needed:
-            prunable.append(backup)
-        elif backup.manifest is not None:
-            needed.add(backup.manifest.parent)
-        elif backup.state is BackupState.DAMAGED:  # it may build on any older one
-            needed.update(each.id for each in backups if each.state is not BackupState.UNFINISHED)
-    return prunable
+            break
+    return list(checked.values())
+
+
+def verify_with_any_key(destination: BackupDestination, backup_id: str, events: BackupEvents) -> None:
+    """Without the right key, check the checksum of each chunk of the chain. `list_backups` has checked the rest."""
+    with suppress(WrongBackupKey):
+        verify_backup(destination, backup_id, events)
+        return
+    link: str | None = backup_id
+    while link is not None:
+        files = destination.backup(link)
+        for name in [each.name for each in files.stored() if each.name.endswith(CHUNK_SUFFIX)]:
+            with suppress(WrongBackupKey):  # its checksum is right then
+                if files.read(name) is None:
+                    raise BackupDamaged(f"{link}/{name} is missing")
+        manifest = files.manifest()
+        if manifest is None:
+            raise BackupDamaged(f"{link}/{MANIFEST} is missing")
+        link = manifest.parent
 
 
 def remove_backups(destination: BackupDestination, backups: Iterable[ListedBackup]) -> None:

@@ -3,26 +3,62 @@
 The endpoint, the region and the credentials are found by boto3, as for the AWS command line.
 """
 
-from collections.abc import Iterable, Iterator
-from contextlib import closing, contextmanager
-from typing import Any
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing
+from functools import partial
+from operator import itemgetter
+from typing import Any, TypeVar
 
 import boto3
+from botocore import exceptions
 from botocore.config import Config
-from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
+from botocore.exceptions import BotoCoreError, ClientError
+from urllib3.exceptions import HTTPError
 
-from .errors import DestinationFailed
+from .._internal.backoff import longest_pause_s
+from .envelope import FILE_BYTES_MAX
+from .errors import BackupDamaged, DestinationFailed
 from .stores import StoredFile
+from .workers import pause_work
 
-CONFIG = Config(connect_timeout=10, read_timeout=60, retries={"mode": "standard"}, max_pool_connections=16)
+Result = TypeVar("Result")
+
+CONFIG = Config(
+    connect_timeout=10,
+    read_timeout=60,
+    retries={"mode": "standard"},
+    max_pool_connections=16,
+    # Each file has a checksum of its own. boto3 crashes on an error that carries the object's, as those of MinIO do.
+    response_checksum_validation="when_required",
+)
+
+PATIENCE_S = 120.0
+"""How long a request is repeated. boto3 gives up within seconds. Higher: the lease of an instant may end meanwhile."""
+
+FIRST_PAUSE_S = 0.25
+PAUSE_S_MAX = 8.0
+
+LONE_FAILURES_MAX = 6
+"""An object is damaged if so many reads in a row fail in the way of a rotten one, while another object can be read."""
+
+FAILURES = (BotoCoreError, ClientError, HTTPError)
+"""While it reads a body, boto3 lets some errors of urllib3 pass, such as those of TLS."""
+
+BROKEN_DOWNLOADS = (exceptions.ResponseStreamingError, exceptions.IncompleteReadError, HTTPError)
+PASSING_STATUSES = (408, 429, 500, 502, 503, 504)
+CHECKSUM_REFUSALS = ("NotImplemented", "XAmzContentSHA256Mismatch", "MissingContentLength", "InvalidArgument")
+"""How servers answer an upload if they do not know the checksums that boto3 adds."""
 
 
 class S3Store:
     """A `BackupStore` below a prefix of a bucket. An object appears whole or not at all, and is durable then."""
 
-    def __init__(self, bucket: str, prefix: str) -> None:
+    def __init__(self, *, bucket: str, prefix: str, note: Callable[[str], object]) -> None:
         self._bucket = bucket
         self._prefix = f"{prefix}/" if prefix else ""
+        self._note = note
+        self._has_answered = False
         try:
             self._client = boto3.session.Session().client("s3", config=CONFIG)
         except (BotoCoreError, ValueError) as error:
@@ -35,43 +71,115 @@ class S3Store:
         found = self._listed(self._prefix, "CommonPrefixes")
         return [each["Prefix"].removeprefix(self._prefix).removesuffix("/") for each in found]
 
+    def is_link(self, _folder: str, /) -> bool:
+        return False
+
     def files(self, folder: str) -> Iterator[StoredFile]:
         prefix = f"{self._prefix}{folder}/"
         for each in self._listed(prefix, "Contents"):
             yield StoredFile(each["Key"].removeprefix(prefix), each["Size"], each["LastModified"].timestamp())
 
     def read(self, name: str, bytes_max: int) -> bytes | None:
-        with self._failing_as("read", name):
+        lone_failures = 0
+
+        def attempt() -> bytes | None:
+            nonlocal lone_failures
             try:
-                answer = self._client.get_object(Bucket=self._bucket, Key=self._prefix + name)
-            except self._client.exceptions.NoSuchKey:
-                return None
-            with closing(answer["Body"]) as body:
-                # Only a read to the end tells a broken connection from a short object.
-                return bytes(body.read() if answer["ContentLength"] <= bytes_max else body.read(bytes_max))
+                return self._download(name, bytes_max)
+            except FAILURES as error:
+                is_lone = may_be_rotten(error) and self._delivers_other_than(name)
+                lone_failures = lone_failures + 1 if is_lone else 0
+                if lone_failures < LONE_FAILURES_MAX:
+                    raise
+                raise BackupDamaged(f"{name} is damaged: the server delivers others, but not it: {error}") from error
+
+        return self._repeated("read", name, attempt)
 
     def write(self, name: str, content: bytes) -> None:
-        with self._failing_as("write", name):
-            self._client.put_object(Bucket=self._bucket, Key=self._prefix + name, Body=content)
+        request = partial(self._client.put_object, Bucket=self._bucket, Key=self._prefix + name, Body=content)
+        self._repeated("write", name, request)
 
     def remove(self, folder: str, names: Iterable[str]) -> None:
         for name in names:
-            with self._failing_as("remove", f"{folder}/{name}"):
-                self._client.delete_object(Bucket=self._bucket, Key=f"{self._prefix}{folder}/{name}")
+            request = partial(self._client.delete_object, Bucket=self._bucket, Key=f"{self._prefix}{folder}/{name}")
+            self._repeated("remove", f"{folder}/{name}", request)
+
+    def _download(self, name: str, bytes_max: int) -> bytes | None:
+        try:
+            answer = self._client.get_object(Bucket=self._bucket, Key=self._prefix + name)
+        except self._client.exceptions.NoSuchKey:
+            return None
+        with closing(answer["Body"]) as body:
+            # Only a read to the end tells a broken connection from a short object.
+            return bytes(body.read() if answer["ContentLength"] <= bytes_max else body.read(bytes_max))
+
+    def _delivers_other_than(self, name: str) -> bool:
+        """Whether the server delivers another object of the same backup."""
+        folder = self._prefix + name.rpartition("/")[0]
+        try:
+            page = self._client.list_objects_v2(Bucket=self._bucket, Prefix=f"{folder}/")
+            others = [each for each in page.get("Contents", ()) if each["Size"] and each["Key"] != self._prefix + name]
+            if not others:
+                return False
+            # The smallest is the least likely to have rotted, too.
+            smallest = min(others, key=itemgetter("Size"))
+            return self._download(smallest["Key"].removeprefix(self._prefix), FILE_BYTES_MAX) is not None
+        except FAILURES:
+            return False
 
     def _listed(self, prefix: str, kind: str) -> Iterator[dict[str, Any]]:
-        with self._failing_as("list", prefix.removeprefix(self._prefix)):
-            pages = self._client.get_paginator("list_objects_v2")
-            for page in pages.paginate(Bucket=self._bucket, Prefix=prefix, Delimiter="/"):
-                yield from page.get(kind, ())
+        request = partial(self._client.list_objects_v2, Bucket=self._bucket, Prefix=prefix, Delimiter="/")
+        while True:
+            page = self._repeated("list", prefix.removeprefix(self._prefix), request)
+            yield from page.get(kind, ())
+            if not page.get("IsTruncated"):
+                return
+            token = page.get("NextContinuationToken")
+            if not token or token == request.keywords.get("ContinuationToken"):
+                raise DestinationFailed(f"can't list {self}: the server cuts the list, and does not continue it")
+            request = partial(request, ContinuationToken=token)
 
-    @contextmanager
-    def _failing_as(self, verb: str, name: str) -> Iterator[None]:
-        what = f"can't {verb} {self}/{name}"
-        try:
-            yield
-        except NoCredentialsError as error:
-            advice = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
-            raise DestinationFailed(f"{what}: there are no credentials; {advice}") from error
-        except (BotoCoreError, ClientError) as error:
-            raise DestinationFailed(f"{what}: {error}") from error
+    def _repeated(self, verb: str, name: str, request: Callable[[], Result]) -> Result:
+        """Make a request until it succeeds, or fails in a way that waiting does not mend. All requests allow that."""
+        deadline = time.monotonic() + PATIENCE_S
+        failures = 0
+        while True:
+            try:
+                result = request()
+            except FAILURES as error:
+                self._has_answered |= isinstance(error, ClientError)
+                problem = f"can't {verb} {self}/{name}: {explained(error)}"
+                # A server that has never answered probably has another address, which the user should learn at once.
+                if not self._has_answered or not may_pass(error) or time.monotonic() >= deadline:
+                    raise DestinationFailed(problem) from error
+                if not failures:
+                    self._note(f"{problem}; trying again for {PATIENCE_S:.0f} s")
+            else:
+                self._has_answered = True
+                return result
+            pause_work(longest_pause_s(failures, FIRST_PAUSE_S, PAUSE_S_MAX))
+            failures += 1
+
+
+def code_of(error: Exception) -> str | None:
+    return error.response.get("Error", {}).get("Code") if isinstance(error, ClientError) else None
+
+
+def may_pass(error: Exception) -> bool:
+    if isinstance(error, ClientError):
+        status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode")
+        return status in PASSING_STATUSES or code_of(error) == "RequestTimeout"
+    return isinstance(error, (exceptions.ConnectionError, exceptions.HTTPClientError, *BROKEN_DOWNLOADS))
+
+
+def may_be_rotten(error: Exception) -> bool:
+    """MinIO answers 503 if the first block of an object has rotted, and breaks the download off at a later one."""
+    return isinstance(error, BROKEN_DOWNLOADS) or code_of(error) in ("SlowDownRead", "InternalError")
+
+
+def explained(error: Exception) -> str:
+    if isinstance(error, exceptions.NoCredentialsError):
+        return "there are no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
+    if isinstance(error, ClientError) and error.operation_name == "PutObject" and code_of(error) in CHECKSUM_REFUSALS:
+        return f"{error}; if the server rejects checksums, set AWS_REQUEST_CHECKSUM_CALCULATION=when_required"
+    return str(error)

@@ -1,5 +1,6 @@
 """What backups need of the place that holds them, and a folder as such a place."""
 
+import errno
 import os
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -7,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from .._internal.host.durability import make_folder, sync_folder, write_durably
-from .errors import DestinationFailed
+from .errors import BackupDamaged, DestinationFailed
 
 
 class StoredFile(NamedTuple):
@@ -24,11 +25,17 @@ class BackupStore(Protocol):
     def folders(self) -> list[str]:
         """The names of all folders; none if the store itself does not exist yet."""
 
+    def is_link(self, folder: str, /) -> bool:
+        """Whether a folder lies elsewhere. It can be read, but not changed."""
+
     def files(self, folder: str) -> Iterator[StoredFile]:
         """The files in a folder, with their names in it."""
 
     def read(self, name: str, bytes_max: int) -> bytes | None:
-        """At most the first `bytes_max` bytes of a file. None if it does not exist."""
+        """At most the first `bytes_max` bytes of a file. None if it does not exist.
+
+        Raises BackupDamaged if the store works, but has lost the content of this file.
+        """
 
     def write(self, name: str, content: bytes) -> None:
         """Create or replace a file, atomically and durably."""
@@ -51,6 +58,10 @@ class FolderStore:
             return [each.name for each in self._path.iterdir() if each.is_dir()]
         return []
 
+    def is_link(self, folder: str) -> bool:
+        with failing_as("read", self._path / folder):
+            return (self._path / folder).is_symlink()
+
     def files(self, folder: str) -> Iterator[StoredFile]:
         path = self._path / folder
         with failing_as("read", path), suppress(FileNotFoundError), os.scandir(path) as entries:
@@ -66,23 +77,34 @@ class FolderStore:
             if not size:  # also a pipe or a device, whose opening may block
                 return b""
             with path.open("rb") as file:
-                return file.read(min(os.fstat(file.fileno()).st_size, bytes_max))
+                try:
+                    return file.read(min(os.fstat(file.fileno()).st_size, bytes_max))
+                except OSError as error:
+                    if error.errno != errno.EIO:  # a bad sector, or a wrong checksum of the file system
+                        raise
+                    raise BackupDamaged(f"{name} is damaged: {error.strerror}") from error
         return None
 
     def write(self, name: str, content: bytes) -> None:
         path = self._path / name
+        self._refuse_link(name.partition("/")[0])
         with failing_as("write", path):
             make_folder(path.parent)
             write_durably(path, content)
 
     def remove(self, folder: str, names: Iterable[str]) -> None:
         path = self._path / folder
+        self._refuse_link(folder)
         with failing_as("remove files in", path), suppress(FileNotFoundError):
             for name in names:
                 (path / name).unlink(missing_ok=True)
             sync_folder(path)
             if not any(path.iterdir()):
                 path.rmdir()
+
+    def _refuse_link(self, folder: str) -> None:
+        if self.is_link(folder):
+            raise DestinationFailed(f"can't change {self._path / folder}: it is a link")
 
 
 @contextmanager

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from contextvars import ContextVar
 from dataclasses import dataclass
 from itertools import islice
 from threading import Event, Lock
@@ -25,6 +26,16 @@ class BackupEvents:
 
 class WorkAbandoned(Exception):
     """Ends the work on a segment because that on another one has failed. It never reaches a caller."""
+
+
+ABANDONED: ContextVar[Event] = ContextVar("abandoned")
+"""The event of the `SegmentWorkers` that this thread works for."""
+
+
+def pause_work(seconds: float) -> None:
+    """Sleep. In a thread of `SegmentWorkers`, Ctrl-C or the failure of another segment ends the work at once."""
+    if ABANDONED.get(Event()).wait(seconds):
+        raise WorkAbandoned
 
 
 class SegmentWorkers:
@@ -55,7 +66,7 @@ class SegmentWorkers:
         Raises the first error of either. By then no thread works, so nothing is written after this call.
         """
         waiting, running = iter(segments), set[Future[None]]()
-        with ThreadPoolExecutor(SEGMENTS_IN_FLIGHT, "backup") as threads:
+        with ThreadPoolExecutor(SEGMENTS_IN_FLIGHT, "backup", ABANDONED.set, (self._is_abandoned,)) as threads:
             try:
                 while True:
                     running.update(

@@ -2,30 +2,43 @@
 
 import json
 import os
+import re
 import subprocess
+import time
 import urllib.request
-from contextlib import closing, suppress
+from collections import defaultdict
+from contextlib import ExitStack, closing, contextmanager, suppress
+from itertools import count
+from pathlib import Path
 from uuid import uuid4
 
 import boto3
 import pytest
-from support.backups import assert_same_records, fill, index_contents
+from backup.faulty_proxy import BREAK_OFF, HANG_UP, faulty_proxy
+from support.backups import assert_same_records, fill, flip_bit, index_contents
 from support.command_line import runner_for
 from support.nodes import node_processes, running_nodes, wait_until
 from support.ports import free_ports
 
 from ringhold import Client
+from ringhold.api.backup import s3 as s3_store
 from ringhold.api.backup.destination import open_store
 
+PAGE = Path(__file__).parents[2] / "docs" / "operate" / "backup-destinations.md"
 USER, PASSWORD = "ringhold-test", "not-a-secret"
 
 
 @pytest.fixture(scope="module")
-def minio(tmp_path_factory):
+def minio_folder(tmp_path_factory):
+    return tmp_path_factory.mktemp("minio")
+
+
+@pytest.fixture(scope="module")
+def minio(minio_folder):
     """The URL of a server on loopback."""
-    folder, (port,) = tmp_path_factory.mktemp("minio"), free_ports(1)
+    (port,) = free_ports(1)
     settings = {"MINIO_ROOT_USER": USER, "MINIO_ROOT_PASSWORD": PASSWORD, "MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
-    command = ["minio", "server", "--quiet", "--address", f"127.0.0.1:{port}", str(folder / "objects")]
+    command = ["minio", "server", "--quiet", "--address", f"127.0.0.1:{port}", str(minio_folder / "objects")]
     opener, url = urllib.request.build_opener(urllib.request.ProxyHandler({})), f"http://127.0.0.1:{port}"
 
     def is_ready():
@@ -34,7 +47,7 @@ def minio(tmp_path_factory):
             return True
         return False
 
-    with subprocess.Popen(command, env={"PATH": os.environ["PATH"], "HOME": str(folder), **settings}) as server:
+    with subprocess.Popen(command, env={"PATH": os.environ["PATH"], "HOME": str(minio_folder), **settings}) as server:
         try:
             wait_until(is_ready, "MinIO is ready")
             yield url
@@ -123,3 +136,158 @@ def test_failures_of_the_server_are_one_line(bucket, run, monkeypatch):
     failures.append((run("backup", "verify", bucket), "Could not connect"))
     for ended, cause in failures:
         assert (ended.code, ended.err.count("\n"), cause in ended.err) == (1, 1, True), ended.err
+
+
+@pytest.fixture
+def succeed(run, bucket):
+    """Runs a command on the bucket, and returns its JSON."""
+
+    def as_json(command, *options):
+        timeout = ("--timeout", "60") if command in ("create", "restore") else ()
+        ended = run("backup", command, bucket, *options, *timeout, "-o", "json")
+        assert ended.code == 0, ended.err
+        return json.loads(ended.out)
+
+    return as_json
+
+
+@pytest.fixture
+def spoil(minio, bucket, monkeypatch):
+    """Puts a `faulty_proxy` between the commands and MinIO."""
+    with ExitStack() as stack:
+        yield lambda faults: monkeypatch.setenv("AWS_ENDPOINT_URL", stack.enter_context(faulty_proxy(minio, faults)))
+
+
+@pytest.fixture
+def short_pauses(monkeypatch):
+    monkeypatch.setattr(s3_store, "FIRST_PAUSE_S", 0.005)
+
+
+def root_client(service, minio):
+    credentials = {"aws_access_key_id": USER, "aws_secret_access_key": PASSWORD, "region_name": "us-east-1"}
+    return closing(boto3.session.Session(**credentials).client(service, endpoint_url=minio))
+
+
+@contextmanager
+def documented_rights(command, minio, bucket):
+    """Credentials of MinIO that allow only what the manual lists for a command."""
+    (row,) = (line for line in PAGE.read_text().splitlines() if f"`{command}`" in line and "s3:ListBucket" in line)
+    name = bucket.replace("s3://", "arn:aws:s3:::")
+    statement = {"Effect": "Allow", "Action": re.findall(r"s3:\w+", row), "Resource": [name, f"{name}/*"]}
+    policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    with root_client("sts", minio) as sts:
+        given = sts.assume_role(RoleArn="arn:minio:iam:::role/any", RoleSessionName="test", Policy=policy)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("AWS_ACCESS_KEY_ID", given["Credentials"]["AccessKeyId"])
+        patch.setenv("AWS_SECRET_ACCESS_KEY", given["Credentials"]["SecretAccessKey"])
+        patch.setenv("AWS_SESSION_TOKEN", given["Credentials"]["SessionToken"])
+        yield
+
+
+def test_the_documented_permissions_are_enough(minio, bucket, run, succeed):
+    """`create` needs no right to delete, not even to give an increment up. A lost manifest is still noticed."""
+    store = open_store(bucket)
+    with documented_rights("create", minio, bucket):
+        succeed("create")
+        first = succeed("create")
+        store.write(f"{first['id']}/00000-000000.chunk", b"")
+        full = succeed("create", "--incremental", "--resume")
+        increment = succeed("create", "--incremental", "--resume")
+        assert "AccessDenied" in run("backup", "prune", bucket, "--keep", "1", "--yes").err
+    with documented_rights("verify", minio, bucket):
+        assert succeed("verify")["chain"] == [increment["id"], full["id"]]
+        succeed("restore", "--overwrite", "--dry-run")
+    store.remove(increment["id"], ["manifest"])
+    assert "manifest is missing" in run("backup", "verify", bucket).err
+    succeed("create")
+    with documented_rights("prune", minio, bucket):
+        assert increment["id"] in succeed("prune", "--keep", "1", "--yes")["removed"]
+    assert list(store.files(increment["id"])) == []
+
+
+def test_a_bucket_with_versions_shows_no_pruned_backup(minio, bucket, run, succeed):
+    """MinIO goes on listing its folder."""
+    with root_client("s3", minio) as s3:
+        s3.put_bucket_versioning(Bucket=bucket.removeprefix("s3://"), VersioningConfiguration={"Status": "Enabled"})
+    old = succeed("create")["id"]
+    new = succeed("create")["id"]
+    assert [succeed("prune", "--keep", "1", "--yes")["removed"] for _ in range(2)] == [[old], []]
+    assert [each["id"] for each in succeed("list")["backups"]] == [new]
+    assert f"has no backup {old}" in run("backup", "verify", bucket, "--id", old).err
+
+
+@pytest.mark.usefixtures("short_pauses")
+@pytest.mark.parametrize("position", [100, -100], ids=["first block", "last block"])
+def test_a_chunk_that_rots_on_the_server_leads_to_a_full_backup(minio_folder, bucket, node, run, succeed, position):
+    """Until then, the older backup is not pruned."""
+    succeed("create")
+    with Client(node.grpc, timeout=60) as client:
+        for number in range(2):  # a chunk with two blocks of MinIO
+            client.set(f"{{large}}{number}", os.urandom(800_000))
+        rotten = succeed("create")["id"]
+        client.delete_range(prefix="{large}")
+    (part,) = (minio_folder / "objects" / bucket.removeprefix("s3://") / rotten).glob("*.chunk/*/part.1")
+    flip_bit(part, position)
+    verified = run("backup", "verify", bucket)
+    assert (verified.code, f"{rotten}/{part.parents[1].name} is damaged" in verified.err) == (1, True), verified.err
+    assert succeed("prune", "--keep", "1", "--yes")["removed"] == []
+    assert succeed("create", "--incremental", "--resume")["parent"] is None
+    assert rotten in succeed("prune", "--keep", "1", "--yes")["removed"]
+
+
+def test_a_new_key_leads_to_a_full_backup(succeed, tmp_path):
+    """The old one still opens the old backup."""
+    made = {}
+    for digit in "ab":
+        (tmp_path / digit).write_text(digit * 64)
+        made[digit] = succeed("create", "--incremental", "--resume", "--key-file", str(tmp_path / digit))["id"]
+    for digit, backup_id in made.items():
+        assert succeed("verify", "--id", backup_id, "--key-file", str(tmp_path / digit))["chain"] == [backup_id]
+
+
+@pytest.mark.usefixtures("short_pauses")
+@pytest.mark.parametrize("fault", [BREAK_OFF, HANG_UP, (503, "SlowDown")], ids=str)
+def test_every_kind_of_request_is_repeated(node, succeed, spoil, fault):
+    """Each second request for a path fails, except the one by which a command finds the server."""
+    requests = defaultdict(count)
+    spoil(lambda request: fault if next(requests[request.path]) % 2 and "prefix=&" not in request.path else None)
+    with Client(node.grpc, timeout=60) as client:
+        expected = list(client.scan())
+        old = succeed("create")
+        succeed("create")
+        assert succeed("prune", "--keep", "1", "--yes")["removed"] == [old["id"]]
+        succeed("restore", "--overwrite", "--yes")
+        assert_same_records(expected, client, with_versions=False)
+
+
+def test_a_minute_of_503_is_waited_out(succeed, spoil):
+    """It is not taken for damage, although MinIO has the same code for both."""
+    full = succeed("create")
+    began = []
+
+    def outage(request):
+        if request.path.endswith(".chunk"):
+            began.append(time.monotonic())
+        return (503, "SlowDownRead") if began and time.monotonic() < began[0] + 60 else None
+
+    spoil(outage)
+    assert succeed("create", "--incremental")["parent"] == full["id"]
+    assert began[-1] >= began[0] + 60
+
+
+def test_a_lasting_outage_is_a_failure(bucket, run, succeed, spoil, monkeypatch):
+    """The backup can be resumed."""
+    monkeypatch.setattr(s3_store, "PATIENCE_S", 0.5)
+    spoil(lambda request: (503, "SlowDown") if request.path.endswith(".chunk") else None)
+    ended = run("backup", "create", bucket)
+    assert (ended.code, "trying again" in ended.err, "--resume" in ended.err) == (1, True, True), ended.err
+    spoil(lambda _: None)
+    assert [succeed("create", "--resume")["id"]] == [each["id"] for each in succeed("list")["backups"]]
+
+
+def test_the_setting_for_servers_that_reject_checksums(bucket, run, succeed, spoil, monkeypatch):
+    """The error names it, and with it no request has a checksum."""
+    spoil(lambda request: (501, "NotImplemented") if "checksum" in str(request.headers).lower() else None)
+    assert "AWS_REQUEST_CHECKSUM_CALCULATION=when_required" in run("backup", "create", bucket).err
+    monkeypatch.setenv("AWS_REQUEST_CHECKSUM_CALCULATION", "when_required")
+    assert succeed("create")["id"] == succeed("verify")["id"]

@@ -89,9 +89,12 @@ def test_a_chain_is_restored_into_another_kind_of_cluster(client, run, target, t
         assert_same_records(list(client.scan()), other)
         assert index_contents(other) == index_contents(client)
         assert other.set("last", "") > last_version
-    again = as_json(run, "create", place, "--incremental", *key, "--endpoints", target.grpc)
+    again = as_json(run, "create", place, "--incremental", "--new-cluster", *key, "--endpoints", target.grpc)
     assert again["parent"] is None
-    assert as_json(run, "prune", place, "--keep", 1, "--yes")["removed"] == [increment["id"], full["id"]]
+    assert as_json(run, "prune", place, "--keep", 1, "--all-clusters", "--yes")["removed"] == [
+        increment["id"],
+        full["id"],
+    ]
     assert [each["id"] for each in as_json(run, "list", place)["backups"]] == [again["id"]]
 
 

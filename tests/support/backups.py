@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import replace
 from itertools import count
+from pathlib import Path
 from threading import Event
 
 from ringhold import Client, Record, Set
@@ -18,6 +19,7 @@ from ringhold.api.backup.contents import (
     RECORD_ENCODER,
     ArchivedRecord,
     BackupInventory,
+    BackupOrigin,
     BackupSegment,
     chunk_name,
     encode_chunk,
@@ -42,17 +44,24 @@ def handmade_backup(
     records: int = 2,
     revision: int = 100,
     age_s: float = 0,
+    origin: BackupOrigin | None = None,
 ) -> str:
     """Write a backup with one segment, whose state has `records`. Returns its id."""
     files = destination.backup(next_id([each.id for each in destination.backups()]))
     contents = [encode_chunk(list(map(RECORD_ENCODER.encode, chunk))) for chunk in chunks]
     size = sum(files.write(chunk_name(0, number), content) for number, content in enumerate(contents))
     created_ms = now_ms() - int(1000 * age_s)
-    manifest = BackupManifest(files.id, parent, created_ms, destination.key is not None, records, size)
+    manifest = BackupManifest(files.id, parent, created_ms, destination.key is not None, records, size, origin)
     segment = BackupSegment(chunks=len(chunks), records=records, revision=revision)
     files.write_document(INVENTORY, BackupInventory(manifest, (), AccessRules(), (segment,)))
     files.write_document(MANIFEST, manifest)
     return files.id
+
+
+def flip_bit(path: Path, position: int = -40) -> None:
+    content = bytearray(path.read_bytes())
+    content[position] ^= 1
+    path.write_bytes(content)
 
 
 def records_in(destination: BackupDestination, backup_id: str | None = None) -> list[ArchivedRecord]:

@@ -30,6 +30,22 @@ ChosenBackup = Annotated[str | None, option("--id ID", "The backup. Default: the
 RateLimit = Annotated[int | None, option("--bytes-per-s-max N", "Limit the bytes of records per second.", min=1)]
 
 
+class CreateFlags(NamedTuple):
+    """They are fields of `BackupOptions`."""
+
+    incremental: Annotated[
+        bool, option("--incremental", "Store only what has changed since the newest backup, if there is one.")
+    ] = False
+    chain_max: Annotated[
+        int, option("--chain-max N", "With --incremental, make every Nth backup a full one.", min=1)
+    ] = 30
+    resume: Annotated[bool, option("--resume", "Continue a backup that was interrupted, if there is one.")] = False
+    bytes_per_s_max: RateLimit = None
+    new_cluster: Annotated[
+        bool, option("--new-cluster", "Go on although the newest backup is of another cluster, as after a restore.")
+    ] = False
+
+
 class RestoreFlags(NamedTuple):
     """They are fields of `RestoreOptions`."""
 
@@ -56,29 +72,14 @@ group = app.group(
     "ringhold backup create /var/backups/ringhold",
     "ringhold backup create s3://backups/shop --incremental --key-file backup.key",
 )
-def create_backup(
-    options: ClientOptions,
-    place: Destination,
-    *,
-    key_file: KeyFile = None,
-    incremental: Annotated[
-        bool, option("--incremental", "Store only what has changed since the newest backup, if there is one.")
-    ] = False,
-    chain_max: Annotated[
-        int, option("--chain-max N", "With --incremental, make every Nth backup a full one.", min=1)
-    ] = 30,
-    resume: Annotated[bool, option("--resume", "Continue a backup that was interrupted, if there is one.")] = False,
-    bytes_per_s_max: RateLimit = None,
-) -> None:
+def create_backup(options: ClientOptions, place: Destination, *, flags: CreateFlags, key_file: KeyFile = None) -> None:
     """Add a backup to DEST: records, declared indexes, users, roles and tokens.
 
     The cluster keeps serving. The backup is its state at one instant, soon after the start of the command.
     """
     from ... import backup
 
-    wanted = backup.BackupOptions(
-        incremental=incremental, chain_max=chain_max, resume=resume, bytes_per_s_max=bytes_per_s_max
-    )
+    wanted = backup.BackupOptions(**flags._asdict())
     with opened(place, key_file) as destination, options.connect() as client, shown_events() as events:
         manifest = backup.create_backup(client, destination, wanted, events)
     options.show(views.backup_view(manifest))
@@ -158,20 +159,26 @@ def prune_backups(
     *,
     keep: Annotated[int, option("--keep N", "Keep the newest N complete backups.", min=1)],
     keep_within: Annotated[str | None, option("--keep-within TIME", "Also keep those of the last TIME.")] = None,
+    all_clusters: Annotated[
+        bool, option("--all-clusters", "Also prune the backups of other clusters than that of the newest one.")
+    ] = False,
     yes: Annotated[bool, option("--yes -y", "Remove the others without asking.")] = False,
     dry_run: Annotated[bool, option("--dry-run", "Only show what would be removed.")] = False,
     output: Output = OutputFormat.TABLE,
 ) -> None:
     """Remove old backups, if you confirm it. It needs neither a cluster nor the key.
 
-    A backup stays as long as a kept increment builds on it. An unfinished one is removed when nothing has been written
-    to it for an hour.
+    A backup stays as long as a kept increment builds on it, and until a newer one was read and found intact. An
+    unfinished one is removed when nothing has been written to it for an hour.
     """
     from ... import backup
 
     within = None if keep_within is None else parse_duration(keep_within)
     with opened(place, None) as destination:
-        found = backup.prunable_backups(destination, keep=keep, keep_within=within)
+        with shown_events() as events:
+            found = backup.prunable_backups(
+                destination, keep=keep, keep_within=within, all_clusters=all_clusters, events=events
+            )
         if found and not dry_run:
             if not yes:
                 what = f"{count_text(len(found), 'backup')} with {size_text(sum(each.size for each in found))}"
@@ -186,7 +193,8 @@ def opened(place: str, key_file: str | None) -> "Iterator[BackupDestination]":
     from ... import backup
 
     try:
-        yield backup.BackupDestination(place, None if key_file is None else backup.BackupKey.from_file(key_file))
+        key = None if key_file is None else backup.BackupKey.from_file(key_file)
+        yield backup.BackupDestination(place, key, note=print_note)
     except backup.BackupStopped as stopped:
         message = f"{error_message(stopped.error)}; {stopped.advice}"
         raise CommandFailed(message, exit_code_of(stopped.error)) from stopped

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
+from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from ..output import (
@@ -36,6 +37,7 @@ def manifest_json(manifest: "BackupManifest") -> Json:
         "encrypted": manifest.encrypted,
         "records": manifest.records,
         "bytes": manifest.size,
+        "cluster_id": manifest.origin.cluster_id if manifest.origin else None,
     }
 
 
@@ -86,7 +88,7 @@ def restored_view(counts: "RestoreCounts") -> OutputView:
 
 
 def listed_json(backup: "ListedBackup") -> Json:
-    unknown = dict.fromkeys(("id", "parent", "created", "encrypted", "records"))
+    unknown = dict.fromkeys(("id", "parent", "created", "encrypted", "records", "cluster_id"))
     fields = {**(manifest_json(backup.manifest) if backup.manifest else unknown), "id": backup.id}
     if backup.state == "unfinished":
         fields["records"] = None
@@ -100,6 +102,15 @@ def listed_row(backup: "ListedBackup") -> list[str]:
     return ["-" if each is None else str(each) for each in cells]
 
 
+def changes_of_cluster(backups: Sequence["ListedBackup"]) -> list[str]:
+    manifests = [each.manifest for each in backups if each.manifest]
+    return [
+        f"another cluster has made the backups from {newer.id} on"
+        for older, newer in pairwise(manifests)
+        if newer.origin and newer.origin.took_over and newer.origin != older.origin
+    ]
+
+
 def backups_view(backups: Sequence["ListedBackup"], if_none: str) -> OutputView:
     def table() -> "RenderableType":
         if not backups:
@@ -108,7 +119,11 @@ def backups_view(backups: Sequence["ListedBackup"], if_none: str) -> OutputView:
         for each in backups:
             name, state, _, parent, encrypted, records, _ = listed_row(each)
             shown.add_row(*map(styled, (name, state, parent, encrypted, records, size_text(each.size))))
-        return stacked(shown, *(styled(each.problem, "red") for each in backups if each.problem))
+        return stacked(
+            shown,
+            *map(styled, changes_of_cluster(backups)),
+            *(styled(each.problem, "red") for each in backups if each.problem),
+        )
 
     return OutputView(
         table=table,

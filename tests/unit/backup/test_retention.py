@@ -2,20 +2,23 @@
 
 import os
 from datetime import timedelta
+from pathlib import Path
 
 import pytest
-from support.backups import handmade_backup
+from support.backups import flip_bit, handmade_backup
 
 from ringhold.api.backup import (
     BackupDestination,
+    BackupEvents,
     BackupKey,
     DestinationFailed,
+    InvalidBackupOptions,
     list_backups,
     prunable_backups,
     remove_backups,
     verify_backup,
 )
-from ringhold.api.backup.contents import BEGUN, MANIFEST
+from ringhold.api.backup.contents import BEGUN, MANIFEST, BackupOrigin
 from ringhold.api.backup.stores import FolderStore
 
 DAY_S = 86_400
@@ -79,6 +82,61 @@ def test_a_cut_inventory_is_noticed_without_the_key(tmp_path, destination):
     """So such a backup does not count as one of those to keep."""
     (tmp_path / handmade_backup(BackupDestination(tmp_path, BackupKey(bytes(32)))) / "inventory").write_bytes(b"RH")
     assert [each.state for each in list_backups(destination)] == ["damaged"]
+
+
+@pytest.mark.parametrize("key", [None, BackupKey(bytes(32))], ids=["plain", "encrypted"])
+@pytest.mark.parametrize(("rotten", "removed"), [([4], 2), ([5], 4), ([2, 4], 0), ([0, 2, 4], 0)])
+def test_the_last_backup_that_verifies_stays(tmp_path, destination, key, rotten, removed):
+    """A flipped bit changes no size, so only reading finds it. That needs no key."""
+    writer = BackupDestination(tmp_path, key)
+    ids = [*two_chains(writer), handmade_backup(writer)]
+    ids.append(handmade_backup(writer, parent=ids[-1]))
+    for number in rotten:
+        flip_bit(tmp_path / ids[number] / "00000-000001.chunk")
+    notes = []
+    assert prunable(destination, events=BackupEvents(note=notes.append)) == ids[:removed]
+    assert f"{ids[rotten[-1]]}/00000-000001.chunk is damaged" in notes[0]
+
+
+def test_a_backup_that_lacks_records_displaces_none(destination):
+    """Although all its checksums are right."""
+    handmade_backup(destination)
+    handmade_backup(destination, records=3)
+    assert prunable(destination) == []
+
+
+@pytest.mark.parametrize("earlier", [None, BackupOrigin("old")], ids=["0.2.0", "named"])
+def test_the_backups_of_another_cluster_stay_unless_told(destination, earlier):
+    """Also when the backup with which the new cluster began is gone."""
+    old = [handmade_backup(destination, origin=earlier) for _ in range(2)]
+    new = [handmade_backup(destination, origin=BackupOrigin("new", took_over=True)) for _ in range(2)]
+    assert prunable(destination) == new[:1]
+    remove_backups(destination, prunable_backups(destination))
+    assert prunable(destination) == []
+    assert prunable(destination, keep=2, all_clusters=True) == old[:1]
+
+
+def test_a_link_is_read_but_never_changed(tmp_path):
+    """It keeps its parent, and does not count as one of those to keep."""
+    destination = BackupDestination(tmp_path / "backups")
+    ids = [*two_chains(destination), handmade_backup(destination)]
+    for linked in (ids[1], ids[4]):
+        link = tmp_path / "backups" / linked
+        link.symlink_to(link.rename(tmp_path / linked))
+    files = sorted(tmp_path.rglob("*"))
+    assert prunable(destination) == []
+    with pytest.raises(DestinationFailed, match="is a link"):
+        remove_backups(destination, list_backups(destination))
+    assert sorted(tmp_path.rglob("*")) == files
+    assert len(verify_backup(destination, ids[1])) == 2
+
+
+@pytest.mark.parametrize("place", ["s3:b/x", "s3:/b/x", "S3:b", "s3//b", " s3://b", '"s3://b"', "gs:b", Path("s3://b")])
+def test_a_mistyped_bucket_is_no_folder(place):
+    """A folder that 0.2.0 has made of it can still be named."""
+    with pytest.raises(InvalidBackupOptions, match="s3://BUCKET"):
+        BackupDestination(place)
+    assert isinstance(BackupDestination(f"./{place}").store, FolderStore)
 
 
 class FailingStore(FolderStore):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ringhold.api.backup.workers import SEGMENTS_IN_FLIGHT, SegmentWorkers
+from ringhold.api.backup.workers import SEGMENTS_IN_FLIGHT, SegmentWorkers, pause_work
 
 
 def test_the_rate_holds_for_all_threads_together(monkeypatch):
@@ -27,3 +27,19 @@ def test_a_failure_ends_the_waiting_threads():
     with pytest.raises(OSError, match="full"):
         workers.run(work, range(100), lambda: None)
     assert sorted(begun) == list(range(SEGMENTS_IN_FLIGHT))
+
+
+def test_ctrl_c_ends_the_wait_for_a_failing_store():
+    """The request is not made again."""
+    repeated = []
+
+    def work(segment):
+        pause_work(30)
+        repeated.append(segment)
+
+    def interrupt():
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        SegmentWorkers(None).run(work, range(2), interrupt)
+    assert repeated == []

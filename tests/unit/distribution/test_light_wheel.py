@@ -22,7 +22,7 @@ PLACEHOLDERS = {"ringhold.node", "ringhold.gossip", "ringhold.api.cli"}
 NEED_NODES = {"ringhold.__main__", "ringhold.testing.local_cluster"}
 """Importing them reaches a placeholder, which says what to install."""
 OPTIONAL = {
-    "ringhold.api.backup.s3": {"boto3", "botocore"},
+    "ringhold.api.backup.s3": {"boto3", "botocore", "urllib3"},
     "ringhold.api.bulk.parquet*": {"pyarrow"},
     "ringhold.api.bulk.xlsx": {"openpyxl"},
     "ringhold.api._internal.tracing": {"opentelemetry"},

@@ -1,0 +1,55 @@
+"""Tells the backups of one cluster from those of another in the same destination.
+
+Otherwise a cluster that was installed again, empty, would add its backups until the real ones are pruned. Version 0.2.0
+recorded no cluster. See docs/operate/backup-destinations.md.
+"""
+
+from collections.abc import Iterator, Sequence
+
+from ..proto.ringhold.v1.backups_pb2 import PartitionAtInstant
+from .contents import BackupManifest, BackupOrigin
+from .destination import BackupDestination
+from .errors import BackupDamaged, BackupTooNew, WrongBackupKey
+
+
+def readable_manifests(destination: BackupDestination) -> Iterator[BackupManifest]:
+    """The manifests of the finished backups, the newest first."""
+    for backup in reversed(destination.backups()):
+        try:
+            manifest = backup.manifest()
+        except (BackupDamaged, BackupTooNew):  # `list` reports it; here an older backup names the cluster
+            continue
+        if manifest is not None:
+            yield manifest
+
+
+def continued_origin(
+    destination: BackupDestination, cluster_id: str, partitions: Sequence[PartitionAtInstant]
+) -> BackupOrigin | None:
+    """The origin of the next backup of a cluster. None if the destination has last served another cluster."""
+    for newer, manifest in enumerate(readable_manifests(destination)):
+        if manifest.origin is not None:
+            return manifest.origin if manifest.origin.cluster_id == cluster_id else None
+        if newer == 0 and not may_have_made(destination, manifest, partitions):
+            return None
+    return BackupOrigin(cluster_id)
+
+
+def may_have_made(
+    destination: BackupDestination, manifest: BackupManifest, partitions: Sequence[PartitionAtInstant]
+) -> bool:
+    """Whether a backup without an origin fits a cluster, which keeps its partitions and never lowers a revision."""
+    try:
+        segments = destination.backup(manifest.id).inventory().segments
+    except (BackupDamaged, WrongBackupKey):  # only the manifest is known
+        return not manifest.records or any(each.keys for each in partitions)
+    if len(segments) != len(partitions):
+        return False
+    return all(now.revision >= then.revision for now, then in zip(partitions, segments, strict=True))
+
+
+def is_of_other_cluster(manifest: BackupManifest | None, newest: BackupOrigin) -> bool:
+    """Whether a backup is not of the cluster that has made the newest one. `manifest` is None if it is lost."""
+    if manifest is None or manifest.origin is None:
+        return newest.took_over
+    return manifest.origin.cluster_id != newest.cluster_id
