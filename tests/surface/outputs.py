@@ -4,6 +4,7 @@ import io
 import json
 import shlex
 import sys
+from base64 import urlsafe_b64encode
 from contextlib import chdir, redirect_stderr, redirect_stdout
 from http.client import HTTPConnection
 from pathlib import Path
@@ -106,10 +107,8 @@ def first_token(client):
     """The token of a watch that begins now. A placeholder in a release without watches."""
     if not hasattr(client, "watch"):
         return "-"
-    from ringhold.api._internal.documents.json_forms import token_text
-
     with client.watch("r", with_previous=True) as watch:
-        return token_text(watch.token)
+        return urlsafe_b64encode(watch.token).decode().rstrip("=")  # the module for this differs between releases
 
 
 def stopped_surface(data_dir):

@@ -211,7 +211,7 @@ def test_reopened_engine_has_the_options_of_a_new_one(tmp_path):
 OF_THE_RELEASE = """
 import pathlib, sys
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.rocksdb.engine import RocksdbEngine
+from ringhold.node.storage.rocksdb import RocksdbEngine
 engine = RocksdbEngine(pathlib.Path(sys.argv[1]))
 print(engine.scan(b"", b"z", limit=9))
 engine.write(WriteBatch({b"b": b"release"}))
