@@ -33,7 +33,11 @@ def test_mistakes_change_nothing(tmp_path):
 
         with Client([node.grpc], token=token) as client:
             before = client.admin.list_access()
+            assert ringhold("role set passing read").returncode == 0
+            for line in ("role delete passing", "role delete passing", "user delete nobody"):
+                assert ringhold(f"{line} --if-exists").returncode == 0
             for line, message in {
+                "role delete admin --if-exists": "can't be deleted",
                 "user delete nobody": "there is no user nobody",
                 "role delete nothing": "there is no role nothing",
                 "role set shop read,write:": "has an empty prefix",

@@ -25,6 +25,7 @@ UserName = Annotated[str, argument("NAME", "The name of the user.")]
 RoleName = Annotated[str, argument("NAME", "The name of the role.")]
 Roles = Annotated[list[str] | None, option("--role NAME", "A role of the user. Repeatable.")]
 Force = Annotated[bool, option("--force", "Go on even if no administrator has a valid token afterwards.")]
+IfExists = Annotated[bool, option("--if-exists", "Succeed also if it does not exist.")]
 
 app = Commands("Access")
 user = app.group(
@@ -67,14 +68,14 @@ def set_roles(options: ClientOptions, name: UserName, role: Roles = None, force:
 
 
 @user.subcommand("delete", "ringhold user delete shop")
-def delete_user(options: ClientOptions, name: UserName, force: Force = False) -> None:
+def delete_user(options: ClientOptions, name: UserName, force: Force = False, if_exists: IfExists = False) -> None:
     """Delete a user with all tokens.
 
     The last administrator can't be deleted. `ringhold user delete-all` removes the access control.
     """
     from ...client import DeleteUser
 
-    change(options, f"user {name} deleted", DeleteUser(name), force=force)
+    change(options, f"user {name} deleted", DeleteUser(name), force=force, if_exists=if_exists)
 
 
 @user.subcommand("delete-all", "ringhold user delete-all")
@@ -127,11 +128,11 @@ def set_role(
 
 
 @role.subcommand("delete", "ringhold role delete shop")
-def delete_role(options: ClientOptions, name: RoleName) -> None:
+def delete_role(options: ClientOptions, name: RoleName, if_exists: IfExists = False) -> None:
     """Delete a role that no user has."""
     from ...client import DeleteRole
 
-    change(options, f"role {name} deleted", DeleteRole(name))
+    change(options, f"role {name} deleted", DeleteRole(name), if_exists=if_exists)
 
 
 @role.subcommand("list", "ringhold role list")
@@ -179,13 +180,24 @@ def show_identity(options: ClientOptions) -> None:
         options.show(identity_view(client.whoami()))
 
 
-def change(options: ClientOptions, what: str, operation: "AccessOperation", *, force: bool = False) -> None:
+class NoSuchName(CommandFailed):
+    """The user or the role of an operation does not exist."""
+
+
+def change(
+    options: ClientOptions, what: str, operation: "AccessOperation", *, force: bool = False, if_exists: bool = False
+) -> None:
     """Change the access rules. `what` says in words what was changed."""
     from ...client import DeleteAllUsers
 
     with options.connect() as client:
-        if not isinstance(operation, DeleteAllUsers):
-            check_change(client, operation, force=force)
+        try:
+            if not isinstance(operation, DeleteAllUsers):
+                check_change(client, operation, force=force)
+        except NoSuchName as missing:
+            if not if_exists:
+                raise
+            what = str(missing)  # the deletion is still sent, because the node that was asked may be behind
         changed = client.admin.change_access(operation)
     options.show(number_view(changed.epoch, what, asdict(changed)))
     if changed.unconfirmed_nodes:
@@ -203,11 +215,11 @@ def check_change(client: "Client", operation: "AccessOperation", *, force: bool)
     access = client.admin.list_access()
     match operation:
         case User(name) | DeleteUser(name) if all(user.name != name for user in access.users):
-            raise CommandFailed(f"there is no user {name}")
+            raise NoSuchName(f"there is no user {name}")
         case DeleteRole(ADMIN_ROLE.name):
             raise CommandFailed(f"the role {ADMIN_ROLE.name} can't be deleted")
         case DeleteRole(name) if all(role.name != name for role in access.roles):
-            raise CommandFailed(f"there is no role {name}")
+            raise NoSuchName(f"there is no role {name}")
         case RevokeToken(token_id) if all(token.id != token_id for token in access.tokens):
             raise CommandFailed(f"there is no token with the id {token_id}; `ringhold token list` shows the ids")
     if not force and takes_last_admin_token(access, operation, now_ms=int(time.time() * 1000)):
