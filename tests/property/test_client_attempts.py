@@ -33,7 +33,9 @@ TOPOLOGY = cluster_pb2.TopologyResponse(
     cluster_id="c",
     epoch=1,
     nodes=[cluster_pb2.Node(id=n, name=n, grpc_address=f"{n}:1", state=cluster_pb2.NODE_STATE_NORMAL) for n in "abc"],
-    partitions=[cluster_pb2.Partition(leader=p % 3, log_time_ms=1_000 * (p % 2)) for p in range(PARTITIONS)],
+    partitions=[
+        cluster_pb2.Partition(leader=p % 3, leader_age_ms=0, log_time_ms=1_000 * (p % 2)) for p in range(PARTITIONS)
+    ],
 )
 
 

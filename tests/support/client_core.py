@@ -34,7 +34,8 @@ def topology(epoch: int = 1, log_time_ms: int = 7_000) -> cluster_pb2.TopologyRe
         epoch=epoch,
         nodes=[cluster_pb2.Node(id=name, name=name, grpc_address=f"{name}:1", state=normal) for name in ("a", "b")],
         partitions=[
-            cluster_pb2.Partition(replicas=[p % 2], leader=p % 2, log_time_ms=log_time_ms) for p in range(PARTITIONS)
+            cluster_pb2.Partition(replicas=[p % 2], leader=p % 2, leader_age_ms=0, log_time_ms=log_time_ms)
+            for p in range(PARTITIONS)
         ],
     )
 

@@ -147,6 +147,7 @@ def _from_code(call: FailedCall) -> RingholdError:
         case grpc.StatusCode.UNAUTHENTICATED | grpc.StatusCode.PERMISSION_DENIED as code:
             return error_for(code.name, details)
         case grpc.StatusCode.UNIMPLEMENTED:
-            return error_for(Reason.UNIMPLEMENTED, f"the endpoint does not know this call: {details}")
+            advice = "upgrade the nodes if they run an earlier release, or check the address"
+            return error_for(Reason.UNIMPLEMENTED, f"the endpoint does not know this call ({details}): {advice}")
         case code:
             return error_for(Reason.UNKNOWN, f"the call failed with {code.name}: {details}")

@@ -9,9 +9,10 @@ from ...errors import KeyNotFound, Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import OPERATION_KINDS, Operation, add_operation
 from .calls import ENDPOINT_FAILURES, Call, CallContext, Effect, Fail, Finish
+from .earlier_nodes import explained
 from .retry_groups import OperationResult, RetryGroup, group_operations
 from .retry_state import MutationRetryState, ReadRetryState, log_time_in
-from .wire import error_in, explained
+from .wire import error_in
 
 
 class BatchCall(Call[list[OperationResult]]):
@@ -48,6 +49,9 @@ class BatchCall(Call[list[OperationResult]]):
 
     def start(self, now: float) -> Effect[list[OperationResult]]:
         return super().start(now) if self._requests else Finish([])
+
+    def _whole_request(self) -> kv_pb2.BatchRequest:
+        return self._request
 
     def _attempt(self, now: float) -> Effect[list[OperationResult]]:
         routing = self._context.routing

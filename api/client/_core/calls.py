@@ -24,10 +24,11 @@ from ...proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, ScanRequest, Tr
 from ..operations import MutationRequest
 from ..results import Record
 from .config import ClientConfig
+from .earlier_nodes import explained, refusal_for_first_release
 from .retry_budget import RetryBudget
 from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_time_in, without_doubt
 from .routing import PartitionState, Routing
-from .wire import explained, record_of
+from .wire import record_of
 
 Result = TypeVar("Result")
 
@@ -258,6 +259,10 @@ class Call(ABC, Generic[Result]):
         return None
 
     @abstractmethod
+    def _whole_request(self) -> Message:
+        """All that the caller asks for. An attempt may send only a part of it."""
+
+    @abstractmethod
     def _handle_response(self, response: Any, now: float) -> Effect[Result]:
         """Handles the response to an attempt."""
 
@@ -303,6 +308,8 @@ class Call(ABC, Generic[Result]):
     def _attempt_if_time_left(self, now: float) -> Effect[Result]:
         if not self._has_time(now):
             return self._on_deadline()
+        if self._context.routing.is_first_release and (refusal := refusal_for_first_release(self._whole_request())):
+            return Fail(refusal)
         effect, budget = self._attempt(now), self._context.retry_budget
         self._is_held = (
             bool(budget.held_until) and isinstance(effect, SendRequest) and not self._has_other_failure
@@ -458,6 +465,9 @@ class ReadCall(Call[Result]):
             self._attempt_timeout_s = attempt_timeout_s
         self._retries = retries or ReadRetryState()
 
+    def _whole_request(self) -> Message:
+        return self._request
+
     def _first_request(self, _state: PartitionState, _now: float) -> Message | None:
         return self._request
 
@@ -484,7 +494,7 @@ class ReadCall(Call[Result]):
         return self._retry(error, now) if final is None else Fail(final)
 
     def _handle_error(self, error: RingholdError, now: float) -> Effect[Result]:
-        final = self._retries.record_error(error)
+        final = self._retries.record_error(explained(error, self._request))
         if isinstance(final, KeyNotFound) and self._key is not None:
             final = final.with_key(self._key)
         return self._retry(error, now) if final is None else Fail(final)
@@ -571,6 +581,9 @@ class MutationCall(Call[Result]):
     @cached_property
     def _anchor_retries(self) -> ReadRetryState:
         return ReadRetryState()
+
+    def _whole_request(self) -> Message:
+        return self._request
 
     def _first_request(self, state: PartitionState, now: float) -> Message | None:
         retries, request = self._retries, self._request

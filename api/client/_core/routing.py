@@ -9,13 +9,14 @@ from dataclasses import dataclass
 from math import inf
 from typing import TypeAlias
 
-from ....ring.hashing import partition_of
+from ....ring.hashing import partition_of, partition_of_whole_key
 from ..._internal.backoff import longest_pause_s
 from ..._internal.wire.addresses import is_dns_name, is_ip, with_ip
 from ...errors import CLUSTER_ID_KEY, ClusterMismatch, InDoubt, Reason, RingholdError, Unavailable, cluster_mismatch
 from ...proto.ringhold.v1 import cluster_pb2
 from ...proto.ringhold.v1.kv_pb2 import Header
 from .config import ClientConfig
+from .earlier_nodes import is_of_first_release
 
 GONE = (cluster_pb2.LIVENESS_DEAD, cluster_pb2.LIVENESS_LEFT)
 UNRESPONSIVE = (*GONE, cluster_pb2.LIVENESS_SUSPECT)
@@ -95,6 +96,8 @@ class Routing:
         self.nodes: Mapping[str, KnownNode] = {}
         """The serving nodes by their gRPC addresses."""
         self.cluster_id = ""
+        self.is_first_release = False
+        """Whether the cluster runs release 21e0793. Its upgrade gives it another id."""
         self.metadata = credentials
         self.mixed_endpoints_error: ClusterMismatch | None = None
         """Set if the client was created with endpoints of different clusters. Then no call succeeds."""
@@ -114,7 +117,8 @@ class Routing:
 
     def partition_of(self, key: bytes) -> int | None:
         """The partition of a key. None while the number of partitions is unknown."""
-        return partition_of(key, len(self._partitions)) if self._partitions else None
+        place = partition_of_whole_key if self.is_first_release else partition_of
+        return place(key, len(self._partitions)) if self._partitions else None
 
     def leader_of(self, partition: int) -> str | None:
         """The address of the partition's leader. None if it is unknown."""
@@ -126,7 +130,7 @@ class Routing:
             return None
         partitions = self._partitions
         state = partitions[partition_of(key, len(partitions))] if partitions else UNKNOWN_PARTITION
-        if state.leader is None or state.is_failing:
+        if state.leader is None or state.is_failing or self.is_first_release:
             return None
         has_trouble = self._backoffs or self._unresponsive or self._without_quorum_until
         return None if has_trouble and self._is_avoided(state.leader, now) else state
@@ -256,6 +260,7 @@ class Routing:
 
     def _check_cluster(self, topology: cluster_pb2.TopologyResponse, source: str) -> None:
         if not self.cluster_id:
+            self.is_first_release = is_of_first_release(topology)
             self.cluster_id = topology.cluster_id
             self.metadata = (*self.metadata, (CLUSTER_ID_KEY, topology.cluster_id))
         elif topology.cluster_id != self.cluster_id:

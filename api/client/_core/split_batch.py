@@ -30,7 +30,9 @@ class SplitBatch:
         self._count = len(operations)
         self._parts: list[Sequence[int]] = []
         self.calls: list[BatchCall] = []
-        if SPLIT_OPERATIONS_MIN <= self._count <= NODE_LIMITS.batch_operations_max and context.routing.partition_count:
+        # Release 21e0793 places keys differently, and a batch with a part that it lacks is refused as a whole.
+        may_split = context.routing.partition_count and not context.routing.is_first_release
+        if may_split and SPLIT_OPERATIONS_MIN <= self._count <= NODE_LIMITS.batch_operations_max:
             self._split(context, timeout_s, operations, request_id)
         if not self.calls or sum(call.size_bytes for call in self.calls) > NODE_LIMITS.batch_bytes_max:
             self._parts = [range(self._count)]

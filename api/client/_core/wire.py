@@ -31,7 +31,7 @@ from ..._internal.wire.changes import check_added_nodes, check_change, check_nod
 from ..._internal.wire.status import from_operation_error
 from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, Unsupported, error_for
 from ...proto.ringhold.v1 import cluster_pb2, kv_pb2
-from ..operations import AnyOf, Between, IndexSelection, MatchOptions, OperationRequest, StartsWith, Where
+from ..operations import AnyOf, Between, IndexSelection, MatchOptions, StartsWith, Where
 from ..results import (
     Change,
     ChangeKind,
@@ -89,40 +89,6 @@ def transaction_result_of(request: kv_pb2.TransactRequest, answer: kv_pb2.Transa
         else:
             results.append(version_or_number(getattr(result, str(operation.WhichOneof("kind")))))
     return TransactionResult(answer.succeeded, tuple(results))
-
-
-def explained(error: RingholdError, request: OperationRequest | kv_pb2.TransactRequest) -> RingholdError:
-    """Names the cause if a node of an earlier release has refused a part that it lacks. Returns other errors."""
-    if error.reason == Reason.CONDITION_INVALID and any(it.HasField("relation") for it in getattr(request, "when", ())):
-        needing = "a comparison of a number or a field needs"  # the client has made the checks of a newer node
-    elif error.reason == Reason.CONDITION_INVALID and has_wrapped_condition(request):
-        needing = "keep_ttl, update and the ttl of an increment need"
-    elif is_unknown_patch(error, request):
-        needing = "a patch needs"
-    else:
-        return error
-    message = f"{needing} feature level 2, and this node runs an earlier release"
-    advice = "upgrade all nodes, then run `ringhold cluster upgrade`"
-    return error_for(Reason.FEATURE_NOT_ENABLED, f"{message}: {advice}", {"needed_level": "2", "feature_level": "1"})
-
-
-def is_unknown_patch(error: RingholdError, request: OperationRequest | kv_pb2.TransactRequest) -> bool:
-    """An earlier release lacks the method, and takes a patch among other operations for an empty one."""
-    if isinstance(request, kv_pb2.TransactRequest):
-        # It has no reason of its own, but the message of a release does not change.
-        is_empty = (
-            error.reason == Reason.TRANSACTION_INVALID and "operation of the transaction is empty" in error.message
-        )
-        return is_empty and any(each.HasField("patch") for each in (*request.then, *request.otherwise))
-    is_unknown = error.reason in (Reason.UNIMPLEMENTED, Reason.BATCH_OPERATION_EMPTY)
-    return is_unknown and isinstance(request, kv_pb2.PatchRequest)
-
-
-def has_wrapped_condition(request: OperationRequest | kv_pb2.TransactRequest) -> bool:
-    if isinstance(request, kv_pb2.TransactRequest):
-        operations = (*request.then, *request.otherwise)
-        return any(has_wrapped_condition(each.set) or has_wrapped_condition(each.increment) for each in operations)
-    return not isinstance(request, kv_pb2.GetRequest) and request.condition.HasField("wrapped")
 
 
 def version_or_number(response: Any) -> int:

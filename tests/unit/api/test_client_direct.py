@@ -42,7 +42,7 @@ class Node:
 
     async def topology(self, _request, _deadline) -> cluster_pb2.TopologyResponse:
         node = {"id": IDENTITY[1], "grpc_address": self.address, "http_address": self.http_address}
-        partition = {"leader": 0, "log_time_ms": 1_000}
+        partition = {"leader": 0, "leader_age_ms": 0, "log_time_ms": 1_000}
         return cluster_pb2.TopologyResponse(cluster_id=IDENTITY[0], epoch=1, nodes=[node], partitions=[partition])
 
     async def get(self, front: str, request: kv_pb2.GetRequest, _deadline) -> kv_pb2.GetResponse:

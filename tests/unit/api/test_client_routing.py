@@ -31,6 +31,7 @@ def topology(*nodes: cluster_pb2.Node, leader: int | None = 0, epoch: int = 1) -
     partition = cluster_pb2.Partition(log_time_ms=5_000)
     if leader is not None:
         partition.leader = leader
+        partition.leader_age_ms = 0
     return cluster_pb2.TopologyResponse(cluster_id="c", epoch=epoch, nodes=nodes, partitions=[partition])
 
 

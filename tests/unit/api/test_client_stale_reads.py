@@ -20,7 +20,7 @@ def core_with_one_partition() -> ClientCore:
         cluster_id="c",
         epoch=1,
         nodes=[cluster_pb2.Node(id=name, name=name, grpc_address=f"{name}:1", state=normal) for name in ("a", "b")],
-        partitions=[cluster_pb2.Partition(replicas=[1, 0], leader=0)],
+        partitions=[cluster_pb2.Partition(replicas=[1, 0], leader=0, leader_age_ms=0)],
     )
     call = core.bulk_read(cluster_pb2.TopologyRequest(), None)
     call.start(0.0)

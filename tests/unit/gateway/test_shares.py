@@ -44,7 +44,7 @@ class CoreClient:
     async def _answer(self, address, request):
         if isinstance(request, cluster_pb2.TopologyRequest):
             nodes = [{"id": name, "grpc_address": f"{name}:1"} for name in "abc"]
-            partitions = [{"leader": "abc".index(leader)} for leader in self.leaders]
+            partitions = [{"leader": "abc".index(leader), "leader_age_ms": 0} for leader in self.leaders]
             epoch = self.cluster.topology.epoch
             return cluster_pb2.TopologyResponse(cluster_id="c", epoch=epoch, nodes=nodes, partitions=partitions)
         self.shares.append(request.shares)

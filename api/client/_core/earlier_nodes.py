@@ -1,0 +1,110 @@
+"""What nodes of earlier releases can't do, so that a call raises Unsupported and says what to upgrade.
+
+Protobuf ignores unknown fields. Since release 8549a2d, a new field travels in a form that older nodes refuse. Nodes of
+release 21e0793 would drop a condition or a TTL, so the client refuses for them. They form no cluster with later nodes.
+"""
+
+from google.protobuf.message import Message
+
+from ..._internal.access_rules import Right
+from ..._internal.wire.access import RIGHT_NUMBERS
+from ...errors import Reason, RingholdError, error_for
+from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
+
+LAST_FIELD_OF_FIRST_RELEASE: dict[type[Message], int] = {
+    kv_pb2.GetRequest: 2,
+    kv_pb2.SetRequest: 5,
+    kv_pb2.DeleteRequest: 3,
+    kv_pb2.GetByIndexRequest: 10,
+    kv_pb2.ResolveRequest: 3,
+    kv_pb2.BatchRequest: 2,
+    kv_pb2.Operation: 3,
+    cluster_pb2.TopologyRequest: 0,
+    cluster_pb2.StatusRequest: 0,
+    cluster_pb2.ExplainRequest: 1,
+    cluster_pb2.ChangeRequest: 2,
+    cluster_pb2.ClusterOperation: 7,
+}
+"""The highest field number that release 21e0793 knows, by message. It refuses other requests itself."""
+
+HARMLESS_FIELDS = frozenset({"stored_format", "infer_types"})
+"""Without declared indexes, a node that ignores these gives the same matches."""
+
+HOW_TO_UPGRADE = "upgrade all nodes, then run `ringhold cluster upgrade`"
+RIGHTS_OF_LEVEL_2 = frozenset({RIGHT_NUMBERS[Right.INDEX], RIGHT_NUMBERS[Right.BACKUP]})
+
+
+def is_of_first_release(topology: cluster_pb2.TopologyResponse) -> bool:
+    """Release 21e0793 always names a leader, if need be by a guess. Later ones name it only together with its age."""
+    return any(each.HasField("leader") and not each.HasField("leader_age_ms") for each in topology.partitions)
+
+
+def refusal_for_first_release(request: Message) -> RingholdError | None:
+    """Unsupported if a node of release 21e0793 would ignore a part of the request."""
+    last_field = LAST_FIELD_OF_FIRST_RELEASE.get(type(request))
+    if last_field is None:
+        return None
+    for field, value in request.ListFields():
+        if field.number > last_field and field.name not in HARMLESS_FIELDS:
+            message = f"the nodes run release 21e0793, which does not know `{field.name}`: upgrade the cluster"
+            return error_for(Reason.UNIMPLEMENTED, message)
+        if field.message_type is None:
+            continue
+        for part in [value] if isinstance(value, Message) else value:
+            if refusal := refusal_for_first_release(part):
+                return refusal
+    return None
+
+
+def explained(error: RingholdError, request: Message) -> RingholdError:
+    """Names the cause if a node of release 8549a2d has refused a part that it lacks. Returns other errors."""
+    if error.reason == Reason.CROSS_PARTITION and "ringhold cluster upgrade" not in error.message:
+        return error_for(error.reason, f"{error.message}; or {HOW_TO_UPGRADE}", error.details)
+    needing = refused_part(error, request) or refused_change(error, request)
+    if needing is None:
+        return error
+    message = f"{needing} feature level 2, and this node runs an earlier release: {HOW_TO_UPGRADE}"
+    return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": "2", "feature_level": "1"})
+
+
+def refused_part(error: RingholdError, request: Message) -> str | None:
+    """Some refusals have no reason of their own, but the messages of a release do not change."""
+    match error.reason, request:
+        # The client has made the checks of a newer node.
+        case Reason.CONDITION_INVALID, kv_pb2.TransactRequest(when=when) if any(it.HasField("relation") for it in when):
+            return "a comparison of a number or a field needs"
+        case Reason.CONDITION_INVALID, _ if has_wrapped_condition(request):
+            return "keep_ttl, update and the ttl of an increment need"
+        case Reason.UNIMPLEMENTED | Reason.BATCH_OPERATION_EMPTY, kv_pb2.PatchRequest():
+            return "a patch needs"
+        case Reason.TRANSACTION_INVALID, kv_pb2.TransactRequest(then=then, otherwise=otherwise):
+            has_patch = any(each.HasField("patch") for each in (*then, *otherwise))
+            if has_patch and "operation of the transaction is empty" in error.message:
+                return "a patch needs"
+        case Reason.QUERY_INVALID, kv_pb2.GetByIndexRequest() as query:
+            has_select = query.HasField("select") or any(each.HasField("select") for each in query.where)
+            if has_select and "the query has no value, prefix or range" in error.message:
+                return "this form of a query needs"
+    return None
+
+
+def refused_change(error: RingholdError, request: Message) -> str | None:
+    if error.reason != Reason.CHANGE_INVALID or "this version does not know" not in error.message:
+        return None
+    if isinstance(request, cluster_pb2.ChangeRequest) and any(each.raise_feature_level for each in request.operations):
+        return "all nodes must support"
+    if isinstance(request, auth_pb2.ChangeAccessRequest) and any(map(needs_level_2, request.operations)):
+        return "the limits of a role, and the rights `index` and `backup`, need"
+    return None
+
+
+def has_wrapped_condition(request: Message) -> bool:
+    if isinstance(request, kv_pb2.TransactRequest):
+        operations = (*request.then, *request.otherwise)
+        return any(has_wrapped_condition(each.set) or has_wrapped_condition(each.increment) for each in operations)
+    return isinstance(request, kv_pb2.SetRequest | kv_pb2.IncrementRequest) and request.condition.HasField("wrapped")
+
+
+def needs_level_2(operation: auth_pb2.AccessOperation) -> bool:
+    has_new_right = any(each.right in RIGHTS_OF_LEVEL_2 for each in operation.put_role.grants)
+    return has_new_right or operation.HasField("put_limited_role")
