@@ -32,9 +32,9 @@ def provider_from_environment(service: str, instance: str = "") -> TracerProvide
     protocol = os.environ.get("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL") or os.environ.get("OTEL_EXPORTER_OTLP_PROTOCOL")
     exporter: SpanExporter
     if protocol == "grpc":
-        from opentelemetry.exporter.otlp.proto.grpc import trace_exporter as over_grpc
+        from .grpc_exporter import ForkSafeExporter
 
-        exporter = over_grpc.OTLPSpanExporter()
+        exporter = ForkSafeExporter()
     elif protocol in (None, "", "http/protobuf"):
         from opentelemetry.exporter.otlp.proto.http import trace_exporter as over_http
 

@@ -14,6 +14,7 @@ from weakref import WeakSet, finalize
 
 import grpc
 
+from ..._internal.host.forks import CANCELLATION_S, ENDING, FORKS, check_same_process
 from ..._internal.wire.channels import ChannelTls, open_async_channel
 from ...proto.ringhold.v1.kv_pb2 import GetRequest, WatchRequest
 from .._core.calls import AttemptFailed, Call, Effect, Event, ResponseReceived, SendRequest
@@ -23,7 +24,6 @@ from .._core.watch_stream import WatchMultiplexer, silent_stream
 from .._transport.channel_pool import ChannelPool
 from .._transport.channels import Stubs, channel_options, now_s, stubs_on
 from .._transport.direct_pool import DirectPool
-from .._transport.lifetime import CANCELLATION_S, ENDING, FORKS, check_same_process
 from .._transport.tls import ClientTls
 from .._transport.tokens import TokenSupply
 from ..operations import OPERATION_KINDS

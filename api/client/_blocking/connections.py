@@ -18,6 +18,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 import grpc
 
+from ..._internal.host.forks import ATTEMPT_PATIENCE_S, ENDING, FORKS, check_same_process
 from ..._internal.host.system import WAIT_S_MAX
 from ..._internal.wire.channels import ChannelTls, open_channel
 from ...errors import Reason, error_for
@@ -29,7 +30,6 @@ from .._core.watch_stream import WatchMultiplexer, silent_stream
 from .._transport.channel_pool import ChannelPool
 from .._transport.channels import Stubs, channel_options, now_s, stubs_on
 from .._transport.direct_pool import DirectPool
-from .._transport.lifetime import ATTEMPT_PATIENCE_S, ENDING, FORKS, check_same_process
 from .._transport.tls import ClientTls
 from .._transport.tokens import TokenSupply
 from . import greenlets

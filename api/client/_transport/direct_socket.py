@@ -15,6 +15,7 @@ from weakref import finalize
 from google.protobuf.message import DecodeError
 from google.rpc.status_pb2 import Status
 
+from ..._internal.host.forks import FORKS
 from ..._internal.wire.addresses import Address
 from ..._internal.wire.frames import (
     HEAD,
@@ -35,7 +36,6 @@ from ...limits import KIB, MIB
 from .._core.calls import AttemptFailed, Event, ResponseReceived
 from .._core.routing import KnownNode, Metadata
 from .channels import METHODS, now_s
-from .lifetime import FORKS
 
 READ_BYTES = 64 * KIB
 """More than a record of TLS, so that OpenSSL keeps nothing that a poll of the socket would miss."""

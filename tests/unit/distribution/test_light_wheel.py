@@ -25,6 +25,7 @@ OPTIONAL = {
     "ringhold.api.backup.s3": {"boto3", "botocore", "urllib3"},
     "ringhold.api.bulk.parquet*": {"pyarrow"},
     "ringhold.api.bulk.xlsx": {"openpyxl"},
+    "ringhold.api._internal.grpc_exporter": {"opentelemetry"},
     "ringhold.api._internal.tracing": {"opentelemetry"},
     "ringhold.api.client._core.traced_calls": {"opentelemetry"},
     "ringhold.api.client._core.plain_models": {"pydantic"},

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Protocol, TypeAlias
 from weakref import WeakSet
 
-from ..._internal.host.system import around_forks, now_s
+from .system import around_forks, now_s
 
 ATTEMPT_PATIENCE_S = 1.0
 """How long a fork waits for an attempt before it cancels it. The call then tries again."""
