@@ -1,15 +1,17 @@
 """How checkpoints are kept in records. Their content is opaque here. See docs/internals/integrations.md."""
 
+import heapq
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from hashlib import sha256
-from itertools import groupby
+from itertools import groupby, islice
 
 import msgspec
 
 from ...api.client import Client, ConditionNotMet, Match, Set
 from ..batches import in_batches, raise_first_error
 from ..key_parts import after_all, check_prefix, key_part
+from .plain_values import plain_value
 
 CHECKPOINTS, CHUNKS, RUNS = "langgraph.checkpoints", "langgraph.chunks", "langgraph.runs"
 """The indexes. The value in the first two is the `position` of a checkpoint."""
@@ -17,6 +19,8 @@ CHECKPOINTS, CHUNKS, RUNS = "langgraph.checkpoints", "langgraph.chunks", "langgr
 CHUNK_BYTES = 256 * 1024
 """Larger content is divided. Raising it: fewer records, but each write holds up its partition for longer."""
 PAGE_RECORDS = 100
+SORTED_KEYS_MAX = 100_000
+"""The keys that a listing of several namespaces holds. Lowering it: a long listing reads the index more often."""
 
 
 class Address(msgspec.Struct, frozen=True):
@@ -72,7 +76,8 @@ class CheckpointRecords:
         indexes = {CHECKPOINTS: self._position(address)}
         if envelope.run is not None:
             indexes[RUNS] = self._run_value(envelope.run)
-        key, value = self._key(envelope), msgspec.msgpack.encode(envelope)
+        key = self._key(envelope)
+        value = msgspec.msgpack.encode(envelope, enc_hook=plain_value)
         self._client.set(key, value, indexes, if_absent=if_version == 0, if_version=if_version or None)
 
     def change(self, envelope: Envelope, changed: Callable[[bytes | None], bytes]) -> None:
@@ -112,10 +117,11 @@ class CheckpointRecords:
             end = self._scope(thread, saved.head.address.namespace)
 
     def newest_first(self, thread: str | None, namespace: str | None, before: str | None) -> Iterator[SavedCheckpoint]:
-        """The checkpoints of a namespace, a thread or all threads. `before` spares reads, but is no exact filter."""
+        """The checkpoints with ids below `before`, by descending id. `namespace` counts only with a `thread`."""
+        if thread is None or namespace is None:
+            return joined(self._envelopes(self._keys_by_id(thread, before)))
         start = self._scope(thread, namespace)
-        is_bounded = thread is not None and namespace is not None and before is not None
-        end = start + (before or "").encode() if is_bounded else after_all(start)
+        end = after_all(start) if before is None else start + before.encode()
         return grouped(self._find(thread, start, end, descending=True))
 
     def oldest_first(self, thread: str) -> Iterator[SavedCheckpoint]:
@@ -171,10 +177,30 @@ class CheckpointRecords:
             end = match.index_value  # LangGraph may save the writes of a task before their checkpoint
         return None
 
-    def _find(self, thread: str | None, start: bytes, end: bytes, *, descending: bool) -> Iterator[Match]:
+    def _keys_by_id(self, thread: str | None, before: str | None) -> Iterator[bytes]:
+        """The keys of checkpoints and their tasks, the newest first. The index has this order only in a namespace."""
+        start = self._scope(thread)
         tag = None if thread is None else tag_of(thread)
+        bound = (after_all(b"") if before is None else before.encode(), b"")
+        while True:
+            matches = self._client.find(
+                CHECKPOINTS, start=start, end=after_all(start), hash_tag=tag, with_records=False, page_size=1_000
+            )
+            entries = ((self._id_in(match.index_value), match.key) for match in matches)
+            newest = heapq.nlargest(SORTED_KEYS_MAX, (entry for entry in entries if entry < bound))
+            yield from (key for _, key in newest)
+            if len(newest) < SORTED_KEYS_MAX:
+                return
+            bound = newest[-1]
+
+    def _envelopes(self, keys: Iterator[bytes]) -> Iterator[Envelope]:
+        """Reads the records by pages, and skips those that have been deleted since they were found."""
+        while page := list(islice(keys, PAGE_RECORDS)):
+            yield from (envelope_of(record.value) for record in self._client.get_many(page) if record is not None)
+
+    def _find(self, thread: str, start: bytes, end: bytes, *, descending: bool) -> Iterator[Match]:
         return self._client.find(
-            CHECKPOINTS, start=start, end=end, hash_tag=tag, descending=descending, page_size=PAGE_RECORDS
+            CHECKPOINTS, start=start, end=end, hash_tag=tag_of(thread), descending=descending, page_size=PAGE_RECORDS
         )
 
     def _scope(self, thread: str | None, namespace: str | None = None) -> bytes:
@@ -187,6 +213,10 @@ class CheckpointRecords:
     def _position(self, address: Address) -> bytes:
         """The id is not escaped, because LangGraph orders checkpoints by it."""
         return self._scope(address.thread, address.namespace) + address.id.encode()
+
+    def _id_in(self, position: bytes) -> bytes:
+        _thread, _namespace, checkpoint_id = position.removeprefix(self._prefix.encode()).split(b"/", 2)
+        return checkpoint_id
 
     def _run_value(self, run: str) -> bytes:
         return f"{self._prefix}{{{key_part(run)}}}".encode()
@@ -212,8 +242,12 @@ def envelope_of(value: bytes) -> Envelope:
 
 
 def grouped(matches: Iterable[Match]) -> Iterator[SavedCheckpoint]:
+    return joined(envelope_of(match.record.value) for match in matches)
+
+
+def joined(neighbours: Iterable[Envelope]) -> Iterator[SavedCheckpoint]:
     """Joins each checkpoint with its tasks, and skips tasks without one."""
-    for _, group in groupby(matches, lambda match: match.index_value):
-        envelopes = [envelope_of(match.record.value) for match in group]
+    for _, group in groupby(neighbours, lambda envelope: envelope.address):
+        envelopes = list(group)
         if (head := next((each for each in envelopes if each.task is None), None)) is not None:
             yield SavedCheckpoint(head, [each for each in envelopes if each.task is not None])

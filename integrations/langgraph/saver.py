@@ -26,6 +26,7 @@ from langgraph.checkpoint.serde.base import SerializerProtocol
 from ...api.client import Client
 from .checkpoint_records import Address, CheckpointRecords, Envelope, SavedCheckpoint
 from .filters import field_of
+from .plain_values import plain_value
 
 Serialized = tuple[str, bytes]
 """What LangGraph's serializer makes of an object: the name of a format, and bytes."""
@@ -63,7 +64,7 @@ class RingholdSaver(BaseCheckpointSaver[str]):
         before: RunnableConfig | None = None,
         limit: int | None = None,
     ) -> Iterator[CheckpointTuple]:
-        """Returns the checkpoints whose metadata have the values in `filter`, in each namespace the newest first."""
+        """Returns the checkpoints whose metadata have the values in `filter`, the newest first."""
         selection = config.get("configurable", {}) if config else {}
         thread, namespace = selection.get("thread_id"), selection.get("checkpoint_ns")
         only, before_id = selection.get("checkpoint_id"), (get_checkpoint_id(before) or None) if before else None
@@ -110,7 +111,8 @@ class RingholdSaver(BaseCheckpointSaver[str]):
 
         def merged(content: bytes | None) -> bytes:
             old = {} if content is None else msgspec.msgpack.decode(content, type=TaskWrites)
-            return msgspec.msgpack.encode(old | {n: write for n, write in new.items() if n < 0 or n not in old})
+            accepted = {n: write for n, write in new.items() if n < 0 or n not in old}
+            return msgspec.msgpack.encode(old | accepted, enc_hook=plain_value)
 
         if new:
             address = Address(*scope_of(config), config["configurable"]["checkpoint_id"])

@@ -34,6 +34,7 @@ from ...api.client import Client, ConditionNotMet, Delete, KeyNotFound, Record, 
 from ..batches import in_batches, raise_first_error
 from ..key_parts import after_all, check_prefix
 from .filters import compile_filter
+from .plain_values import plain_value
 
 Vectors = Mapping[str, Sequence[float]]
 """The embeddings of a batch, by their texts."""
@@ -150,7 +151,7 @@ class RingholdStore(BaseStore):
             ttl_s=None if op.ttl is None else op.ttl * 60,
             vectors=[struct.pack(f"<{len(unit)}f", *unit) for unit in units],
         )
-        return Set(key, msgspec.json.encode(item), ttl=item.ttl_s)
+        return Set(key, msgspec.json.encode(item, enc_hook=plain_value), ttl=item.ttl_s)
 
     def _search(self, op: SearchOp, query: Sequence[float] | None) -> list[tuple[Record, float | None]]:
         test, end = compile_filter(op.filter or {}), op.offset + op.limit

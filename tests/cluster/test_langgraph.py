@@ -123,6 +123,38 @@ def test_resuming_reads_only_the_latest_checkpoint(ringhold_cluster, saver_of):
         assert [each.pending_writes for each in saver.list(config())] == [[("task", "log", 30)]]
 
 
+@pytest.mark.parametrize("sorted_keys_max", [3, 1_000])
+def test_pages_of_checkpoints_miss_none(ringhold_client, saver_of, monkeypatch, sorted_keys_max):
+    """They come newest first across namespaces and threads, with their writes, also if they are sorted in rounds."""
+    monkeypatch.setattr("ringhold.integrations.langgraph.checkpoint_records.SORTED_KEYS_MAX", sorted_keys_max)
+    saver = saver_of(ringhold_client)
+    names = [f"id/{step:02}" for step in range(12)]
+    for step, name in enumerate(names):
+        saved = put(saver, config("tu"[step % 2], ["", "sub:1", "sub:1|a/b"][step % 3]), name)
+        saver.put_writes(saved, [("log", name)], "task")
+    saver.put_writes(config(checkpoint_id="id/99"), [("log", "without a checkpoint")], "task")
+    for selection, expected in [({}, names), ({"thread_id": "t"}, names[::2]), ({"checkpoint_ns": ""}, names[::3])]:
+        found = []
+        while page := list(saver.list({"configurable": selection}, before=found and found[-1].config, limit=4)):
+            found += page
+        assert ids(found) == expected[::-1]
+        assert [each.pending_writes for each in found] == [[("task", "log", name)] for name in ids(found)]
+
+
+def test_subclasses_of_text_and_numbers(ringhold_client, saver_of, store_of):
+    """They are stored as their plain values, in items and as names."""
+    from langchain_core.messages import AIMessage
+
+    text = AIMessage("tea").text
+    numbers = [type("Count", (int,), {})(3), type("Score", (float,), {})(0.5)]
+    store = store_of(ringhold_client)
+    store.put((text,), text, {"text": text, text: numbers})
+    assert [each.value for each in store.search(("tea",), filter={"text": text})] == [{"text": "tea", "tea": [3, 0.5]}]
+    saver = saver_of(ringhold_client)
+    saver.put_writes(put(saver, config(text, text), "1"), [(text, 1)], text, text)
+    assert saver.get_tuple(config("tea", "tea")).pending_writes == [("tea", "tea", 1)]
+
+
 def test_concurrent_writes_of_a_task_are_merged(ringhold_client, saver_of):
     """None of them is lost."""
     saver, channels = saver_of(ringhold_client), ["__error__", "__interrupt__", "__resume__", "__scheduled__", "out"]
