@@ -2,11 +2,12 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from ..api.client import Delete, RingholdError, Set, Touch
+from ..api.client import Delete, Reason, RingholdError, Set, Touch
 
 BATCH_OPERATIONS_MAX = 200
 BATCH_VALUE_BYTES_MAX = 2 * 1024 * 1024
 """With 200 keys of 4 KiB, a batch stays below the 3 MiB that nodes accept by default."""
+TOO_LARGE = (Reason.VALUE_TOO_LARGE, Reason.BATCH_TOO_LARGE, Reason.MESSAGE_TOO_LARGE)
 
 
 def in_batches(mutations: Iterable[Set | Delete | Touch]) -> Iterator[list[Set | Delete | Touch]]:

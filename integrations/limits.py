@@ -5,13 +5,15 @@ Importing this module registers the schemes `ringhold` and `async+ringhold` of t
 
 import time
 from contextlib import suppress
-from typing import Any, TypeVar
+from functools import partial
+from typing import Any
 
 from ..api._internal.host.installation import imports_of_extra
 from ..api.client import AsyncClient, Client, Delete, KeyNotFound, Record, RingholdError
 from .batches import raise_first_error
 from .key_parts import check_prefix, key_part
-from .rate_windows import Counts, Hit, MovingWindow, SlidingWindow, counts_of
+from .process_clients import AnyClient, ConnectedBackend, Connection
+from .rate_windows import Hit, MovingWindow, SlidingWindow, counts_of
 
 with imports_of_extra("limits"):
     from limits import storage as blocking
@@ -21,13 +23,11 @@ with imports_of_extra("limits"):
 
 __all__ = ["AsyncRingholdStorage", "RingholdStorage"]
 
-AnyClient = TypeVar("AnyClient", Client, AsyncClient)
-
 FIXED, MOVING, SLIDING = STRATEGIES = ("fixed", "moving", "sliding")
 """Each has its own records, so that a program can change its strategy."""
 
 
-class LimitRecords(TimestampedSlidingWindow):
+class LimitRecords(ConnectedBackend[AnyClient], TimestampedSlidingWindow):
     """What both storages share: their settings and their keys. Sliding windows begin at multiples of their length."""
 
     _prefix: str
@@ -42,7 +42,7 @@ class LimitRecords(TimestampedSlidingWindow):
 
 
 class RingholdStorage(
-    LimitRecords, blocking.Storage, blocking.MovingWindowSupport, blocking.SlidingWindowCounterSupport
+    LimitRecords[Client], blocking.Storage, blocking.MovingWindowSupport, blocking.SlidingWindowCounterSupport
 ):
     """The storage of `ringhold://` URLs. `options` are `key_prefix` and the arguments of `Client`."""
 
@@ -50,138 +50,154 @@ class RingholdStorage(
 
     def __init__(self, uri: str = "ringhold://", wrap_exceptions: bool = False, **options: Any) -> None:
         super().__init__(uri, wrap_exceptions=wrap_exceptions)
-        self._prefix, self.client = configured(Client, uri, **options)
+        self._prefix, self.connection = configured(Client, uri, **options)
 
     def incr(self, key: str, expiry: int, amount: int = 1) -> int:
         """Adds to a fixed window, which begins with its first hit. Returns its hits."""
-        return self.client.increment(self._key(FIXED, key), amount, ttl=expiry)
+        return self.connection.run(lambda client: client.increment(self._key(FIXED, key), amount, ttl=expiry))
 
     def get(self, key: str) -> int:
         """Returns the hits of a fixed window."""
-        return fixed_window(self.client.get(self._key(FIXED, key), default=None))[0]
+        return fixed_window(self._read(self._key(FIXED, key)))[0]
 
     def get_expiry(self, key: str) -> float:
         """Returns the time at which a fixed window ends."""
-        return fixed_window(self.client.get(self._key(FIXED, key), default=None))[1]
+        return fixed_window(self._read(self._key(FIXED, key)))[1]
 
     def acquire_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
         """Adds to a moving window, if it has room."""
-        return self._acquire(Hit(self._key(MOVING, key), MovingWindow(*timing(expiry)), limit, amount))
+        hit = Hit(self._key(MOVING, key), MovingWindow(*timing(expiry)), limit, amount)
+        return self.connection.run(lambda client: self._acquire(client, hit))
 
     def get_moving_window(self, key: str, limit: int, expiry: int) -> tuple[float, int]:
         """Returns the time of the oldest hit in a moving window, and the number of its hits."""
-        counts = self._counts(self._key(MOVING, key))
+        counts = counts_of(self._read(self._key(MOVING, key)))
         return MovingWindow(*timing(expiry)).statistics(counts)
 
     def acquire_sliding_window_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
         """Adds to a sliding window, if it has room."""
-        return self._acquire(Hit(self._key(SLIDING, key), SlidingWindow(*timing(expiry)), limit, amount))
+        hit = Hit(self._key(SLIDING, key), SlidingWindow(*timing(expiry)), limit, amount)
+        return self.connection.run(lambda client: self._acquire(client, hit))
 
     def get_sliding_window(self, key: str, expiry: int) -> tuple[int, float, int, float]:
         """Returns the hits and the remaining seconds of the previous period, and those of the current one."""
-        counts = self._counts(self._key(SLIDING, key))
+        counts = counts_of(self._read(self._key(SLIDING, key)))
         return SlidingWindow(*timing(expiry)).statistics(counts)
 
     def clear_sliding_window(self, key: str, expiry: int) -> None:
         """Forgets the hits of a sliding window."""
-        self.client.delete(self._key(SLIDING, key))
+        self.connection.run(lambda client: client.delete(self._key(SLIDING, key)))
 
     def clear(self, key: str) -> None:
         """Forgets the hits of a key."""
-        raise_first_error(self.client.batch([Delete(self._key(strategy, key)) for strategy in STRATEGIES]))
+        deletes = [Delete(self._key(strategy, key)) for strategy in STRATEGIES]
+        self.connection.run(lambda client: raise_first_error(client.batch(deletes)))
 
     def reset(self) -> int:
         """Forgets all hits. Returns the number of windows."""
-        return sum(self.client.delete_range(prefix=self._key(strategy, "")) for strategy in STRATEGIES)
+        prefixes = [self._key(strategy, "") for strategy in STRATEGIES]
+        return self.connection.run(lambda client: sum(client.delete_range(prefix=each) for each in prefixes))
 
     def check(self) -> bool:
         """Returns whether the cluster answers a read."""
         try:
-            self.client.exists(self._prefix)
+            self.connection.run(lambda client: client.exists(self._prefix))
         except RingholdError:
             return False
         return True
 
-    def _counts(self, key: str) -> Counts:
-        return counts_of(self.client.get(key, default=None))
+    def _read(self, key: str) -> Record | None:
+        return self.connection.run(lambda client: client.get(key, default=None))
 
-    def _acquire(self, hit: Hit) -> bool:
-        counts = self._counts(hit.key)
+    def _acquire(self, client: Client, hit: Hit) -> bool:
+        counts = counts_of(client.get(hit.key, default=None))
         if not hit.fits(counts):  # a flood costs only reads
             return False
-        if hit.is_granted(self.client.transact().then(*hit.addition(counts)).commit().results[-1]):
+        if hit.is_granted(client.transact().then(*hit.addition(counts)).commit().results[-1]):
             return True
         with suppress(KeyNotFound):  # cleared meanwhile
-            self.client.patch(hit.key, add=hit.subtraction(counts))
+            client.patch(hit.key, add=hit.subtraction(counts))
         return False
 
 
-class AsyncRingholdStorage(LimitRecords, aio.Storage, aio.MovingWindowSupport, aio.SlidingWindowCounterSupport):
+class AsyncRingholdStorage(
+    LimitRecords[AsyncClient], aio.Storage, aio.MovingWindowSupport, aio.SlidingWindowCounterSupport
+):
     """The storage of `async+ringhold://` URLs. It shares its records with `RingholdStorage`, and has its methods."""
 
     STORAGE_SCHEME = ["async+ringhold"]  # noqa: RUF012 (limits declares it so)
 
     def __init__(self, uri: str = "async+ringhold://", wrap_exceptions: bool = False, **options: Any) -> None:
         super().__init__(uri, wrap_exceptions=wrap_exceptions)
-        self._prefix, self.client = configured(AsyncClient, uri.removeprefix("async+"), **options)
+        self._prefix, self.connection = configured(AsyncClient, uri.removeprefix("async+"), **options)
 
     async def incr(self, key: str, expiry: int, amount: int = 1) -> int:
-        return await self.client.increment(self._key(FIXED, key), amount, ttl=expiry)
+        return await self.connection.arun(lambda client: client.increment(self._key(FIXED, key), amount, ttl=expiry))
 
     async def get(self, key: str) -> int:
-        return fixed_window(await self.client.get(self._key(FIXED, key), default=None))[0]
+        return fixed_window(await self._read(self._key(FIXED, key)))[0]
 
     async def get_expiry(self, key: str) -> float:
-        return fixed_window(await self.client.get(self._key(FIXED, key), default=None))[1]
+        return fixed_window(await self._read(self._key(FIXED, key)))[1]
 
     async def acquire_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
-        return await self._acquire(Hit(self._key(MOVING, key), MovingWindow(*timing(expiry)), limit, amount))
+        hit = Hit(self._key(MOVING, key), MovingWindow(*timing(expiry)), limit, amount)
+        return await self.connection.arun(lambda client: self._acquire(client, hit))
 
     async def get_moving_window(self, key: str, limit: int, expiry: int) -> tuple[float, int]:
-        counts = await self._counts(self._key(MOVING, key))
+        counts = counts_of(await self._read(self._key(MOVING, key)))
         return MovingWindow(*timing(expiry)).statistics(counts)
 
     async def acquire_sliding_window_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
-        return await self._acquire(Hit(self._key(SLIDING, key), SlidingWindow(*timing(expiry)), limit, amount))
+        hit = Hit(self._key(SLIDING, key), SlidingWindow(*timing(expiry)), limit, amount)
+        return await self.connection.arun(lambda client: self._acquire(client, hit))
 
     async def get_sliding_window(self, key: str, expiry: int) -> tuple[int, float, int, float]:
-        counts = await self._counts(self._key(SLIDING, key))
+        counts = counts_of(await self._read(self._key(SLIDING, key)))
         return SlidingWindow(*timing(expiry)).statistics(counts)
 
     async def clear_sliding_window(self, key: str, expiry: int) -> None:
-        await self.client.delete(self._key(SLIDING, key))
+        await self.connection.arun(lambda client: client.delete(self._key(SLIDING, key)))
 
     async def clear(self, key: str) -> None:
-        raise_first_error(await self.client.batch([Delete(self._key(strategy, key)) for strategy in STRATEGIES]))
+        async def delete_all(client: AsyncClient) -> None:
+            raise_first_error(await client.batch([Delete(self._key(strategy, key)) for strategy in STRATEGIES]))
+
+        await self.connection.arun(delete_all)
 
     async def reset(self) -> int:
-        return sum([await self.client.delete_range(prefix=self._key(strategy, "")) for strategy in STRATEGIES])
+        async def delete_all(client: AsyncClient) -> int:
+            return sum([await client.delete_range(prefix=self._key(strategy, "")) for strategy in STRATEGIES])
+
+        return await self.connection.arun(delete_all)
 
     async def check(self) -> bool:
         try:
-            await self.client.exists(self._prefix)
+            await self.connection.arun(lambda client: client.exists(self._prefix))
         except RingholdError:
             return False
         return True
 
-    async def _counts(self, key: str) -> Counts:
-        return counts_of(await self.client.get(key, default=None))
+    async def _read(self, key: str) -> Record | None:
+        return await self.connection.arun(lambda client: client.get(key, default=None))
 
-    async def _acquire(self, hit: Hit) -> bool:
-        counts = await self._counts(hit.key)
+    async def _acquire(self, client: AsyncClient, hit: Hit) -> bool:
+        counts = counts_of(await client.get(hit.key, default=None))
         if not hit.fits(counts):
             return False
-        if hit.is_granted((await self.client.transact().then(*hit.addition(counts)).commit()).results[-1]):
+        if hit.is_granted((await client.transact().then(*hit.addition(counts)).commit()).results[-1]):
             return True
         with suppress(KeyNotFound):
-            await self.client.patch(hit.key, add=hit.subtraction(counts))
+            await client.patch(hit.key, add=hit.subtraction(counts))
         return False
 
 
-def configured(kind: type[AnyClient], url: str, key_prefix: str = "limits/", **options: Any) -> tuple[str, AnyClient]:
-    """The prefix and the client of a storage. The client connects at its first call."""
+def configured(
+    kind: type[AnyClient], url: str, key_prefix: str = "limits/", **options: Any
+) -> tuple[str, Connection[AnyClient]]:
+    """The prefix and the connection of a storage. Its client connects at its first call."""
     try:
-        return check_prefix(key_prefix), kind(url, **options)
+        return check_prefix(key_prefix), Connection(url, partial(kind, **options))
     except (TypeError, ValueError) as error:
         raise ConfigurationError(f"the storage for Ringhold can't be used: {error}") from error
 

@@ -12,7 +12,7 @@ from celery.exceptions import BackendStoreError, ChordError, ImproperlyConfigure
 from celery.result import GroupResult, allow_join_result
 
 from ...api.client import Incomplete, InDoubt, InvalidRequest, KeyNotFound, Overloaded, Unavailable
-from ..process_clients import process_client, ttl_of
+from ..process_clients import process_connection, ttl_of
 from .chords import ChordRecords, ChordState
 
 logger = logging.getLogger(__name__)
@@ -29,7 +29,8 @@ class RingholdBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
     def __init__(self, app: Any, url: str | None = None, **options: Any) -> None:
         super().__init__(app, url=url or "ringhold://", **options)
         try:
-            self.client = process_client(self.url, app.conf.result_backend_transport_options.get("timeout", 10.0))
+            timeout_s = app.conf.result_backend_transport_options.get("timeout", 10.0)
+            self.client = process_connection(self.url, timeout_s).client
         except (InvalidRequest, TypeError) as error:
             raise ImproperlyConfigured(f"result_backend: {error}") from error
 

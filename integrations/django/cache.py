@@ -14,18 +14,27 @@ from django.core.cache.backends.redis import RedisSerializer
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
-from ...api.client import ConditionNotMet, Conflict, Delete, InvalidRequest, KeyNotFound, Reason, RingholdError, Set
-from ..batches import in_batches, raise_first_error
-from ..process_clients import process_client, ttl_of
+from ...api.client import (
+    Client,
+    ConditionNotMet,
+    Conflict,
+    Delete,
+    InvalidRequest,
+    KeyNotFound,
+    Reason,
+    RingholdError,
+    Set,
+)
+from ..batches import TOO_LARGE, in_batches, raise_first_error
+from ..process_clients import ConnectedBackend, process_connection, ttl_of
 
 OPTIONS = {"prefix": "django/", "serializer": RedisSerializer, "timeout": 10.0}
 KEY_BYTES_MAX = 1024
-TOO_LARGE = (Reason.VALUE_TOO_LARGE, Reason.BATCH_TOO_LARGE, Reason.MESSAGE_TOO_LARGE)
 
 logger = logging.getLogger(__name__)
 
 
-class RingholdCache(BaseCache):
+class RingholdCache(ConnectedBackend[Client], BaseCache):
     """A cache in a cluster. LOCATION is a URL or the endpoints; without it, the environment says how to connect.
 
     A value that is too large for the cluster is not cached, as in Memcached. Other errors of the client are raised.
@@ -37,7 +46,7 @@ class RingholdCache(BaseCache):
         if unknown := sorted(options.keys() - OPTIONS.keys()):
             raise ImproperlyConfigured(f"RingholdCache has the OPTIONS {', '.join(OPTIONS)}, not {', '.join(unknown)}")
         try:
-            self.client = process_client(
+            self.connection = process_connection(
                 location if isinstance(location, str) else ",".join(location), options["timeout"]
             )
         except (InvalidRequest, TypeError) as error:
@@ -50,26 +59,27 @@ class RingholdCache(BaseCache):
         self._serializer = serializer() if callable(serializer) else serializer
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
-        record = self.client.get(self._stored_key(key, version), default=None)
+        record = self.connection.run(lambda client: client.get(self._stored_key(key, version), default=None))
         return default if record is None else self._serializer.loads(record.value)
 
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         stored_keys = {key: self._stored_key(key, version) for key in keys}
-        records = zip(stored_keys, self.client.get_many(stored_keys.values()), strict=True)
+        found = self.connection.run(lambda client: client.get_many(stored_keys.values()))
+        records = zip(stored_keys, found, strict=True)
         return {key: self._serializer.loads(record.value) for key, record in records if record is not None}
 
     def has_key(self, key: Any, version: int | None = None) -> bool:
-        return self.client.exists(self._stored_key(key, version))
+        return self.connection.run(lambda client: client.exists(self._stored_key(key, version)))
 
     def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
         stored_key, ttl = self._stored_key(key, version), self._ttl(timeout)
         if ttl == 0 or not self._store(stored_key, self._encode(value), ttl):
-            self.client.delete(stored_key)  # or readers would get the value before
+            self.connection.run(lambda client: client.delete(stored_key))  # or readers would get the value before
 
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         stored_key, ttl = self._stored_key(key, version), self._ttl(timeout)
         if ttl == 0:
-            return not self.client.exists(stored_key)
+            return not self.connection.run(lambda client: client.exists(stored_key))
         try:
             return self._store(stored_key, self._encode(value), ttl, if_absent=True)
         except ConditionNotMet:
@@ -83,18 +93,12 @@ class RingholdCache(BaseCache):
             self.delete_many(data, version)
             return []
         entries = [(key, self._stored_key(key, version), self._encode(value)) for key, value in data.items()]
-        results: list[object] = []
-        for batch in in_batches(Set(stored_key, value, ttl=ttl) for _, stored_key, value in entries):
-            try:
-                results += self.client.batch(batch)
-            except InvalidRequest as error:  # nothing was applied
-                results += [error] * len(batch)
+        writes = [Set(stored_key, value, ttl=ttl) for _, stored_key, value in entries]
+        results = self.connection.run(lambda client: write_all(client, writes))
         rejected = []
         for (key, stored_key, value), result in zip(entries, results, strict=True):
-            if isinstance(result, RingholdError) and result.reason not in TOO_LARGE:
-                raise result
             if isinstance(result, RingholdError) and not self._store(stored_key, value, ttl):
-                self.client.delete(stored_key)
+                self.delete(key, version)
                 rejected.append(key)
         return rejected
 
@@ -102,7 +106,7 @@ class RingholdCache(BaseCache):
         if (ttl := self._ttl(timeout)) == 0:
             return self.delete(key, version)
         try:
-            self.client.touch(self._stored_key(key, version), ttl)
+            self.connection.run(lambda client: client.touch(self._stored_key(key, version), ttl))
         except KeyNotFound:
             return False
         return True
@@ -112,28 +116,37 @@ class RingholdCache(BaseCache):
         stored_key = self._stored_key(key, version)
         if type(delta) is int and abs(delta) < 2**63:
             try:
-                return self.client.increment(stored_key, delta, if_present=True)
+                return self.connection.run(lambda client: client.increment(stored_key, delta, if_present=True))
             except ConditionNotMet:
                 raise ValueError(f"Key '{key}' not found") from None
             except Conflict as error:
                 if error.reason not in (Reason.NOT_A_NUMBER, Reason.NUMBER_OUT_OF_RANGE):
                     raise
         loads = self._serializer.loads
+
+        def added(value: bytes) -> bytes:
+            return self._encode(loads(value) + delta)
+
         try:
-            return loads(self.client.update(stored_key, lambda value: self._encode(loads(value) + delta)))
+            return loads(self.connection.run(lambda client: client.update(stored_key, added)))
         except KeyNotFound:
             raise ValueError(f"Key '{key}' not found") from None
 
     def delete(self, key: Any, version: int | None = None) -> bool:
-        return self.client.delete(self._stored_key(key, version)) != 0
+        return self.connection.run(lambda client: client.delete(self._stored_key(key, version))) != 0
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
-        for batch in in_batches([Delete(self._stored_key(key, version)) for key in keys]):
-            raise_first_error(self.client.batch(batch))
+        deletes = [Delete(self._stored_key(key, version)) for key in keys]
+
+        def delete_all(client: Client) -> None:
+            for batch in in_batches(deletes):
+                raise_first_error(client.batch(batch))
+
+        self.connection.run(delete_all)
 
     def clear(self) -> None:
         """Removes the entries of all caches with this option `prefix`, but no sessions and no other records."""
-        self.client.delete_range(prefix=self._cache_prefix)
+        self.connection.run(lambda client: client.delete_range(prefix=self._cache_prefix))
 
     # Django runs the methods above in a thread, but not these: it would call for each key, and lose increments.
 
@@ -172,10 +185,24 @@ class RingholdCache(BaseCache):
     def _store(self, stored_key: bytes, value: bytes, ttl: float | None, *, if_absent: bool = False) -> bool:
         """Returns False if the value is too large."""
         try:
-            self.client.set(stored_key, value, ttl=ttl, if_absent=if_absent)
+            self.connection.run(lambda client: client.set(stored_key, value, ttl=ttl, if_absent=if_absent))
         except InvalidRequest as error:
             if error.reason not in TOO_LARGE:
                 raise
             logger.warning("%r is not cached: %s", stored_key, error)
             return False
         return True
+
+
+def write_all(client: Client, writes: Sequence[Set]) -> list[object]:
+    """Returns the result of each write, which is an error if it or its batch is too large. Raises other errors."""
+    results: list[object] = []
+    for batch in in_batches(writes):
+        try:
+            results += client.batch(batch)
+        except InvalidRequest as error:  # nothing was applied
+            results += [error] * len(batch)
+    for result in results:
+        if isinstance(result, RingholdError) and result.reason not in TOO_LARGE:
+            raise result
+    return results

@@ -12,12 +12,12 @@ from django.contrib.sessions.backends.base import CreateError, SessionBase, Upda
 from django.core.cache import caches
 from django.core.exceptions import ImproperlyConfigured
 
-from ...api.client import ConditionNotMet
-from ..process_clients import ttl_of
+from ...api.client import Client, ConditionNotMet
+from ..process_clients import ConnectedBackend, ttl_of
 from .cache import RingholdCache
 
 
-class SessionRecords:
+class SessionRecords(ConnectedBackend[Client]):
     """Where the sessions of this site are: in the cluster of the cache that SESSION_CACHE_ALIAS names, beside it."""
 
     def __init__(self) -> None:
@@ -27,7 +27,7 @@ class SessionRecords:
                 f"sessions in Ringhold connect like the cache {settings.SESSION_CACHE_ALIAS!r}, which is no "
                 "RingholdCache: let SESSION_CACHE_ALIAS name one"
             )
-        self.client = cache.client
+        self.connection = cache.connection
         self.index = f"{cache.prefix}session-user"
         self._site = quote(cache.key_prefix, safe="")
         self._prefix = f"{cache.prefix}session/{self._site}:"
@@ -48,11 +48,15 @@ class SessionStore(SessionBase):
         self._records = SessionRecords()
 
     def exists(self, session_key: str | None) -> bool:
-        return session_key is not None and self._records.client.exists(self._records.key_of(session_key))
+        if session_key is None:
+            return False
+        return self._records.connection.run(lambda client: client.exists(self._records.key_of(session_key)))
 
     def load(self) -> dict[str, Any]:
-        key = self.session_key
-        record = None if key is None else self._records.client.get(self._records.key_of(key), default=None)
+        if self.session_key is None:
+            return {}
+        key = self._records.key_of(self.session_key)
+        record = self._records.connection.run(lambda client: client.get(key, default=None))
         if record is None:
             self._session_key = None  # a browser must not choose its key
             return {}
@@ -78,15 +82,19 @@ class SessionStore(SessionBase):
             if (age_s := self.get_expiry_age()) > 0:
                 # The condition keeps a request that is still running from bringing back a session that has been ended.
                 value, ttl = self.encode(session), ttl_of(age_s)
-                records.client.set(key, value, user, ttl=ttl, if_absent=must_create, if_present=not must_create)
+                records.connection.run(
+                    lambda client: client.set(
+                        key, value, user, ttl=ttl, if_absent=must_create, if_present=not must_create
+                    )
+                )
             elif not must_create:
-                records.client.delete(key)
+                records.connection.run(lambda client: client.delete(key))
         except ConditionNotMet:
             raise (CreateError if must_create else UpdateError) from None
 
     def delete(self, session_key: str | None = None) -> None:
         if (session_key := self.session_key if session_key is None else session_key) is not None:
-            self._records.client.delete(self._records.key_of(session_key))
+            self._records.connection.run(lambda client: client.delete(self._records.key_of(session_key)))
 
     @classmethod
     def clear_expired(cls) -> None:
@@ -102,8 +110,12 @@ def end_sessions(user: Any, *, keep: SessionBase | None = None) -> int:
         raise ValueError("end_sessions needs a user who has a primary key")
     records = SessionRecords()
     kept = records.key_of(keep.session_key) if keep is not None and keep.session_key else None
-    matches = records.client.find(records.index, records.index_value_of(user_id), with_records=False)
-    return sum(records.client.delete(match.key) != 0 for match in matches if match.key != kept)
+
+    def end_all(client: Client) -> int:
+        matches = client.find(records.index, records.index_value_of(user_id), with_records=False)
+        return sum(client.delete(match.key) != 0 for match in matches if match.key != kept)
+
+    return records.connection.run(end_all)
 
 
 async def aend_sessions(user: Any, *, keep: SessionBase | None = None) -> int:

@@ -12,6 +12,7 @@ from limits.errors import ConfigurationError, StorageError
 from limits.storage import storage_from_string
 from limits.strategies import STRATEGIES
 
+from ringhold import Client
 from ringhold.integrations.limits import RingholdStorage
 from ringhold.integrations.rate_windows import EXACT_TIMES_MAX, Hit, MovingWindow
 
@@ -42,13 +43,14 @@ async def test_concurrent_callers_get_exactly_the_limit(ringhold_cluster, strate
 def test_a_hit_that_loses_the_race_is_taken_back(ringhold_client):
     """Between its read and its addition another caller takes most of the limit. The rest stays available."""
 
-    class Overtaken(RingholdStorage):
-        def _counts(self, key):
-            counts = super()._counts(key)
+    class Overtaken(Client):
+        def transact(self):
             assert other.acquire_entry("key", 10, 3_600, amount=7)
-            return counts
+            return super().transact()
 
-    other, overtaken = RingholdStorage(), Overtaken()
+    other = RingholdStorage()
+    overtaken = RingholdStorage()
+    overtaken.client = Overtaken()
     with other.client, overtaken.client:
         assert not overtaken.acquire_entry("key", 10, 3_600, amount=5)
         assert other.acquire_entry("key", 10, 3_600, amount=3)
