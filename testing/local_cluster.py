@@ -8,7 +8,7 @@ import tempfile
 import time
 import weakref
 from collections.abc import Mapping, Sequence
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
@@ -19,7 +19,7 @@ from ..node.cli.processes import PROBE_TIMEOUT_S, READY_TIMEOUT_S, LocalNode, ex
 from ..node.datadir.cluster_secret import SECRET_FILE, create_cluster_secret
 
 if TYPE_CHECKING:
-    from ..api.client import AsyncClient, Client
+    from ..api.client import AsyncClient, Client, DeclaredIndex
 
 NODES_MAX = 9
 PARTITIONS = 4
@@ -59,6 +59,7 @@ class LocalCluster:
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._reservations: list[socket.socket] = []
         self._folder: Path | None = None
+        self._kept_indexes: Sequence[DeclaredIndex] = ()
         if IS_POSIX:
             disown = weakref.WeakMethod(self._disown)
             os.register_at_fork(after_in_child=lambda: (method := disown()) and method())
@@ -141,28 +142,33 @@ class LocalCluster:
             self.kill(node.name)
         self._run(nodes)
 
-    def reset(self) -> None:
+    def reset(self, *, keep_indexes: "bool | Sequence[DeclaredIndex]" = False) -> None:
         """Starts the nodes that have ended, and removes all records and declared indexes.
 
+        With `keep_indexes=True` the indexes stay. With an earlier result of `list_indexes`, exactly those remain.
         If the cluster has got users or roles, or its nodes or replication factor were changed, a new cluster takes its
         place at the same addresses, which needs new clients.
         """
+        if keep_indexes is not True:
+            self._kept_indexes = keep_indexes or ()
         ended = [name for name in self.names if name not in self._processes or self._processes[name].poll() is not None]
-        try:
+        is_reusable = False
+        # A node that was removed from its cluster does not start. Then the indexes of the last reset are kept.
+        with suppress(AccessDenied, NodeNotReady):
             if ended:
                 self.restart(*ended)
             with self.client() as client:
-                if self._is_as_started(client):
-                    for index in client.list_indexes():
-                        client.drop_index(index.name)
-                    client.delete_range(prefix=b"")
-                    return
-        except (AccessDenied, NodeNotReady):  # a node that was removed from its cluster does not start
-            pass
-        for node in self._nodes:
-            self.kill(node.name)
-            shutil.rmtree(node.data_dir)
-        self._run(self._nodes)
+                if keep_indexes is True:
+                    self._kept_indexes = client.list_indexes()
+                is_reusable = self._is_as_started(client)
+        if not is_reusable:
+            for node in self._nodes:
+                self.kill(node.name)
+                shutil.rmtree(node.data_dir)
+            self._run(self._nodes)
+        with self.client() as client:
+            client.delete_range(prefix=b"")
+            declare_only(client, [index for index in self._kept_indexes if index.state != "DROPPING"])
 
     def log(self, name: str) -> str:
         """Returns what a node has logged, in all its starts."""
@@ -220,6 +226,23 @@ class LocalCluster:
             process.poll()  # finds that it is no child of this process, and then does not warn that it is running
         self._processes.clear()
         self._folder = None
+
+
+def declare_only(client: "Client", wanted: "Sequence[DeclaredIndex]") -> None:
+    """Leaves exactly these indexes, all of them ready."""
+    missing = [definition_of(index) for index in wanted]
+    for index in client.list_indexes():
+        if index.state == "READY" and definition_of(index) in missing:
+            missing.remove(definition_of(index))
+        else:
+            client.drop_index(index.name)
+    for definition in missing:
+        client.create_index(**definition)
+
+
+def definition_of(index: "DeclaredIndex") -> dict[str, Any]:
+    """The arguments of `create_index`."""
+    return {name: getattr(index, name) for name in ("name", "prefix", "fields", "unique", "rules")}
 
 
 def reserved_port() -> socket.socket:

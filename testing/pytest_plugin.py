@@ -1,11 +1,15 @@
 """The fixtures that pytest finds wherever Ringhold is installed. See docs/guide/testing.md.
 
-Every run of pytest imports this module, so it loads nothing of Ringhold until a test asks for a fixture.
+Every run of pytest imports this module, so it loads nothing of Ringhold until a test asks for a fixture. It must
+also work with pytest 6, which lacks most of the types that the annotations name.
 """
 
+from __future__ import annotations
+
 import os
-from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from collections.abc import Generator, Iterator
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -17,14 +21,39 @@ OTHER_CLUSTER = ("RINGHOLD_CONTEXT", "RINGHOLD_TOKEN", "RINGHOLD_TLS_")
 """The beginnings of the variables with which a client would connect to the developer's own cluster."""
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
+SESSION_CLUSTER = "ringhold_session_cluster"
+
+
+def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
     parser.addini("ringhold_nodes", "the number of nodes of the fixture ringhold_cluster", default="1")
+    parser.addini("ringhold_keep_indexes", "also keep the indexes that tests declare", type="bool", default=False)
+    # pytest rewrites the asserts of every module in a package with a plugin, which slows down importing the client. It
+    # has no public way to take a package off that list.
+    rewritten = getattr(pluginmanager.rewrite_hook, "_must_rewrite", None)
+    if isinstance(rewritten, set):
+        rewritten.discard("ringhold")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Starts the cluster before a test's other fixtures: the migrations of Django's test database may clear a cache."""
+    names = getattr(item, "fixturenames", [])
+    if SESSION_CLUSTER in names:
+        names.sort(key=lambda name: name != SESSION_CLUSTER)
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object]) -> Generator[None, Any, None]:
+    """Redirects the backends as soon as the cluster runs, also if a project has its own fixture of that name."""
+    outcome = yield
+    if fixturedef.argname == SESSION_CLUSTER and outcome.excinfo is None:
+        redirect_backends(outcome.get_result())
 
 
 @pytest.fixture(scope="session")
 def ringhold_session_cluster(
     pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory
-) -> "Iterator[LocalCluster]":
+) -> Iterator[LocalCluster]:
     """The LocalCluster that the tests of this process share. Define a fixture of this name to give it settings."""
     from .local_cluster import LocalCluster
 
@@ -35,18 +64,49 @@ def ringhold_session_cluster(
         yield cluster
 
 
-@pytest.fixture
-def ringhold_cluster(ringhold_session_cluster: "LocalCluster", monkeypatch: pytest.MonkeyPatch) -> "LocalCluster":
-    """A running LocalCluster without records and indexes. A Client() without endpoints connects to it."""
-    ringhold_session_cluster.reset()
-    for name in [name for name in os.environ if name.startswith(OTHER_CLUSTER)]:
-        monkeypatch.delenv(name)
-    monkeypatch.setenv("RINGHOLD_ENDPOINTS", ",".join(ringhold_session_cluster.endpoints))
-    return ringhold_session_cluster
+@pytest.fixture(autouse=True)
+def _ringhold_test(request: pytest.FixtureRequest) -> Iterator[ExitStack]:
+    """Surrounds a project's autouse fixtures, which need the environment too, and ends after their patches."""
+    with pytest.MonkeyPatch.context() as patch, ExitStack() as cleanup:
+        if {"ringhold_cluster", SESSION_CLUSTER}.issubset(request.fixturenames):
+            redirect_clients(request.getfixturevalue(SESSION_CLUSTER), patch)
+        yield cleanup
 
 
 @pytest.fixture
-def ringhold_client(ringhold_cluster: "LocalCluster") -> "Iterator[Client]":
+def ringhold_cluster(
+    ringhold_session_cluster: LocalCluster,
+    monkeypatch: pytest.MonkeyPatch,
+    pytestconfig: pytest.Config,
+    _ringhold_test: ExitStack,
+) -> LocalCluster:
+    """A running LocalCluster without records, but with the indexes of wider fixtures. A Client() connects to it."""
+    cluster = ringhold_session_cluster
+    cluster.reset(keep_indexes=True)
+    redirect_clients(cluster, monkeypatch)  # an autouse fixture may have changed the environment
+    with cluster.client() as client:
+        indexes = client.list_indexes()
+    if not pytestconfig.getini("ringhold_keep_indexes"):
+        _ringhold_test.callback(cluster.reset, keep_indexes=indexes)
+    return cluster
+
+
+@pytest.fixture
+def ringhold_client(ringhold_cluster: LocalCluster) -> Iterator[Client]:
     """A Client of ringhold_cluster, which is closed after the test."""
     with ringhold_cluster.client() as client:
         yield client
+
+
+def redirect_clients(cluster: LocalCluster, patch: pytest.MonkeyPatch) -> None:
+    for name in [name for name in os.environ if name.startswith(OTHER_CLUSTER)]:
+        patch.delenv(name)
+    patch.setenv("RINGHOLD_ENDPOINTS", ",".join(cluster.endpoints))
+    redirect_backends(cluster)
+
+
+def redirect_backends(cluster: LocalCluster) -> None:
+    """This is never undone, so that no later cleanup empties the developer's own cluster."""
+    from ..integrations.process_clients import Connection
+
+    Connection.test_endpoints = ",".join(cluster.endpoints)

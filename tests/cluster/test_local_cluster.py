@@ -27,6 +27,27 @@ def test_the_environment_leads_to_an_empty_cluster(ringhold_cluster):
         assert (client.count(), client.list_indexes()) == (0, [])
 """
 
+WITH_A_SCHEMA = """
+import pytest
+
+@pytest.fixture(scope="session", autouse=True)
+def schema(ringhold_session_cluster):
+    with ringhold_session_cluster.client() as client:
+        client.create_index("mail", fields=["mail"], unique=True)
+
+@pytest.mark.parametrize("change", ["add", "drop", "add users", "nothing"])
+def test_it(ringhold_client, change):
+    assert [(each.name, each.unique) for each in ringhold_client.list_indexes()] == [("mail", True)]
+    ringhold_client.set(change, '{"mail": "a"}')
+    assert [match.key.decode() for match in ringhold_client.find("mail", "a")] == [change]
+    if change == "add":
+        ringhold_client.create_index("city", fields=["city"])
+    if change == "drop":
+        ringhold_client.drop_index("mail")
+    if change == "add users":
+        ringhold_client.admin.create_user("root", roles=["admin"])
+"""
+
 KILLED_WITH_A_FORK = """
 import os, sys
 from ringhold.testing import LocalCluster
@@ -49,6 +70,37 @@ def test_the_fixtures(pytester, monkeypatch):
     monkeypatch.setenv("RINGHOLD_NO_SETTING", "1")
     pytester.makepyfile(WITH_FIXTURES + AFTER_THE_GUIDE)
     pytester.runpytest_subprocess(*PLUGIN).assert_outcomes(passed=3)
+
+
+def test_the_indexes_of_wider_fixtures_stay(pytester):
+    """Each test finds exactly those, whatever the test before has done."""
+    pytester.makepyfile(WITH_A_SCHEMA)
+    pytester.runpytest_subprocess(*PLUGIN).assert_outcomes(passed=4)
+
+
+@pytest.mark.exhaustive
+def test_the_indexes_of_tests_stay_on_request(pytester):
+    """A program may declare them only once, at its first use."""
+    later = "def test_later(ringhold_client): assert ringhold_client.list_indexes()[0].name == 'city'"
+    pytester.makepyfile(WITH_FIXTURES + later)
+    pytester.runpytest_subprocess(*PLUGIN, "-o", "ringhold_keep_indexes=true").assert_outcomes(passed=3)
+
+
+def test_the_plugin_disturbs_no_pytest(pytester):
+    """It needs no type that pytest 6 lacks, and the client's asserts are not rewritten like those of a plugin."""
+    pytester.makepyfile(
+        as_if_installed="""
+        import pytest
+        del pytest.Parser, pytest.Config, pytest.FixtureDef, pytest.PytestPluginManager
+        pytest.register_assert_rewrite("ringhold")
+        """,
+        test_it="""
+        def test_it():
+            import ringhold.api.limits
+            assert not hasattr(ringhold.api.limits, "@pytest_ar")
+        """,
+    )
+    pytester.runpytest_subprocess("-p", "as_if_installed", *PLUGIN).assert_outcomes(passed=1)
 
 
 def test_the_plugin_loads_neither_client_nor_node():

@@ -259,3 +259,77 @@ def test_tls_and_the_rights_of_the_guide(tmp_path):
             assert end_sessions(1) == 1
         with pytest.raises(AccessDenied):
             RingholdCache(url, {}).get("key")
+
+
+UNDER_PYTEST_DJANGO = """
+import pytest
+from django.core.cache import cache
+from django.db.models.signals import post_migrate
+from limits.storage import storage_from_string
+
+import ringhold.integrations.limits
+from ringhold import Client
+
+storage = storage_from_string("ringhold://")
+assert cache.get("precious") == 1  # so the backend is connected to the developer's cluster
+post_migrate.connect(lambda **_: cache.clear(), weak=False)
+
+@pytest.fixture(autouse=True)
+def clean(request):
+    if "ringhold_cluster" in request.fixturenames:
+        with Client() as client:
+            client.delete_range(prefix="")
+    yield
+    cache.clear()
+    storage.reset()
+
+def test_the_cache(db, ringhold_client):
+    cache.clear()
+    cache.set("key", 1)
+    assert ringhold_client.count() == 1
+
+def test_without_the_fixture():
+    cache.set("key", 1)
+"""
+
+
+def test_pytest_django_spares_the_developers_cluster(ringhold_client, pytester, monkeypatch):
+    """Migrations, autouse fixtures, the test and later tests reach the cluster of the fixture."""
+    keys = [b"django/cache/:1:precious", b"limits/fixed/precious"]
+    for key in keys:
+        ringhold_client.set(key, "1")
+    monkeypatch.setenv("PYTHONPATH", site_environment()["PYTHONPATH"])
+    pytester.makepyfile(UNDER_PYTEST_DJANGO)
+    plugins = ["--disable-plugin-autoload", "-p", "django", "-p", "ringhold.testing.pytest_plugin"]
+    pytester.runpytest_subprocess(*plugins, "--ds=site_settings").assert_outcomes(passed=2)
+    assert list(ringhold_client.scan(keys_only=True)) == keys
+
+
+def test_a_new_cluster_at_the_same_addresses(ringhold_cluster):
+    """Each operation of the cache and of sessions works if it is the first after the change."""
+    operations = [
+        lambda cache: cache.get("old") is None,
+        lambda cache: cache.get_many(["old", "other"]) == {},
+        lambda cache: not cache.has_key("old"),
+        lambda cache: not cache.touch("old"),
+        lambda cache: not cache.delete("old"),
+        lambda cache: cache.add("a", 1),
+        lambda cache: cache.incr("a") == 2,
+        lambda cache: cache.incr("a", 0.5) == 2.5,
+        lambda cache: cache.set_many({"b": 1, "c": 1}) == [],
+        lambda cache: cache.delete_many("ab") is None and cache.get_many("abc") == {"c": 1},
+        lambda cache: cache.clear() is None and cache.client.count() == 0,
+        lambda _: SessionStore("a" * 32).load() == {},
+        lambda _: session_of(1).session_key,
+        lambda _: end_sessions(1) == 1,
+    ]
+    # Caches with different timeouts do not share their client.
+    aliases = {str(n): {"BACKEND": BACKEND, "OPTIONS": {"timeout": 60 + n}} for n in range(len(operations))}
+    with override_settings(CACHES=aliases):
+        for alias in aliases:
+            caches[alias].set("old", 1)
+        caches["0"].client.admin.create_user("root", roles=["admin"])  # so that the reset makes a new cluster
+        ringhold_cluster.reset()
+        for alias, operation in zip(aliases, operations, strict=True):
+            with override_settings(SESSION_CACHE_ALIAS=alias):
+                assert operation(caches[alias]), alias
