@@ -419,6 +419,7 @@ def test_imported_distributions_are_required() -> None:
 
 INTERNALS = {
     "api/cli/program.py": "typer",
+    "integrations/celery/backend.py": "celery",
     "node/peers/raft_websocket.py": "aiohttp",
     "node/process/startup.py": "protobuf",
     "node/server/http_connections.py": "aiohttp",

@@ -3,23 +3,33 @@
 import logging
 import re
 from collections.abc import Callable, Iterable
-from contextlib import suppress
-from typing import Any
+from secrets import token_hex
+from typing import Any, TypeVar, cast
 
 from celery import maybe_signature, states
 from celery.backends.base import KeyValueStoreBackend
 from celery.exceptions import BackendStoreError, ChordError, ImproperlyConfigured
 from celery.result import GroupResult, allow_join_result
 
-from ...api.client import Incomplete, InDoubt, InvalidRequest, KeyNotFound, Overloaded, Unavailable
-from ..process_clients import process_connection, ttl_of
+from ...api.client import Client, ClusterMismatch, Incomplete, InDoubt, InvalidRequest, Overloaded, Unavailable
+from ..process_clients import ConnectedBackend, process_connection, ttl_of
 from .chords import ChordRecords, ChordState
+from .chunks import CONTENT_BYTES_MAX, LargeRecord
+
+Result = TypeVar("Result")
+
+RESULT_BYTES_MAX = 64 * 1024 * 1024
+"""The default of the option `result_bytes_max`."""
+SHORT_TEXT_MAX = 2_000
+"""The characters that remain of an error's message, and of its traceback, if its record is above that limit."""
+SHORT_RECORD_BYTES = 64 * 1024
+"""The lowest limit. It has room for both texts, also if JSON needs 12 bytes for each character."""
 
 logger = logging.getLogger(__name__)
 
 
-class RingholdBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has no types
-    """Results as records with a TTL. `result_backend_transport_options` may have the `timeout` of each call."""
+class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: ignore[misc]  # Celery has no types
+    """Results as records with a TTL. `result_backend_transport_options` may have `timeout` and `result_bytes_max`."""
 
     supports_autoexpire = True
     supports_failure_expires = True
@@ -28,9 +38,14 @@ class RingholdBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
 
     def __init__(self, app: Any, url: str | None = None, **options: Any) -> None:
         super().__init__(app, url=url or "ringhold://", **options)
+        transport_options = app.conf.result_backend_transport_options
+        self._bytes_max = transport_options.get("result_bytes_max", RESULT_BYTES_MAX)
+        if not isinstance(self._bytes_max, int) or not SHORT_RECORD_BYTES <= self._bytes_max <= CONTENT_BYTES_MAX:
+            raise ImproperlyConfigured(
+                f"result_bytes_max is from {SHORT_RECORD_BYTES} to {CONTENT_BYTES_MAX}, not {self._bytes_max!r}"
+            )
         try:
-            timeout_s = app.conf.result_backend_transport_options.get("timeout", 10.0)
-            self.client = process_connection(self.url, timeout_s).client
+            self.connection = process_connection(self.url, transport_options.get("timeout", 10.0))
         except (InvalidRequest, TypeError) as error:
             raise ImproperlyConfigured(f"result_backend: {error}") from error
 
@@ -41,7 +56,7 @@ class RingholdBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         return str(self.url) if include_password else re.sub(r"//:[^?]*@", "//:**@", self.url)
 
     def exception_safe_to_retry(self, exc: Exception) -> bool:
-        """For `result_backend_always_retry`. Celery repeats only reads, and writes of whole values."""
+        """For `result_backend_always_retry`. Reads, writes of whole values and the steps of chords can be repeated."""
         return isinstance(exc, Unavailable | Overloaded | Incomplete | InDoubt)
 
     def wait_for(
@@ -62,11 +77,16 @@ class RingholdBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         return meta
 
     def get(self, key: bytes) -> bytes | None:
-        record = self.client.get(key, default=None)
-        return None if record is None else record.value
+        return self.connection.run(lambda client: LargeRecord(client, key).read())
 
     def mget(self, keys: Iterable[bytes]) -> list[bytes | None]:
-        return [None if record is None else record.value for record in self.client.get_many(keys)]
+        wanted = list(keys)
+
+        def read_all(client: Client) -> list[bytes | None]:
+            records = zip(wanted, client.get_many(wanted), strict=True)
+            return [LargeRecord(client, key).content_of(record) for key, record in records]
+
+        return self._with_retries(read_all)
 
     def set(self, key: bytes, value: bytes | str) -> None:
         self._set_with_state(key, value, states.SUCCESS)
@@ -74,52 +94,122 @@ class RingholdBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
     def _set_with_state(self, key: bytes, value: bytes | str, state: str) -> None:
         failure_expires = self.app.conf.result_failure_expires if state == states.FAILURE else None
         expires = self.expires if failure_expires is None else self.prepare_expires(failure_expires)
+        content = self._within_limit(value)
         try:
-            self.client.set(key, value, ttl=ttl_for(expires))
-        except InvalidRequest as error:  # mostly a result that is too large; Celery then lets the task fail
+            self.connection.run(lambda client: LargeRecord(client, key).write(content, ttl_for(expires)))
+        except InvalidRequest as error:  # Celery then lets the task fail
             raise BackendStoreError(str(error)) from error
 
+    def _store_result(
+        self, task_id: str, result: Any, state: str, traceback: str | None = None, request: Any = None, **options: Any
+    ) -> Any:
+        """A success that can't be stored becomes a failure. Other states are shortened, or the task stayed PENDING."""
+        try:
+            return super()._store_result(task_id, result, state, traceback, request, **options)
+        except BackendStoreError as error:
+            if state == states.SUCCESS:
+                raise
+            logger.warning("The state %s of task %r is stored without its details: %s", state, task_id, error)
+        short_traceback = traceback[-SHORT_TEXT_MAX:] if traceback else None
+        meta = self._get_result_meta(self._shortened(result, state), state, short_traceback, None)
+        meta.update(task_id=task_id, children=[])
+        self._set_with_state(self.get_key_for_task(task_id), self.encode(meta), state)
+        return result
+
     def delete(self, key: bytes) -> None:
-        self.client.delete(key)
+        self.connection.run(lambda client: LargeRecord(client, key).delete())
 
     def expire(self, key: bytes, value: float | None) -> None:
-        with suppress(KeyNotFound):
-            self.client.touch(key, ttl_for(value))
+        self._with_retries(lambda client: LargeRecord(client, key).touch(ttl_for(value)))
 
     def apply_chord(self, header_result_args: tuple[Any, ...], body: Any, **options: Any) -> None:
         group_id, results = header_result_args[:2]
         # A header from a generator must not be consumed here. As in Celery's backend for Redis, it counts as flat.
         is_nested = type(results) in (list, tuple) and any(isinstance(each, GroupResult) for each in results)
-        self._chord(group_id).begin(is_nested=is_nested)
+        self._on_chord(group_id, lambda chord: chord.begin(is_nested=is_nested))
         if is_nested:
             self.app.GroupResult(*header_result_args).save(backend=self)
-            self.expire(self.get_key_for_group(group_id), self.chord_expires)
+            self._on_chord(group_id, lambda chord: self._keep_header(group_id, chord))
 
     def set_chord_size(self, group_id: str, chord_size: int) -> None:
-        self._chord(group_id).set_size(chord_size)
+        self._on_chord(group_id, lambda chord: chord.set_size(chord_size))
 
     def add_to_chord(self, chord_id: str, result: Any) -> None:
-        self._chord(chord_id).add_task()
+        token = token_hex(8)
+        self._on_chord(chord_id, lambda chord: chord.add_task(token))
 
     def on_chord_part_return(self, request: Any, state: str, result: Any, **options: Any) -> None:
         if not request.group or not request.id:
             return
-        chord = self._chord(request.group)
-        part = self.encode([request.id, state, self.encode_result(result, state)])
-        progress = chord.store_part(request.id, request.group_index, part)
-        if progress.is_complete:
-            chord.finish(lambda: self._send_body(request, chord, progress))
+        part = self._part_of(request.id, state, result)
+        is_sent = False
 
-    def _chord(self, group_id: str) -> ChordRecords:
+        def send_once(chord: ChordRecords, progress: ChordState) -> None:
+            nonlocal is_sent
+            if not is_sent:  # otherwise the cluster went away before it had recorded that
+                self._send_body(request, chord, progress)
+                is_sent = True
+
+        def keep_header(chord: ChordRecords, progress: ChordState) -> None:
+            if progress.is_nested:
+                self._keep_header(request.group, chord)
+
+        def count(chord: ChordRecords) -> None:
+            progress = chord.store_part(request.id, request.group_index, part)
+            if progress.is_complete or is_sent:
+                chord.finish(lambda: send_once(chord, progress))
+            else:
+                chord.keep_parts(lambda: keep_header(chord, progress))
+
+        self._on_chord(request.group, count)
+
+    def _with_retries(self, operation: Callable[[Client], Result]) -> Result:
+        """Applies `result_backend_always_retry` where Celery does not."""
+        return cast("Result", self._ensure_retryable(self.connection.run, operation))
+
+    def _on_chord(self, group_id: str, step: Callable[[ChordRecords], None]) -> None:
         ttl = ttl_for(self.chord_expires)
-        return ChordRecords(client=self.client, prefix=self.group_keyprefix, group_id=group_id, ttl=ttl)
+        prefix = self.group_keyprefix
+        self._with_retries(lambda client: step(ChordRecords(client=client, prefix=prefix, group_id=group_id, ttl=ttl)))
+
+    def _within_limit(self, value: bytes | str) -> bytes:
+        content = value.encode() if isinstance(value, str) else value
+        if len(content) > self._bytes_max:
+            raise BackendStoreError(f"the result has {len(content)} bytes, but result_bytes_max is {self._bytes_max}")
+        return content
+
+    def _shortened(self, encoded: Any, state: str) -> Any:
+        """Replaces a large exception by one with the beginning of its text. Both are as `encode_result` gives them."""
+        if state not in states.EXCEPTION_STATES or len(self.encode(encoded)) <= SHORT_TEXT_MAX:
+            return encoded
+        text = repr(self.exception_to_python(encoded))[:SHORT_TEXT_MAX]
+        return self.encode_result(BackendStoreError(f"the error is too large to be stored: {text}"), state)
+
+    def _part_of(self, task_id: str, state: str, result: Any) -> bytes:
+        """What a chord keeps of a task. Raises BackendStoreError for too large a success, but never for a failure."""
+        encoded = self.encode_result(result, state)
+        try:
+            return self._within_limit(self.encode([task_id, state, encoded]))
+        except BackendStoreError:
+            return self._within_limit(self.encode([task_id, state, self._shortened(encoded, state)]))
+
+    def _keep_header(self, group_id: str, chord: ChordRecords) -> None:
+        """The saved group of a nested header lives as long as the parts. Callers read it too, like any result."""
+        result_ttl = ttl_for(self.expires)
+        ttl = None if result_ttl is None or chord.part_ttl is None else max(result_ttl, chord.part_ttl)
+        LargeRecord(chord.client, self.get_key_for_group(group_id)).touch(ttl)
 
     def _send_body(self, request: Any, chord: ChordRecords, progress: ChordState) -> None:
-        """Sends the body with the results of the header. Any error becomes its result, so that nobody waits forever."""
+        """Sends the body with the results of the header. An error becomes its result, so that nobody waits forever."""
         body = maybe_signature(request.chord, app=self.app)
+        results = None
         try:
-            body.delay(self._header_results(request.group, chord, progress))
+            results = self._header_results(request.group, chord, progress)
+            self.app.amqp._retry_publish(body.delay, results)  # noqa: SLF001 (only so the broker's retries have pauses)
         except Exception as error:
+            is_retried = self.always_retry and self.exception_safe_to_retry(error)
+            if results is None and (is_retried or isinstance(error, ClusterMismatch)):
+                raise  # nothing is sent yet, and the caller starts again
             logger.exception("Chord %r has failed", request.group)
             failure = error
             if not isinstance(error, ChordError):
@@ -128,7 +218,7 @@ class RingholdBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
             self.chord_error_from_stack(body, failure)
 
     def _header_results(self, group_id: str, chord: ChordRecords, progress: ChordState) -> list[Any]:
-        """Raises ChordError if a task has failed, or if the header has taken longer than its records live."""
+        """Raises ChordError if a task has failed, or if records of the header are gone."""
         parts = [self.decode(part) for part in chord.parts()]
         for task_id, state, result in parts:
             if state in states.PROPAGATE_STATES:
@@ -139,8 +229,16 @@ class RingholdBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
             raise ChordError(f"Results of the header {group_id} have expired: raise result_chord_expires")
         if header is None:
             return [result for _, _, result in parts]
+        return list(self._nested_result(header, {task_id: result for task_id, _, result in parts}))
+
+    def _nested_result(self, member: Any, parts: dict[str, Any]) -> Any:
+        """Prefers the parts of the chord, because the tasks' own results may be ignored, or may have expired."""
+        if isinstance(member, GroupResult):
+            return [self._nested_result(each, parts) for each in member.results]
+        if member.id in parts:
+            return parts[member.id]
         with allow_join_result():
-            return list(header.join_native(timeout=self.app.conf.result_chord_join_timeout))
+            return member.get(timeout=self.app.conf.result_chord_join_timeout)
 
 
 def ttl_for(expires: float | None) -> float | None:

@@ -129,13 +129,13 @@ def test_a_prefork_worker(tmp_path):
             squares = chord([task("square", (number,)) for number in range(60)], task("same"), app=app).delay()
             cluster.kill("node-1")
             assert squares.get(**WAIT) == [number**2 for number in range(60)]
-            with pytest.raises(BackendStoreError, match="at most 1048576"):
-                task("text", (2**20,)).delay().get(**WAIT)
-            for failing, problem in [(task("text", (2**20,)), "BackendStoreError"), (task("crash"), "WorkerLost")]:
+            with pytest.raises(BackendStoreError, match="result_bytes_max is 2097152"):
+                task("text", (2**21,)).delay().get(**WAIT)
+            for failing, problem in [(task("text", (2**21,)), "BackendStoreError"), (task("crash"), "WorkerLost")]:
                 error = chord([task("pid"), failing], task("same"), app=app).delay().get(propagate=False, **WAIT)
                 assert isinstance(error, ChordError)
                 assert problem in str(error)
-            large = chord([task("text", (900_000,)) for _ in range(5)], task("pid", immutable=True), app=app)
+            large = chord([task("text", (1_100_000,)) for _ in range(5)], task("pid", immutable=True), app=app)
             assert large.delay().get(**WAIT) > 0
             assert token not in app.bugreport()
     assert worker.returncode == 0
@@ -184,7 +184,7 @@ def test_a_worker_dies_before_it_sends_the_body(app, ringhold_client):
     """The worker that gets the task again sends it, when the lock has expired."""
     (only,) = header_of(app, 1, "id")
     records = chords.ChordRecords(client=ringhold_client, prefix=b"celery-taskset-meta-", group_id="id", ttl=None)
-    assert records.store_part(only.id, 0, app.backend.encode([only.id, states.SUCCESS, 1])).is_complete
+    assert records.store_part(only.id, 0, app.backend.encode([only.id, states.SUCCESS, 1]).encode()).is_complete
     ringhold_client.set("celery-taskset-meta-{id}/lock", "of the dead worker", ttl=1)
     app.backend.mark_as_done(only.id, 1, only)
     assert sent_tasks(app) == 1

@@ -6,6 +6,7 @@ import signal
 from celery import Celery, signals
 
 app = Celery("site", broker=os.environ.get("SITE_BROKER", "memory://"), backend=os.environ.get("SITE_BACKEND"))
+app.conf.result_backend_transport_options = {"result_bytes_max": 2**21}
 
 
 @signals.worker_init.connect
